@@ -1,0 +1,25 @@
+"""docs/restore.md, typed on a server that runs alone."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.systemd.pages import follow_here, no_room
+
+pytestmark = pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}")
+
+SERVER = """
+mkdir -p /etc/zkd /srv/backup
+printf 'dataDir=/var/lib/zkd\\nclientPort=2181\\n' > /etc/zkd/zoo.cfg
+systemctl start zkd
+zkd shell create /app x
+zkd shell create /app/config workers=4
+zkd snapshot /etc/zkd/zoo.cfg
+cp -a /var/lib/zkd/snapshots /srv/backup/
+"""
+
+
+def test_restore(tmp_path: Path) -> None:
+    follow_here("restore.md", tmp_path, before=SERVER)
