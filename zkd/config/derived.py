@@ -45,6 +45,15 @@ def is_observer(config: Config) -> bool:
     return line is None or line.role == OBSERVER
 
 
+def rank_among_members(config: Config) -> tuple[int, int]:
+    """This server's place among the ids of all members, from 0, and the number of members: the
+    arguments of zkd/storage/stagger.py. (0, 1) for a server that is alone or no member any more."""
+    ids = sorted(config.membership.servers)
+    if config.standalone or config.my_id is None or config.my_id not in ids:
+        return 0, 1
+    return ids.index(config.my_id), len(ids)
+
+
 def _find_own_line(config: Config) -> ServerLine | None:
     number = config.my_id or 0
     return config.membership.servers.get(number) or config.listed.servers.get(number)
@@ -61,12 +70,15 @@ def storage_settings(config: Config) -> StorageSettings:
     from zkd.storage.settings import StorageSettings
 
     flush_bytes = max(FLUSH_MIN, min(FLUSH_MAX, config.cache_bytes // FLUSH_SHARE))
+    rank, members = rank_among_members(config)
     return replace(
         StorageSettings.of(config),
         force_sync=_waits_for_its_disk(config),
         commit_on_append=not config.distributed,
         configuration=config.membership.text() if config.distributed else "",
         configuration_version=config.membership.version,
+        rank=rank,
+        members=members,
         tree=tree_settings(config),
         flush_interval_s=config.flush_interval / 1000,
         flush_bytes=min(flush_bytes, config.flush_bytes or flush_bytes),

@@ -34,6 +34,10 @@ class StorageSettings:
     """The text of the ensemble's configuration, for /zookeeper/config; "" leaves that alone,"""
     configuration_version: int = 0
     """and its version."""
+    rank: int = 0
+    """This server's place among the members, which gives it its slots (stagger.py)."""
+    members: int = 1
+    """The number of members; with 1 nothing waits for a slot."""
     tree: TreeSettings = field(default_factory=TreeSettings)
     """Which owners are sessions, which are TTLs."""
     flush_interval_s: float = 2.0
