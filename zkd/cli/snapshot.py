@@ -10,6 +10,7 @@ import contextlib
 import json
 import logging
 import os
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -22,8 +23,10 @@ from zmq import ZMQError
 from zkd import config as configuration
 from zkd.cli.files import folders_of
 from zkd.config import Config
+from zkd.config.derived import rank_among_members
 from zkd.errors import OperatorError
 from zkd.plugins.snapshots import DEFAULT_FORMAT, FOLDER, take
+from zkd.storage.stagger import wait_for_slot
 
 NICENESS: Final = 10
 
@@ -65,7 +68,8 @@ def snapshot(
 
     The server is that of CONFIG, the one whose data is in --data, or by default the one that `zkd
     serve` without a configuration starts in this folder. A snapshot taken by hand removes no other
-    one, and is kept for snapshot.keep.manual.
+    one, and is kept for snapshot.keep.manual. With --scheduled a member of an ensemble first waits
+    for its slot (snapshot.slot), so that the members do not take theirs at the same moment.
 
     `zkd snapshot dump` and `zkd snapshot compare` show what is in snapshots. To use a configuration
     file that is named `dump` or `compare`, run this in its folder.
@@ -74,6 +78,8 @@ def snapshot(
     logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # _format says it
     os.nice(NICENESS)
     scheduled = scheduled or _is_unit()
+    if scheduled:
+        _wait_for_slot(config)
     with _progress(as_json) as progress:
         taken = take(
             config,
@@ -94,6 +100,14 @@ def snapshot(
     )
     for path in taken.removed:
         click.echo(f"removed {path}")
+
+
+def _wait_for_slot(config: Config) -> None:
+    """Sleep until this member's slot. Only a terminal gets a note: cron would send it by mail."""
+    wait_s = wait_for_slot(*rank_among_members(config), config.snapshot_slot / 1000, time.time())
+    if wait_s and os.isatty(2):
+        click.echo(f"waiting {wait_s:.0f} s for this member's slot (snapshot.slot)", err=True)
+    time.sleep(wait_s)
 
 
 def _committed(config: Config) -> int | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from zkd.config.servers import OBSERVER, ServerLine
@@ -70,15 +71,13 @@ def storage_settings(config: Config) -> StorageSettings:
     from zkd.storage.settings import StorageSettings
 
     flush_bytes = max(FLUSH_MIN, min(FLUSH_MAX, config.cache_bytes // FLUSH_SHARE))
-    rank, members = rank_among_members(config)
     return replace(
         StorageSettings.of(config),
         force_sync=_waits_for_its_disk(config),
         commit_on_append=not config.distributed,
         configuration=config.membership.text() if config.distributed else "",
         configuration_version=config.membership.version,
-        rank=rank,
-        members=members,
+        rank=partial(rank_among_members, config) if config.distributed else None,
         tree=tree_settings(config),
         flush_interval_s=config.flush_interval / 1000,
         flush_bytes=min(flush_bytes, config.flush_bytes or flush_bytes),

@@ -6,6 +6,9 @@ fsync never waits for more than one step, and seldom for more than a piece. When
 what the appends have added meanwhile, at most TAIL_FRAMES, is copied between two appends, so that
 the next one finds the WAL empty. That costs writes milliseconds, so a log that is much written to
 gets a larger WAL, step by step, and needs it less often.
+
+A member of an ensemble begins each step in its own slot (stagger.py), unless the WAL has grown by
+half its size since the step was due.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from zkd.storage import database
 from zkd.storage.database import FRAME_BYTES
 from zkd.storage.log import ALL_ZXIDS, LogWriter
 from zkd.storage.settings import StorageSettings
+from zkd.storage.stagger import wait_for_slot
 
 PURGE_ROWS = 256
 """Log rows removed in one transaction: their pages are written anew, 90 KB of small rows, and the
@@ -37,6 +41,8 @@ WAL_STEP_BYTES = 1 << 20
 """How many bytes the WAL's file grows by at once."""
 RETRY_S = 1.0
 """After a full disk, before the next checkpoint."""
+SLOT_S = 0.15
+"""A member's slot for a step. It is short because a busy WAL is full within a few seconds."""
 
 
 class LogKeeper:
@@ -104,12 +110,25 @@ class LogKeeper:
             else:  # somebody reads an old state
                 self._next = self._step_at = frames + self._at // 8
         wanted = frames >= min(self._next, self._step_at)
-        if frames and wanted and time.monotonic() >= self._retry_at:
+        if frames and wanted and time.monotonic() >= self._retry_at and self._may_begin(frames):
             self._job = self._worker.submit(self._in_thread)
+
+    def _may_begin(self, frames: int) -> bool:
+        """Whether a step that is due begins now: in the member's slot, or when it is overdue."""
+        ranked = self.settings.rank
+        if ranked is None or frames >= min(self._next, self._step_at) + self._slack():
+            return True
+        rank, members = ranked()
+        return not wait_for_slot(rank, members, SLOT_S, time.time())
+
+    def _slack(self) -> int:
+        """How many frames a member's WAL may grow by while a step waits for its slot; none when the
+        disk is full or the log is being closed."""
+        return 0 if self.settings.rank is None else min(self._next, self._at) // 2
 
     def _patience(self) -> float:
         """The fuller the WAL is, the sooner it must be in the main file."""
-        return 1.0 - self.log.wal_frames / max(1, self._next)
+        return 1.0 - self.log.wal_frames / max(1, self._next + self._slack())
 
     def _in_thread(self) -> int:
         """Copy what is in the WAL now, and bring it to the disk; how many frames are copied."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from zkd.tree.settings import TreeSettings
@@ -34,10 +35,9 @@ class StorageSettings:
     """The text of the ensemble's configuration, for /zookeeper/config; "" leaves that alone,"""
     configuration_version: int = 0
     """and its version."""
-    rank: int = 0
-    """This server's place among the members, which gives it its slots (stagger.py)."""
-    members: int = 1
-    """The number of members; with 1 nothing waits for a slot."""
+    rank: Callable[[], tuple[int, int]] | None = field(default=None, compare=False, repr=False)
+    """Returns this member's rank and the number of members, which a reconfiguration may change at
+    any time. They give it its slots (stagger.py). None for a server alone."""
     tree: TreeSettings = field(default_factory=TreeSettings)
     """Which owners are sessions, which are TTLs."""
     flush_interval_s: float = 2.0

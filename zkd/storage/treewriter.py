@@ -12,6 +12,10 @@ A WAL can be started again from its beginning only when all of it is in the main
 reader uses it. So: commit, `version` grows (readers refresh), a moment later a checkpoint,
 `version` grows again (readers refresh, from the main file now), and the next flush reuses the file.
 Whoever holds a reader refreshes it at every new `version`.
+
+In an ensemble each member has its slot of a cycle (stagger.py). It flushes when its slot begins,
+which is never later than a server alone would, and checkpoints half a cycle later. A flush that is
+due by count or size does not wait.
 """
 
 from __future__ import annotations
@@ -44,6 +48,7 @@ from zkd.storage.schema import (
     split,
 )
 from zkd.storage.settings import StorageSettings
+from zkd.storage.stagger import since_slot, wait_for_slot
 from zkd.tree import ephemeral
 from zkd.tree.effects import Effect
 from zkd.tree.paths import CONFIG as CONFIG_PATH
@@ -60,6 +65,10 @@ READERS_S = 0.2
 """How long readers get to refresh before a checkpoint."""
 RETRY_S = 1.0
 """After a full disk."""
+CYCLE_S = 2.0
+"""All members of an ensemble have one slot in this time."""
+OVERDUE_WALS = 3
+"""A WAL of so many times its size is checkpointed without waiting for the member's slot."""
 
 PUT_OWNER = "INSERT OR REPLACE INTO ephemeral VALUES(?, ?)"
 DELETE_OWNER = "DELETE FROM ephemeral WHERE owner = ? AND path = ?"
@@ -115,6 +124,8 @@ class TreeWriter:
         self.flush_s = 0.0
         self._new = Changes()
         self._since = 0.0
+        self._since_unix = 0.0
+        """The same moment by the wall clock, which is read once so that a jump delays no flush."""
         self._old: Changes | None = None
         self._began = 0.0
         self.counters = TopCounters(values.get("counters"))
@@ -143,6 +154,7 @@ class TreeWriter:
         new = self._new
         if not new.txns:
             self._since = time.monotonic()
+            self._since_unix = time.time()
         new.fold(txns)
         if new.txns:
             self.taken = new.zxid
@@ -204,10 +216,31 @@ class TreeWriter:
             return False
         settings = self.settings
         return (
-            now - self._since >= settings.flush_interval_s
+            now - self._since >= self._flush_after_s()
             or len(new.nodes) >= settings.flush_count
             or new.bytes >= settings.flush_bytes
         )
+
+    def _flush_after_s(self) -> float:
+        """The age of the oldest transaction at which it is flushed: the flush interval, or for a
+        member the last beginning of its slot within that."""
+        interval_s, ranked = self.settings.flush_interval_s, self.settings.rank
+        if ranked is None:
+            return interval_s
+        rank, members = ranked()
+        slot_s = min(interval_s, CYCLE_S) / members
+        return interval_s - since_slot(rank, members, slot_s, self._since_unix + interval_s)
+
+    def _may_checkpoint(self, now: float) -> bool:
+        """Whether a checkpoint that is due begins now: in the member's slot, or when it is overdue
+        by size or time, or the disk is full."""
+        ranked = self.settings.rank
+        if ranked is None or self.full or now >= self._checkpoint_at + 2 * CYCLE_S:
+            return True
+        if self.wal_frames * database.PAGE_BYTES >= OVERDUE_WALS * self.settings.tree_wal_bytes:
+            return True
+        rank, members = ranked()
+        return not wait_for_slot(rank, members, CYCLE_S / members, time.time() - CYCLE_S / 2)
 
     # -- work ----------------------------------------------------------------------------------
 
@@ -224,7 +257,7 @@ class TreeWriter:
         if self._job is not None:
             return False
         if self._old is None:
-            if self._checkpoint_at and now >= self._checkpoint_at:
+            if self._checkpoint_at and now >= self._checkpoint_at and self._may_checkpoint(now):
                 self._checkpoint_at = 0.0
                 self._run(self._checkpoint, self._checkpointed)
                 return False

@@ -258,6 +258,14 @@ class OwnSettings:
         minimum=0,
         reloadable=True,
     )
+    snapshot_slot: int = own(
+        "snapshot.slot",
+        duration("s"),
+        30_000,
+        "Members of an ensemble begin scheduled snapshots this far apart; 0: at once.",
+        minimum=0,
+        reloadable=True,
+    )
     snapshot_format: str = own(
         "snapshot.format",
         TEXT,

@@ -19,9 +19,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.config import keys
+from zkd.config.derived import rank_among_members
 from zkd.errors import OperatorError
 from zkd.plugins.snapshots import DEFAULT_FORMAT, FOLDER, TEMPORARY
 from zkd.storage.recognition import NoSnapshot
+from zkd.storage.stagger import wait_for_slot
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -180,12 +182,24 @@ class Snapshots:
             interval_s = self._config.snapshot_interval / 1000
             if not interval_s or time.monotonic() - failed_at < RETRY_S:
                 continue
-            if time.time() - self._newest_s() < interval_s:
+            if not self._wait_until_due(interval_s):
                 continue
             try:
                 self.take(self._config.snapshot_format, scheduled=True)
             except (OperatorError, OSError, TimeoutError):
                 failed_at = time.monotonic()
+
+    def _wait_until_due(self, interval_s: float) -> bool:
+        """Whether a snapshot is to be taken now. A member takes it in its own slot, and waits here
+        if that begins before the next look. It may be one slot early: the newest file is younger
+        than the last slot by the time that it took to write."""
+        rank, members = rank_among_members(self._config)
+        slot_s = min(self._config.snapshot_slot / 1000, interval_s / members) if members > 1 else 0
+        now = time.time()
+        wait_s = wait_for_slot(rank, members, slot_s, now)
+        if wait_s > LOOK_EVERY_S or now + wait_s - self._newest_s() < interval_s - slot_s:
+            return False
+        return not self._ending.wait(wait_s)
 
     def _purge(self) -> None:
         """Remove old snapshots, also those that the server did not take. If there are only few, no
