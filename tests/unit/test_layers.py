@@ -26,6 +26,7 @@ LAYERS = (
     {"zkd.descriptors"},
     {"zkd.logs", "zkd.plugins", "zkd.tls", "zkd.zab", "zkd.http"},
     {"zkd.config"},
+    {"zkd.archive"},
     {"zkd.storage"},
     {"zkd.tree", "zkd.sasl"},
     {"zkd.ownership"},

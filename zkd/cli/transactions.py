@@ -16,6 +16,7 @@ from zkd.jute.protocol import Err, Op
 from zkd.jute.txn import HEADER_BYTES, TxnHeader, decode, decode_record
 from zkd.server.frontend.replies import OP_LABELS
 from zkd.storage.log import LOG_NAME, LogReader
+from zkd.tree.paths import is_below as is_below
 
 Operation = tuple[str, str]
 """Its label, as `requests` and `cons` show it, and its path."""
@@ -51,11 +52,6 @@ def newest(log_dir: Path, committed: int, below: str | None = None) -> Iterator[
                 yield _transaction(header, body)
     finally:
         log.close()
-
-
-def is_below(path: str, parent: str) -> bool:
-    """Whether a path is this one or below it."""
-    return f"{path}/".startswith(f"{parent.rstrip('/')}/")
 
 
 def _transaction(header: TxnHeader, body: bytes) -> Transaction:

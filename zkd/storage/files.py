@@ -44,6 +44,8 @@ BESIDE = ("-wal", "-shm")
 LOCK_NAME = "zkd.lock"
 RESERVE_NAME = "reserve"
 SNAPSHOTS_NAME = "snapshots"
+HISTORY_NAME = "history"
+"""In dataDir: the archive of past transactions (zkd/archive)."""
 SAVED = ".saved"
 """Ends the name of a database that is being written in the place of a lost one."""
 MEMBERS_NAME = "members.json"

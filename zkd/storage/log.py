@@ -46,6 +46,9 @@ FIRST = "SELECT zxid FROM txn ORDER BY zxid LIMIT 1"
 LAST = "SELECT zxid, crc FROM txn ORDER BY zxid DESC LIMIT 1"
 CRC_UP_TO = "SELECT zxid, crc FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT 1"
 NTH = "SELECT zxid, crc FROM txn WHERE zxid <= ? ORDER BY zxid LIMIT 1 OFFSET ?"
+BULK_SLICE = 2048
+BODIES = "SELECT body FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid LIMIT ?"
+NTH_ABOVE = "SELECT zxid, crc FROM txn WHERE zxid > ? ORDER BY zxid LIMIT 1 OFFSET ?"
 BACKWARDS = "SELECT zxid, body FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
 UNCHECKED = "SELECT zxid, body FROM txn WHERE zxid > ? ORDER BY zxid LIMIT ?"
 SIZES = "SELECT length(body) FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid {} LIMIT ?"
@@ -97,6 +100,13 @@ class LogMeta:
 def follows(zxid: int, before: int) -> bool:
     """Whether `zxid` may be the row after `before`."""
     return zxid == before + 1 or zxid >> 32 > before >> 32
+
+
+def count_between(after: int, last: int) -> int:
+    """How many transactions lie above one zxid up to another; of several epochs only the last."""
+    if after >> 32 == last >> 32:
+        return max(0, last - after)
+    return last & 0xFFFF_FFFF if after < last else 0
 
 
 def insertion(rows: list[tuple[int, bytes, int]]) -> Iterator[tuple[str, tuple[Any, ...]]]:
@@ -452,6 +462,55 @@ class LogReader:
                 mend="read the tree, and the log from its zxid",
             )
         return _checked(self.db, self.path, after, upto, row[1] if row else meta.chain_base)
+
+    def body(self, zxid: int) -> bytes | None:
+        """The transaction with this zxid, unchecked; None if there is no such row."""
+        row: Any = self.db.execute("SELECT body FROM txn WHERE zxid = ?", (zxid,)).fetchone()
+        return None if row is None else bytes(row[0])
+
+    def bodies(self, after: int, upto: int, size: int) -> tuple[int, list[bytes]]:
+        """The first transactions in (after, upto], about `size` bytes of them, and the zxid before
+        the first one: that is above `after` if rows have been purged. LogCorrupt if one is damaged.
+
+        It takes a third of the time of `read`: the chain is checked for many rows at once."""
+        found: list[bytes] = []
+        begin = after
+        while size > 0:
+            with self.db:
+                before, some, taken = self._bodies(after, upto, size)
+            if not found:
+                begin = before
+            elif before != after:
+                break
+            if not some:
+                break
+            found += some
+            size -= taken
+            after = int.from_bytes(some[-1][12:20], "big", signed=True)
+        return begin, found
+
+    def _bodies(self, after: int, upto: int, size: int) -> tuple[int, list[bytes], int]:
+        """One slice of `bodies` within a read transaction, and its bytes."""
+        row: Any = self.db.execute(CRC_UP_TO, (after,)).fetchone()
+        if row is None:
+            meta = self.meta()
+            row = (meta.purged_to, meta.chain_base)
+        before: int = row[0]
+        some: list[bytes] = []
+        taken = 0
+        with closing(self.db.execute(BODIES, (before, upto, BULK_SLICE))) as cursor:
+            for row_of_body in cursor:
+                body: bytes = row_of_body[0]
+                some.append(body)
+                taken += len(body)
+                if taken >= size:
+                    break
+        if some:
+            last: Any = self.db.execute(NTH_ABOVE, (before, len(some) - 1)).fetchone()
+            if zlib.crc32(b"".join(some), row[1]) != last[1]:
+                for _ in _checked(self.db, self.path, before, last[0], row[1]):
+                    pass  # raises at the damaged row
+        return before, some, taken
 
     def backwards(self) -> Iterator[tuple[int, bytes]]:
         """(zxid, body) of every row, the newest first, for looking and not for recovery: they are

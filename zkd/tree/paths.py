@@ -43,6 +43,11 @@ def validate(path: str | None) -> str:
     return path
 
 
+def is_below(path: str, parent: str) -> bool:
+    """Whether a path is this one or below it."""
+    return f"{path}/".startswith(f"{parent.rstrip('/')}/")
+
+
 def parent_and_name(path: str) -> tuple[str, str]:
     """What is before the last slash ("/" for children of the root) and what is behind it.
 

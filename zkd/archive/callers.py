@@ -1,0 +1,83 @@
+"""Who sent transactions: one record for all that a connection wrote with the same identities."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+OPEN: Final = (1 << 63) - 1
+"""`Caller.last` of a connection that has not ended."""
+JOURNAL: Final = "callers.jsonl"
+"""In a server's history: the callers of transactions that are in no segment yet, one a line."""
+
+
+class Caller(NamedTuple):
+    """The sender of a session's transactions from the zxid `first` up to `last`.
+
+    `session` is signed, as in a transaction. `address`: HOST:PORT. `identity`: SCHEME:USER of each
+    login, separated by commas. `server`: the number of the server that took them, or 0.
+    """
+
+    session: int
+    first: int
+    last: int
+    address: str
+    identity: str
+    server: int
+
+    @classmethod
+    def of(cls, fields: Any) -> Caller:
+        """The caller in a list of JSON. Raises ValueError or TypeError for another value."""
+        session, first, last, address, identity, server = fields
+        return cls(int(session), int(first), int(last), str(address), str(identity), int(server))
+
+
+class Callers:
+    """Callers by session. One replaces an earlier one that has the same session and beginning."""
+
+    def __init__(self, callers: Iterable[Caller] = ()) -> None:
+        self._sessions: dict[int, dict[int, Caller]] = {}
+        for caller in callers:
+            self.add(caller)
+
+    def __iter__(self) -> Iterator[Caller]:
+        return (caller for known in self._sessions.values() for caller in known.values())
+
+    def add(self, caller: Caller) -> None:
+        self._sessions.setdefault(caller.session, {})[caller.first] = caller
+
+    def find(self, session: int, zxid: int) -> Caller | None:
+        """The sender of a transaction; None if that is not known."""
+        known = self._sessions.get(session, {}).values()
+        return max((one for one in known if one.first <= zxid <= one.last), default=None)
+
+    def within(self, sessions: Iterable[int], after: int, last: int) -> list[Caller]:
+        """Those of these sessions that may have sent a transaction above `after` up to `last`."""
+        return [
+            caller
+            for session in sessions
+            for caller in self._sessions.get(session, {}).values()
+            if caller.first <= last and caller.last > after
+        ]
+
+
+def journal_lines(callers: Iterable[Caller]) -> bytes:
+    """Callers as lines of the journal. Each begins a new line, also behind one that was cut."""
+    return b"".join(b"\n" + json.dumps(caller).encode() for caller in callers)
+
+
+def read_journal(folder: Path) -> Callers:
+    """The callers in the journal of a history, without lines that were cut. Raises OSError."""
+    found = Callers()
+    try:
+        lines = (folder / JOURNAL).read_bytes().splitlines()
+    except FileNotFoundError:
+        return found
+    for line in lines:
+        try:
+            found.add(Caller.of(json.loads(line)))
+        except (ValueError, TypeError):
+            continue
+    return found

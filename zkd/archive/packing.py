@@ -1,0 +1,51 @@
+"""Packs and unpacks the files of an archive with Zstandard; each has a checksum of its content."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from typing import BinaryIO, Final
+
+from zkd.errors import OperatorError
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
+
+PIECE_BYTES: Final = 1 << 20
+OPTIONS: Final[dict[int, int]] = {
+    zstd.CompressionParameter.compression_level: 1,
+    zstd.CompressionParameter.checksum_flag: 1,
+}
+
+
+class Damaged(OperatorError):
+    """A file of an archive is incomplete, or its content is wrong."""
+
+    def __init__(self, what: str, where: str) -> None:
+        mend = "copy the file again, use another backup, or choose a moment that does not need it"
+        super().__init__(what, where, mend)
+
+
+def packed(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """The chunks as one Zstandard frame, in pieces."""
+    compressor = zstd.ZstdCompressor(options=OPTIONS)
+    for chunk in chunks:
+        if piece := compressor.compress(chunk):
+            yield piece
+    yield compressor.flush()
+
+
+def unpacked(stream: BinaryIO, where: str) -> Iterator[bytes]:
+    """The content of the frame in a stream, in pieces of at most PIECE_BYTES. Raises Damaged, at
+    the latest behind the last piece."""
+    decompressor = zstd.ZstdDecompressor()
+    while not decompressor.eof:
+        data = b""
+        if decompressor.needs_input and not (data := stream.read(PIECE_BYTES)):
+            raise Damaged("this file is incomplete", where)
+        try:
+            yield decompressor.decompress(data, PIECE_BYTES)
+        except zstd.ZstdError as error:
+            raise Damaged(f"this file is damaged: {error}", where) from error

@@ -1,0 +1,132 @@
+"""Makes the tree of any zxid of a timeline out of an earlier tree and the transactions between."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+from zkd.archive.changes import needles_of_subtree
+from zkd.archive.packing import Damaged
+from zkd.archive.segment import Segment
+from zkd.archive.timeline import Timeline
+from zkd.errors import OperatorError
+from zkd.jute.codec import Malformed
+from zkd.storage import database, schema
+from zkd.storage.check import Progress
+from zkd.storage.generation import remove_tree
+from zkd.storage.log import count_between
+from zkd.storage.reader import TreeReader
+from zkd.storage.replay import REPLAY_CACHE_BYTES
+from zkd.storage.settings import StorageSettings
+from zkd.storage.treewriter import TreeWriter
+from zkd.tree.settings import TreeSettings
+from zkd.tree.state import TreeState
+
+FLUSH_TXNS: Final = 50_000
+FLUSH_BYTES: Final = 32 << 20
+"""The changes in memory are written after so many transactions, or when they take so many bytes."""
+
+
+def write_tree_at(
+    timeline: Timeline,
+    zxid: int,
+    folder: Path,
+    settings: TreeSettings,
+    *,
+    below: str = "/",
+    progress: Progress | None = None,
+) -> Path:
+    """Write the tree at `zxid` into a folder, as a snapshot of zkd; its path.
+
+    With `below` only that subtree is right in the file, and digests are not compared. Raises
+    OperatorError, and leaves no file then."""
+    path = folder / f"snapshot.{zxid:x}.zkd"
+    try:
+        base, certain = _write_base(timeline, zxid, path)
+        needles = needles_of_subtree(below if certain else "/")
+        segments = _counted(timeline.unbroken(base, zxid), zxid, progress)
+        bodies = (body for segment in segments for body in segment.containing(needles))
+        agrees = _replay(path, bodies, zxid, settings)
+        if not agrees and needles == [b""]:
+            raise Damaged(
+                f"the tree of 0x{base:x} and the transactions above it do not give the digest that "
+                f"the server had at 0x{zxid:x}",
+                timeline.store.where,
+            )
+    except BaseException as error:
+        remove_tree(path)
+        if isinstance(error, apsw.Error | OSError) and database.is_full(error):
+            mend = "it needs free space of the tree's size; TMPDIR names another folder"
+            raise OperatorError("the disk is full", str(folder), mend) from error
+        if isinstance(error, apsw.Error | Malformed | UnicodeDecodeError):
+            raise Damaged(f"the tree cannot be made: {error}", timeline.store.where) from error
+        raise
+    return path
+
+
+def _write_base(timeline: Timeline, zxid: int, path: Path) -> tuple[int, bool]:
+    """Write the newest sound tree at or below `zxid`. Its zxid, and whether it certainly belongs to
+    the timeline."""
+    span = next((one for one in timeline.spans() if one.first <= zxid <= one.last), None)
+    bases = {base for base, _ in timeline.bases() if span and span.first <= base <= zxid}
+    refusal: OperatorError = Damaged(
+        f"there is no tree from which 0x{zxid:x} can be reached", timeline.store.where
+    )
+    for base in sorted(bases, reverse=True):
+        try:
+            return base, timeline.unpack_tree(base, path)
+        except Damaged as error:
+            refusal = error
+            path.unlink(missing_ok=True)
+    if span is None or span.first != 0:
+        raise refusal
+    with closing(apsw.Connection(str(path))) as db, db:
+        schema.create_tree(db, os.urandom(16), 0)
+        schema.fill_fresh(db)
+    return 0, True
+
+
+def _counted(
+    segments: Iterable[Segment], zxid: int, progress: Progress | None
+) -> Iterator[Segment]:
+    done = 0
+    for segment in segments:
+        yield segment
+        done += len(segment)
+        if progress is not None:
+            progress("transactions", done, done + count_between(segment.last, zxid))
+
+
+def _replay(path: Path, bodies: Iterator[bytes], zxid: int, settings: TreeSettings) -> bool:
+    """Apply transactions to the tree in a file, which is then that of `zxid`. False if its digest
+    differs from the last one that a transaction carries."""
+    agrees = True
+    with closing(TreeWriter(path, StorageSettings(tree=settings))) as tree:
+        digest = tree.digest
+        more = True
+        while more:
+            more = False
+            with closing(TreeReader(path)) as reader:
+                state = TreeState(reader, cache_bytes=REPLAY_CACHE_BYTES, settings=settings)
+                state.digest = digest
+                for body in islice(bodies, FLUSH_TXNS):
+                    more = True
+                    applied = state.process(body)
+                    tree.accumulate([(applied.zxid, 0, 0, 0, 0, body, applied.effects, None)])
+                    if applied.digest is not None and state.digest_known:
+                        agrees = applied.digest == state.digest
+                    if tree.pinned_bytes > FLUSH_BYTES:
+                        break
+                digest = state.digest
+            tree.flush()
+            database.checkpoint(tree.db)
+        with tree.db:
+            schema.put_tree_meta(tree.db, {"zxid": zxid})
+        tree.db.pragma("journal_mode", "delete")
+    return agrees

@@ -1,0 +1,141 @@
+"""A segment: consecutive transactions and their callers, in memory and as the content of a file.
+
+    a line of JSON: format, after, count, callers
+    the length of each transaction: 4 bytes, little-endian
+    the transactions, as they are in the log
+
+A server makes segments of all that it logs, so nothing here runs Python code for each transaction.
+"""
+
+from __future__ import annotations
+
+import json
+import struct
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
+from itertools import accumulate
+from operator import itemgetter
+from typing import Final
+
+from zkd.archive.callers import Caller
+from zkd.archive.manifest import FORMAT, require_format
+from zkd.archive.names import SegmentFile
+from zkd.archive.packing import Damaged
+from zkd.jute.txn import HEADER_BYTES
+
+SEGMENT_BYTES: Final = 4 << 20
+"""A segment ends when its transactions have so many bytes."""
+
+_ZXID_AND_TIME: Final = struct.Struct(">12xqq")
+_session: Final = itemgetter(slice(8))
+
+
+def zxid_of(body: bytes) -> int:
+    """The zxid of a transaction."""
+    return int(_ZXID_AND_TIME.unpack_from(body)[0])
+
+
+def time_of(body: bytes) -> int:
+    """The time of a transaction in ms since 1970."""
+    return int(_ZXID_AND_TIME.unpack_from(body)[1])
+
+
+def sessions_of(bodies: Iterable[bytes]) -> list[int]:
+    """The sessions that these transactions belong to, each once."""
+    return [int.from_bytes(raw, "big", signed=True) for raw in set(map(_session, bodies))]
+
+
+class Segment(Sequence[bytes]):
+    """The transactions that follow the zxid `after`, at least one. `content`: all of them, one
+    behind the other; `lengths`: the bytes of each."""
+
+    def __init__(
+        self, after: int, content: bytes, lengths: Sequence[int], callers: Sequence[Caller] = ()
+    ) -> None:
+        self.after = after
+        self.content = content
+        self.lengths = lengths
+        self.callers = callers
+        self.first_ms: int = _ZXID_AND_TIME.unpack_from(content)[1]
+        last: tuple[int, int] = _ZXID_AND_TIME.unpack_from(content, len(content) - lengths[-1])
+        self.last, self.last_ms = last
+
+    @classmethod
+    def of(cls, after: int, bodies: Sequence[bytes], callers: Sequence[Caller] = ()) -> Segment:
+        """A segment of these transactions."""
+        return cls(after, b"".join(bodies), list(map(len, bodies)), callers)
+
+    @classmethod
+    def joined(cls, segments: Sequence[Segment]) -> Segment:
+        """One segment of several, each of which begins where the one before ends."""
+        content = b"".join(one.content for one in segments)
+        lengths = [length for one in segments for length in one.lengths]
+        callers = list(dict.fromkeys(caller for one in segments for caller in one.callers))
+        return cls(segments[0].after, content, lengths, callers)
+
+    @cached_property
+    def _offsets(self) -> list[int]:
+        return [0, *accumulate(self.lengths)]
+
+    def __len__(self) -> int:
+        return len(self.lengths)
+
+    def __getitem__(self, index: int) -> bytes:  # type: ignore[override]
+        index = range(len(self))[index]
+        return self.content[self._offsets[index] : self._offsets[index + 1]]
+
+    def __iter__(self) -> Iterator[bytes]:
+        offsets = self._offsets
+        return map(self.content.__getitem__, map(slice, offsets, offsets[1:]))
+
+    def part(self, after: int, upto: int) -> Segment | None:
+        """The transactions above `after` up to `upto`; None if there are none."""
+        if after <= self.after and self.last <= upto:
+            return self
+        begin, end = (bisect_right(self, zxid, key=zxid_of) for zxid in (after, upto))
+        if begin >= end:
+            return None
+        content = self.content[self._offsets[begin] : self._offsets[end]]
+        before = zxid_of(self[begin - 1]) if begin else self.after
+        return Segment(before, content, self.lengths[begin:end], self.callers)
+
+    def containing(self, needles: Iterable[bytes]) -> Iterator[bytes]:
+        """The transactions in which one of the needles begins, in their order."""
+        found: set[int] = set()
+        for needle in needles:
+            if not needle:
+                return iter(self)
+            at = self.content.find(needle)
+            while at >= 0:
+                index = bisect_right(self._offsets, at) - 1
+                found.add(index)
+                at = self.content.find(needle, self._offsets[index + 1])
+        return map(self.__getitem__, sorted(found))
+
+    # -- as a file -----------------------------------------------------------------------------
+
+    def file(self, timeline: str) -> SegmentFile:
+        """Its name in an archive."""
+        return SegmentFile(timeline, self.after, self.last, self.first_ms, self.last_ms)
+
+    def encode(self) -> list[bytes]:
+        """The content of its file before it is packed, in pieces."""
+        head = {"format": FORMAT, "after": self.after, "count": len(self), "callers": self.callers}
+        lengths = struct.pack(f"<{len(self)}I", *self.lengths)
+        return [json.dumps(head).encode() + b"\n", lengths, self.content]
+
+    @classmethod
+    def decode(cls, data: bytes, where: str) -> Segment:
+        """What `encode` was given. Raises OperatorError, Damaged if the data are no segment."""
+        try:
+            begin = data.index(b"\n") + 1
+            head = json.loads(data[:begin])
+            require_format(head["format"], where)
+            lengths = struct.unpack_from(f"<{int(head['count'])}I", data, begin)
+            content = data[begin + 4 * len(lengths) :]
+            if sum(lengths) != len(content) or min(lengths) < HEADER_BYTES:
+                raise ValueError("wrong lengths")
+            return cls(int(head["after"]), content, lengths, list(map(Caller.of, head["callers"])))
+        except (ValueError, KeyError, TypeError, struct.error) as error:
+            raise Damaged("this file is not a segment of transactions", where) from error

@@ -1,0 +1,229 @@
+"""The present timeline of a running or stopped server: its history folder, and its log above that.
+
+It is read beside the server, without a lock.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+from zkd.archive.callers import Callers, read_journal
+from zkd.archive.names import TreeFile
+from zkd.archive.packing import PIECE_BYTES, packed
+from zkd.archive.segment import SEGMENT_BYTES, Segment, sessions_of, time_of
+from zkd.archive.store import FolderStore, Store
+from zkd.archive.timeline import Span, Timeline
+from zkd.errors import OperatorError
+from zkd.storage import database
+from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
+from zkd.storage.generation import remove_tree
+from zkd.storage.log import MAX_ZXID, LogMeta, LogReader
+from zkd.storage.reader import open_tree
+from zkd.storage.schema import TreeMeta, put_meta
+from zkd.storage.snapshot import list_snapshots
+from zkd.storage.stored_settings import is_member
+
+CACHE_BYTES: Final = 1 << 20
+
+
+class TreeUnavailable(OperatorError):
+    """The server's tree cannot be copied at this moment, but probably at a later one."""
+
+
+class ServerTimeline(Timeline):
+    """What a server has committed up to `committed`. Close it after use."""
+
+    store: FolderStore
+
+    def __init__(self, data_dir: Path, log_dir: Path, committed: int | None = None) -> None:
+        """`committed`: up to where a member's log is committed; without it only what its tree holds
+        counts. Raises OperatorError."""
+        self.data_dir, self.log_dir = data_dir, log_dir
+        path = find_log(log_dir)
+        if not path.exists():
+            mend = "give the configuration of the server, or its dataDir"
+            raise OperatorError("there is no data of a zkd server", str(log_dir), mend)
+        with self._explained():
+            self.log = LogReader(path)
+            try:
+                self._open(committed)
+            except BaseException:
+                self.log.close()
+                raise
+
+    def _open(self, committed: int | None) -> None:
+        self.opened_ms = time.time_ns() // 1_000_000
+        self.meta = self.log.meta()
+        with closing(open_tree(self.data_dir, self.log_dir, cache_bytes=CACHE_BYTES)) as tree:
+            self.is_complete = committed is not None or not is_member(tree.db)
+            """Whether all that the server had acknowledged at `opened_ms` is included."""
+            known = MAX_ZXID if not is_member(tree.db) else max(committed or 0, tree.zxid)
+            self.node_count = tree.node_count
+        self.committed = min(known, self.log.last())
+        store = FolderStore(self.data_dir / HISTORY_NAME)
+        self.callers: Callers = read_journal(store.path)  # first: segments take callers out of it
+        names = store.names()
+        for attempt in count():
+            super().__init__(store, _name(self.meta, attempt), names)
+            if self._agrees_with_log():
+                return
+
+    def _agrees_with_log(self) -> bool:
+        """Whether the log continues the files. It does not if an older copy has replaced it."""
+        if max((one.zxid for one in self.trees), default=0) > self.log.last():
+            return False
+        if not self.files:
+            return True
+        last = max(self.files, key=lambda one: one.last)
+        body = self.log.body(last.last)
+        if body is None:
+            return last.last <= self.log.meta().purged_to
+        return time_of(body) == last.last_ms
+
+    def is_replaced(self) -> bool:
+        """Whether the open log has begun another timeline. Raises OperatorError."""
+        with self._explained():
+            return _name(self.log.meta(), 0) != _name(self.meta, 0)
+
+    def close(self) -> None:
+        """Close the log."""
+        self.log.close()
+
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        try:
+            yield
+        except (apsw.Error, UnicodeDecodeError) as error:
+            mend = "run this as the user of the server or as root; see `zkd check`"
+            raise OperatorError(
+                f"the server's data cannot be read: {error}", str(self.data_dir), mend
+            ) from error
+
+    # -- with the log --------------------------------------------------------------------------
+
+    def pieces(self) -> list[Span]:
+        with self._explained(), self.log.db:
+            after = min(self.log.meta().purged_to, self.committed)
+            ends = [self.log.body(zxid) for zxid in (self.log.first() or 0, self.committed)]
+        if after == self.committed or ends[0] is None or ends[1] is None:
+            logged = Span(self.committed, self.committed, self.opened_ms, self.opened_ms)
+        else:
+            logged = Span(after, self.committed, time_of(ends[0]), time_of(ends[1]))
+        if self.files and after > max(one.last for one in self.files):
+            self.list_again(self.store.names())  # the server may have moved rows into a segment
+        return [*super().pieces(), logged]
+
+    def quiet_until(self) -> tuple[int, int]:
+        return (self.committed, self.opened_ms) if self.is_complete else (0, 0)
+
+    def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
+        upto = min(upto, self.committed)
+        while after < upto:
+            for segment in super().segments(after, upto):
+                after = segment.last
+                yield segment
+            logged = self.from_log(after, upto)
+            if after < upto and (logged is None or logged.after > after):
+                known = self.files
+                self.list_again(self.store.names())  # the server may have moved rows into a segment
+                if self.files != known:
+                    continue
+            if logged is None:
+                return
+            after = logged.last
+            yield logged
+
+    def from_log(self, after: int, upto: int) -> Segment | None:
+        """The next transactions in the log above `after` up to `upto`, with their callers; None if
+        there are none. They begin later than `after` if rows have been purged."""
+        with self._explained():
+            begin, bodies = self.log.bodies(after, upto, SEGMENT_BYTES)
+        if not bodies:
+            return None
+        segment = Segment.of(begin, bodies)
+        segment.callers = self.callers.within(sessions_of(bodies), begin, segment.last)
+        return segment
+
+    # -- trees ---------------------------------------------------------------------------------
+
+    def bases(self) -> list[tuple[int, int]]:
+        """With the snapshots in dataDir that are older than all trees of the history: a large tree
+        does not fit into that."""
+        oldest = min((one.zxid for one in self.trees), default=MAX_ZXID)
+        snapshots = [
+            (one.zxid, int(one.taken_s * 1000))
+            for one in list_snapshots(self.data_dir / SNAPSHOTS_NAME)
+            if one.zxid < oldest and not one.packed
+        ]
+        return sorted(snapshots) + super().bases()
+
+    def unpack_tree(self, zxid: int, path: Path) -> bool:
+        if any(one.zxid == zxid for one in self.trees):
+            return super().unpack_tree(zxid, path)
+        shutil.copyfile(self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd", path)
+        return False
+
+    def put_tree(
+        self, store: Store, scratch: Path | None = None, watch: Callable[[int], None] | None = None
+    ) -> TreeFile:
+        """Copy the server's tree into a store, at the zxid that its file has.
+
+        It needs room for an unpacked copy at the path `scratch`, by default in the history folder.
+        `watch` is called with the bytes of each packed piece, and may raise to end the copy. Raises
+        OperatorError, TreeUnavailable if the server is being synchronised."""
+        copy = scratch or self.store.partial("tree")
+        try:
+            file = self._copy_tree(copy)
+            with copy.open("rb") as plain:
+                pieces = packed(iter(lambda: plain.read(PIECE_BYTES), b""))
+                store.put(file.name, _watched(pieces, watch))
+        finally:
+            remove_tree(copy)
+        return file
+
+    def _copy_tree(self, copy: Path) -> TreeFile:
+        source = tree_path(self.data_dir, self.meta.generation)
+        try:
+            copy.parent.mkdir(mode=0o700, exist_ok=True)
+            remove_tree(copy)
+            os.close(os.open(copy, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
+            with closing(database.open_reader(source, CACHE_BYTES)) as db:
+                db.pragma("query_only", False)
+                db.pragma("synchronous", "off")
+                db.execute("VACUUM INTO ?", (str(copy),))
+            time_ms = time.time_ns() // 1_000_000
+            with closing(apsw.Connection(str(copy))) as db:
+                db.pragma("synchronous", "off")
+                put_meta(db, {"taken_ms": time_ms})
+                meta = TreeMeta.read(db, copy)
+        except (apsw.Error, OSError) as error:
+            if not source.exists():
+                raise TreeUnavailable("the server has got another tree", str(source)) from error
+            mend = "it needs free space of the tree's size there" if database.is_full(error) else ""
+            raise OperatorError(f"the tree cannot be copied: {error}", str(copy), mend) from error
+        if meta.id != self.meta.id or meta.fuzzy_upto > meta.zxid:
+            raise TreeUnavailable("the server is being synchronised", str(source), "try again")
+        return TreeFile(self.name, meta.zxid, time_ms)
+
+
+def _name(meta: LogMeta, attempt: int) -> str:
+    """The name of a log's timeline."""
+    text = f"{meta.id.hex()} {meta.generation} {meta.losses} {attempt}"
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
+
+
+def _watched(pieces: Iterator[bytes], watch: Callable[[int], None] | None) -> Iterator[bytes]:
+    for piece in pieces:
+        if watch is not None:
+            watch(len(piece))
+        yield piece

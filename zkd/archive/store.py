@@ -1,0 +1,131 @@
+"""Where the files of an archive are kept: the interface, and a folder."""
+
+from __future__ import annotations
+
+import os
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from zkd import ownership
+from zkd.errors import OperatorError
+from zkd.storage import database
+from zkd.storage.files import sync_folder
+
+SYNC_BYTES: Final = 4 << 20
+"""A large file is synced after so many bytes, so that the log's syncs never wait for more."""
+_PARTIAL: Final = re.compile(r"\..+\.(\d+)\.part")
+"""The name of a file that the process with this id is writing."""
+
+
+class Store(ABC):
+    """A flat set of named files. All methods raise OperatorError."""
+
+    where: str
+    """Names the store in messages."""
+
+    @abstractmethod
+    def names(self) -> list[str]:
+        """The names of all files, in any order."""
+
+    @abstractmethod
+    def open(self, name: str) -> AbstractContextManager[BinaryIO]:
+        """The content of a file as a stream."""
+
+    @abstractmethod
+    def put(self, name: str, chunks: Iterable[bytes]) -> None:
+        """Write a file durably, in the place of one with this name."""
+
+    @abstractmethod
+    def remove(self, name: str) -> None:
+        """Remove a file, if it exists."""
+
+    def place(self, name: str) -> str:
+        """Names a file in messages."""
+        return f"{self.where}/{name}"
+
+
+class FolderStore(Store):
+    """Files in a folder, which only their owner may read. A file gets its name when it is whole."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.where = str(path)
+
+    def names(self) -> list[str]:
+        with self._explained("read", self.path):
+            try:
+                return [path.name for path in self.path.iterdir()]
+            except FileNotFoundError:
+                return []
+
+    def sizes(self) -> dict[str, int]:
+        """The bytes that each file takes on the disk, by its name."""
+        found = {}
+        for name in self.names():
+            with suppress(FileNotFoundError):
+                status = (self.path / name).stat()
+                found[name] = max(status.st_size, status.st_blocks * 512)
+        return found
+
+    @contextmanager
+    def open(self, name: str) -> Iterator[BinaryIO]:
+        with self._explained("read", self.path / name):
+            file = (self.path / name).open("rb")
+        with file:
+            yield file
+
+    def put(self, name: str, chunks: Iterable[bytes]) -> None:
+        partial = self.partial(name)
+        with self._explained("written", self.path / name):
+            try:
+                _write(partial, chunks)
+                ownership.adopt(partial)
+                partial.replace(self.path / name)
+                sync_folder(self.path)
+            finally:
+                partial.unlink(missing_ok=True)
+
+    def remove(self, name: str) -> None:
+        with self._explained("removed", self.path / name):
+            (self.path / name).unlink(missing_ok=True)
+
+    def partial(self, name: str) -> Path:
+        """The path at which this process writes a file that is not whole yet."""
+        return self.path / f".{name}.{os.getpid()}.part"
+
+    def remove_partial(self) -> None:
+        """Remove the unfinished files of processes of this machine that have ended."""
+        for name in self.names():
+            match = _PARTIAL.match(name)
+            if match and not Path(f"/proc/{match[1]}").exists():
+                self.remove(name)
+
+    @contextmanager
+    def _explained(self, verb: str, path: Path) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            if database.is_full(error):
+                raise OperatorError("the disk is full", str(path), "free some space") from error
+            mend = "does it exist, and is its volume mounted?"
+            if isinstance(error, PermissionError):
+                mend = "run this as the user of the server, or as root"
+            what = f"this cannot be {verb}: {error.strerror or error}"
+            raise OperatorError(what, str(path), mend) from error
+
+
+def _write(path: Path, chunks: Iterable[bytes]) -> None:
+    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
+    with os.fdopen(os.open(path, flags, 0o600), "wb") as file:
+        unsynced = 0
+        for chunk in chunks:
+            unsynced += file.write(chunk)
+            if unsynced >= SYNC_BYTES:
+                unsynced = 0
+                os.fdatasync(file.fileno())
+        file.flush()
+        os.fdatasync(file.fileno())

@@ -1,0 +1,204 @@
+"""A timeline: the trees and segments of an archive that come from one unbroken life of one log.
+
+Within a timeline a zxid always means the same transaction. Segments may overlap, and may have gaps
+between them. A moment can be restored if a tree lies at or below it, with no gap between the two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+from zkd.archive.manifest import Manifest
+from zkd.archive.names import ManifestFile, SegmentFile, TreeFile, parse
+from zkd.archive.packing import Damaged, packed, unpacked
+from zkd.archive.segment import Segment, time_of, zxid_of
+from zkd.archive.store import Store
+from zkd.storage.log import MAX_ZXID
+
+MANIFEST_BYTES_MAX: Final = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """States of the tree without a gap, from the zxid `first` up to `last`, with their times in ms
+    since 1970. The transactions above `first` are known."""
+
+    first: int
+    last: int
+    first_ms: int
+    last_ms: int
+
+
+class Timeline:
+    """The files of one timeline, as they were listed. All methods raise OperatorError."""
+
+    def __init__(self, store: Store, name: str, names: Iterable[str]) -> None:
+        """`names`: of the files in the store; those of other timelines are left out."""
+        self.store = store
+        self.name = name
+        self.trees: list[TreeFile] = []
+        self.files: list[SegmentFile] = []
+        """The segments, by their beginnings."""
+        self.has_manifest = False
+        self.list_again(names)
+
+    def list_again(self, names: Iterable[str]) -> None:
+        """Take the present names of the files in the store."""
+        found = [parse(name) for name in names if name.startswith(self.name)]
+        self.trees = sorted(one for one in found if isinstance(one, TreeFile))
+        self.files = sorted(one for one in found if isinstance(one, SegmentFile))
+        self.has_manifest = ManifestFile(self.name) in found
+
+    @cached_property
+    def manifest(self) -> Manifest | None:
+        """Its description; None if the store has none."""
+        if not self.has_manifest:
+            return None
+        name = ManifestFile(self.name).name
+        with self.store.open(name) as stream:
+            text = stream.read(MANIFEST_BYTES_MAX)
+        return Manifest.decode(text, self.store.place(name))
+
+    # -- what it covers ------------------------------------------------------------------------
+
+    def pieces(self) -> list[Span]:
+        """What each file covers."""
+        found = [Span(one.after, one.last, one.first_ms, one.last_ms) for one in self.files]
+        return found + [Span(one.zxid, one.zxid, one.time_ms, one.time_ms) for one in self.trees]
+
+    def quiet_until(self) -> tuple[int, int]:
+        """A zxid, and the time in ms until which no transaction followed it; zeros if unknown."""
+        try:
+            manifest = self.manifest
+        except Damaged:  # the other files are enough for all moments up to the last transaction
+            manifest = None
+        return (0, 0) if manifest is None else (manifest.zxid, manifest.time_ms)
+
+    def spans(self) -> list[Span]:
+        """The ranges in which all transactions are known, the oldest first."""
+        zxid, time_ms = self.quiet_until()
+        found: list[Span] = []
+        for piece in sorted(self.pieces(), key=lambda one: (one.first, one.first_ms)):
+            if piece.last == zxid:
+                piece = replace(piece, last_ms=max(piece.last_ms, time_ms))
+            if found and piece.first <= found[-1].last:
+                span = found.pop()
+                last, last_ms = max((span.last, span.last_ms), (piece.last, piece.last_ms))
+                piece = Span(span.first, last, span.first_ms, last_ms)
+            found.append(piece)
+        return found
+
+    def bases(self) -> list[tuple[int, int]]:
+        """The zxid and the time of each tree from which a replay can begin, the oldest first."""
+        return [(one.zxid, one.time_ms) for one in self.trees]
+
+    def restorable(self) -> list[Span]:
+        """The ranges in which the tree of every zxid can be made, the oldest first."""
+        found = []
+        bases = self.bases()
+        for span in self.spans():
+            if span.first == 0:
+                found.append(span)
+            elif within := [base for base in bases if span.first <= base[0] <= span.last]:
+                zxid, time_ms = within[0]
+                first_ms = span.first_ms if zxid == span.first else min(time_ms, span.last_ms)
+                found.append(Span(zxid, span.last, first_ms, span.last_ms))
+        return found
+
+    def zxid_at(self, time_ms: float) -> int | None:
+        """The last transaction before the first one that is later than this time; None if the
+        timeline does not cover the time."""
+        span = next((one for one in self.spans() if one.first_ms <= time_ms <= one.last_ms), None)
+        if span is None:
+            return None
+        zxid = span.first
+        for file in self.files:
+            if span.first < file.last <= span.last:
+                if file.last_ms > time_ms:
+                    break
+                zxid = max(zxid, file.last)
+        for segment in self.segments(zxid, span.last):
+            if segment.last_ms <= time_ms:
+                zxid = segment.last
+                continue
+            for body in segment:
+                if time_of(body) > time_ms:
+                    return zxid
+                zxid = zxid_of(body)
+        return zxid
+
+    # -- reading -------------------------------------------------------------------------------
+
+    def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
+        """The known transactions above `after` up to `upto`, each once. There is a gap where a
+        segment's `after` is above the last zxid of the one before."""
+        for file in sorted(self.files, key=lambda one: (one.after, -one.last)):
+            if file.after >= upto or after >= upto:
+                return
+            if file.last > after and (segment := self.read(file).part(after, upto)) is not None:
+                after = segment.last
+                yield segment
+
+    def unbroken(self, after: int, upto: int) -> Iterator[Segment]:
+        """All transactions above `after` up to `upto`. Raises Damaged at a gap."""
+        for segment in self.segments(after, upto):
+            if segment.after != after:
+                upto = segment.after
+                break
+            after = segment.last
+            yield segment
+        if after < upto:
+            raise Damaged(
+                f"the transactions above 0x{after:x} up to 0x{upto:x} are missing",
+                self.store.place(f"{self.name}-txns-{after:016x}-*"),
+            )
+
+    def transaction(self, zxid: int) -> bytes | None:
+        """The transaction with this zxid; None if the timeline does not have it."""
+        return next((segment[0] for segment in self.segments(zxid - 1, zxid)), None)
+
+    def read(self, file: SegmentFile) -> Segment:
+        """The segment in a file."""
+        where = self.store.place(file.name)
+        with self.store.open(file.name) as stream:
+            data = b"".join(unpacked(stream, where))
+        segment = Segment.decode(data, where)
+        if segment.file(self.name) != file:
+            raise Damaged("this file holds other transactions than its name says", where)
+        return segment
+
+    def unpack_tree(self, zxid: int, path: Path) -> bool:
+        """Write the tree of one of `bases` to a new file. False if it is not certain that it
+        belongs to this timeline. Raises OSError, too."""
+        name = next(one.name for one in reversed(self.trees) if one.zxid == zxid)
+        with self.store.open(name) as stream, path.open("xb") as file:
+            file.writelines(unpacked(stream, self.store.place(name)))
+        return True
+
+
+def timelines(store: Store) -> list[Timeline]:
+    """All timelines that have a file in a store, the one that ended first at the beginning."""
+    names = store.names()
+    known = {file.timeline for name in names if (file := parse(name)) is not None}
+    found = [Timeline(store, name, names) for name in sorted(known)]
+    return sorted(found, key=lambda one: _ended_ms(one.pieces()))
+
+
+def _ended_ms(pieces: Sequence[Span]) -> int:
+    return max((piece.last_ms for piece in pieces), default=0)
+
+
+def put_segment(store: Store, timeline: str, segment: Segment) -> SegmentFile:
+    """Write a segment into a store. Raises OperatorError."""
+    file = segment.file(timeline)
+    store.put(file.name, packed(segment.encode()))
+    return file
+
+
+def put_manifest(store: Store, timeline: str, manifest: Manifest) -> None:
+    """Write the description of a timeline into a store. Raises OperatorError."""
+    store.put(ManifestFile(timeline).name, [manifest.encode()])

@@ -1,0 +1,100 @@
+"""Which history a command means: that of a server, or a backup."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Final
+
+from zmq import ZMQError
+
+from zkd import config as configuration
+from zkd.archive.history import History
+from zkd.archive.server import ServerTimeline
+from zkd.archive.store import FolderStore, Store
+from zkd.archive.timeline import timelines
+from zkd.cli.console import ask
+from zkd.cli.files import folders_of
+from zkd.config import Config
+from zkd.errors import OperatorError
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.files import HISTORY_NAME, TREES, find_log
+
+SERVICE_CONFIG: Final = Path("/etc/zkd/zoo.cfg")
+
+
+def server_in(given: Path | None) -> Config | None:
+    """The server that CONFIG or a dataDir names; None for another folder. Without either it is the
+    one that `zkd serve` starts here or, if that has no data, the service. Raises OperatorError."""
+    if given is None:
+        config = configuration.load(None, {})
+        if not find_log(config.data_log_dir).exists() and SERVICE_CONFIG.exists():
+            return configuration.load(SERVICE_CONFIG, {})
+        return config
+    if not given.exists():
+        mend = "give the server's CONFIG, its dataDir, or the folder of a backup"
+        raise OperatorError("there is no such file or folder", str(given), mend)
+    if not given.is_dir():
+        return configuration.load(given, {})
+    with leaving_no_trace():
+        return configuration.load(None, folders_of(given)) if any(given.glob(TREES)) else None
+
+
+@contextmanager
+def opened_history(given: Path | None) -> Iterator[History]:
+    """The history of the server that `server_in` finds, or the backup in the folder. Raises
+    OperatorError."""
+    config = server_in(given)
+    if config is None:
+        assert given is not None
+        yield backup_history(FolderStore(given))
+        return
+    with server_history(config) as history:
+        yield history
+
+
+def backup_history(store: Store) -> History:
+    """The timelines in a store. Raises OperatorError if there are none."""
+    found = timelines(store)
+    if not found:
+        mend = "is it mounted? Give the folder to which `zkd backup` writes, or a server's CONFIG"
+        raise OperatorError("there is neither a backup nor the data of a server", store.where, mend)
+    return History(found, store.where)
+
+
+@contextmanager
+def server_history(config: Config) -> Iterator[History]:
+    """The timelines of a running or stopped server; the last one is a `ServerTimeline` unless the
+    log is lost. No file is made or changed. Raises OperatorError."""
+    with leaving_no_trace():
+        store = history_store(config)
+        if not find_log(config.data_log_dir).exists() and (left := timelines(store)):
+            yield History(left, store.where)
+            return
+        with closing(present_timeline(config)) as present:
+            earlier = [one for one in timelines(store) if one.name != present.name]
+            yield History([*earlier, present], store.where)
+
+
+def history_store(config: Config) -> FolderStore:
+    """The folder of a server's history."""
+    return FolderStore(config.data_dir / HISTORY_NAME)
+
+
+def present_timeline(config: Config) -> ServerTimeline:
+    """All that a server has acknowledged; of a member that cannot be asked up to 2 s less. Raises
+    OperatorError."""
+    return ServerTimeline(config.data_dir, config.data_log_dir, committed_of(config))
+
+
+def committed_of(config: Config) -> int | None:
+    """Up to where a member's log is committed; None if it is not running, does not answer, or is
+    known to run alone."""
+    if config.standalone and config.source is not None:
+        return None
+    try:
+        answers = ask(config, ("frontend",), {"parts": []})
+    except (OperatorError, OSError, ZMQError):
+        return None
+    return max(int(answer.get("applied", 0)) for answer in answers.values())
