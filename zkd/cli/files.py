@@ -67,7 +67,10 @@ def require_folders(config: Config) -> None:
 
 @contextlib.contextmanager
 def bar(quiet: bool) -> Iterator[Tell]:
-    """Progress (what, done, total) as bars on a terminal's standard error, else nowhere."""
+    """Progress (what, done, total) as bars on a terminal's standard error, else nowhere.
+
+    A total of 0 means that it is not known.
+    """
     console = Console(stderr=True)
     if quiet or not console.is_terminal:
         yield lambda what, done, total: None
@@ -77,7 +80,7 @@ def bar(quiet: bool) -> Iterator[Tell]:
 
         def tell(what: str, done: int, total: int) -> None:
             if what not in tasks:
-                tasks[what] = shown.add_task(escape(printable(what)), total=total)
-            shown.update(tasks[what], completed=done, total=total)
+                tasks[what] = shown.add_task(escape(printable(what)), total=None)
+            shown.update(tasks[what], completed=done, total=total or None)
 
         yield tell

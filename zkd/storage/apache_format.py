@@ -1,4 +1,4 @@
-"""Apache ZooKeeper's files: snapshots (read and write) and transaction logs (read).
+"""Apache ZooKeeper's files: snapshots and transaction logs, read and written.
 
 Both are streams: neither the nodes nor the records are held in memory. Snapshot: header, sessions,
 ACLs, nodes (parents first, the root as ""), then up to three sections, each closed by a seal, the
@@ -40,6 +40,7 @@ ACLS_MAX = 256 << 20
 """Bytes of all lists of ACLs: they are held in memory while the nodes are read."""
 CHUNK = 1 << 18
 END_OF_RECORD = b"B"
+LOG_HEADER_BYTES = 16
 
 _INT = Struct(">i")
 _LONG = Struct(">q")
@@ -185,8 +186,13 @@ def read_acls(source: Source) -> dict[int, bytes | None]:
     return found
 
 
-def read_nodes(source: Source, lists: Mapping[int, bytes | None]) -> Iterator[NodeRow]:
-    """(path, data, raw stat, acl), parents first; numChildren is 0 in every stat."""
+def read_nodes(
+    source: Source, lists: Mapping[int, bytes | None], unknown_acl: bytes | None = None
+) -> Iterator[NodeRow]:
+    """(path, data, raw stat, acl), parents first; numChildren is 0 in every stat.
+
+    A node whose ACL is not in `lists` gets `unknown_acl`; without that it raises FormatError.
+    """
     while True:
         path = source.text()
         if path == "/":
@@ -196,11 +202,11 @@ def read_nodes(source: Source, lists: Mapping[int, bytes | None]) -> Iterator[No
         data = source.field()
         number = source.long()
         stat = source.take(60)
-        if number not in lists:
+        if number not in lists and unknown_acl is None:
             raise source.error(f"{path or '/'} has the ACL {number}, which does not exist")
         length = len(data) if data else 0
         raw = stat[:52] + _INT.pack(length) + bytes(4) + stat[52:]
-        yield path or "/", data, raw, lists[number]
+        yield path or "/", data, raw, lists.get(number, unknown_acl)
 
 
 @dataclass(frozen=True)
@@ -218,7 +224,11 @@ class SnapshotReader:
     handed out is proven only when it has ended.
     """
 
-    def __init__(self, file: BinaryIO, name: str = "snapshot") -> None:
+    def __init__(
+        self, file: BinaryIO, name: str = "snapshot", *, unknown_acl: bytes | None = None
+    ) -> None:
+        """`unknown_acl`: as in `read_nodes`."""
+        self._unknown_acl = unknown_acl
         self._source = source = Source(file, name)
         magic, _, self.dbid = _HEADER.unpack(source.take(_HEADER.size))
         if magic != SNAPSHOT_MAGIC:
@@ -234,7 +244,7 @@ class SnapshotReader:
     def nodes(self) -> Iterator[NodeRow]:
         """(path, data, raw stat, acl), parents first, once; numChildren is 0 in every stat."""
         source = self._source
-        for node in read_nodes(source, self._acls):
+        for node in read_nodes(source, self._acls, self._unknown_acl):
             self.count += 1
             yield node
         self._seal()
@@ -390,6 +400,11 @@ class LogRecord:
     zxid: int
     body: bytes
 
+    @property
+    def end(self) -> int:
+        """The offset of the next record."""
+        return self.offset + _RECORD.size + len(self.body) + len(END_OF_RECORD)
+
 
 def read_txn_log(file: BinaryIO, name: str = "log") -> Iterator[LogRecord]:
     """The records of a transaction log.
@@ -416,3 +431,23 @@ def read_txn_log(file: BinaryIO, name: str = "log") -> Iterator[LogRecord]:
         if adler32(body) != checksum:
             raise FormatError("the checksum of a transaction is wrong", f"{name}, {offset}")
         yield LogRecord(offset, int(_LONG.unpack_from(body, 12)[0]), body)
+
+
+def has_record(content: bytes, zxid: int) -> bool:
+    """Whether a whole record of this transaction is anywhere in some bytes of a log file."""
+    wanted = _LONG.pack(zxid)
+    at = content.find(wanted, _RECORD.size + 12)
+    while at >= 0:
+        body = at - 12  # session and cxid stand before the zxid
+        checksum, size = _RECORD.unpack_from(content, body - _RECORD.size)
+        if 32 <= size <= len(content) - body and adler32(content[body : body + size]) == checksum:
+            return True
+        at = content.find(wanted, at + 1)
+    return False
+
+
+def write_txn_log(file: Writable, bodies: Iterable[bytes]) -> None:
+    """Write a log file with these transactions, without padding."""
+    file.write(_HEADER.pack(LOG_MAGIC, FILE_VERSION, 0))
+    for body in bodies:
+        file.write(_RECORD.pack(adler32(body), len(body)) + body + END_OF_RECORD)

@@ -7,14 +7,29 @@ lie beside the snapshots, unless dataLogDir is another folder.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+import shlex
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from zkd.errors import OperatorError
-from zkd.storage.apache_format import read_txn_log, zxid_of
-from zkd.storage.log import follows
+from zkd.storage.apache_format import (
+    LOG_HEADER_BYTES,
+    EndsTooEarly,
+    FormatError,
+    has_record,
+    read_txn_log,
+    zxid_of,
+)
 
 FOLDER = "version-2"
+_OTHER_MEMBER = "use the folders of another member, or a copy of this file"
+TAIL_BYTES = 16 << 20
+"""How much is examined behind the last whole record of the log."""
+
+
+class LogDamaged(OperatorError):
+    """The log has a gap or a damaged record; the transactions before it are good."""
 
 
 def newest_snapshot(folder: Path) -> Path | None:
@@ -28,12 +43,12 @@ def refuse_folders(data_dir: Path, log_dir: Path) -> None:
     for folder in (data_dir, log_dir):
         old = folder / FOLDER
         if old.is_dir() and any(old.iterdir()):
-            snapshot = newest_snapshot(data_dir) or "SNAPSHOT"
+            source = shlex.join(map(str, dict.fromkeys((data_dir, log_dir))))
             raise OperatorError(
                 "this folder has the data of Apache ZooKeeper, and none of zkd",
                 str(old),
                 "choose another dataDir; a member of an ensemble gets its data from the "
-                f"leader; for a standalone server run: zkd restore {snapshot} CONFIG",
+                f"leader; for a standalone server run: zkd import {source} --config CONFIG",
             )
 
 
@@ -45,41 +60,67 @@ def rows_above(snapshot: Path, zxid: int) -> Iterator[tuple[int, bytes]]:
     """
     if snapshot.parent.name != FOLDER:
         return
-    logs = log_files(snapshot.parent, zxid)
-    if not logs:
+    if not log_files(snapshot.parent, zxid):
         raise OperatorError(
             "the transactions that Apache ZooKeeper logged after this snapshot are not beside it",
             str(snapshot.parent),
-            f"make another folder {FOLDER} with links to this snapshot and to the files log.* of"
-            f" its dataLogDir/{FOLDER}, and restore from there; to do without them, copy the"
-            " snapshot to a folder of another name",
+            f"run `zkd import {shlex.quote(str(snapshot.parent.parent))} DATALOGDIR`; to do without"
+            " them, copy the snapshot to a folder of another name",
         )
+    yield from logged_above(snapshot.parent, zxid)
+
+
+def logged_above(
+    folder: Path, zxid: int, warn: Callable[[str], None] = lambda text: None
+) -> Iterator[tuple[int, bytes]]:
+    """(zxid, body) of the transactions above `zxid` in the log files of a folder.
+
+    `warn` is called if the last file ends with a part of a record. Raises LogDamaged.
+    """
     last = zxid
+    logs = log_files(folder, zxid)
     for path in logs:
+        end, last_in_file = LOG_HEADER_BYTES, _first(path) - 1
         with path.open("rb") as file:
-            for record in read_txn_log(file, str(path)):
-                if record.zxid <= last:
-                    continue
-                if not follows(record.zxid, last):
-                    raise OperatorError(
-                        f"the transactions between 0x{last:x} and 0x{record.zxid:x} are missing",
-                        str(path),
-                        "use a newer snapshot, or bring back the log files that were removed",
-                    )
-                last = record.zxid
-                yield last, record.body
+            try:
+                for record in read_txn_log(file, str(path)):
+                    end, last_in_file = record.end, record.zxid
+                    if record.zxid > last:
+                        _require_next(record.zxid, last, path)
+                        last = record.zxid
+                        yield last, record.body
+            except EndsTooEarly:  # the server was killed while it wrote the header
+                continue
+            except FormatError as error:
+                raise LogDamaged(error.what, error.where, _OTHER_MEMBER) from error
+            file.seek(end)
+            tail = file.read(TAIL_BYTES) if path == logs[-1] else b""
+        if tail.count(0) == len(tail):
+            continue
+        if has_record(tail, last_in_file + 2):
+            what = f"transaction 0x{last_in_file + 1:x} is damaged, and later ones follow it"
+            raise LogDamaged(what, f"{path}, byte {end}", _OTHER_MEMBER)
+        warn(f"{path} ends with a part of a transaction at byte {end}, which was left out")
+
+
+def _require_next(zxid: int, last: int, path: Path) -> None:
+    """The first transaction of an epoch has the counter 1."""
+    if zxid != last + 1 and not (zxid >> 32 > last >> 32 and zxid & 0xFFFFFFFF <= 1):
+        raise LogDamaged(
+            f"the transactions between 0x{last:x} and 0x{zxid:x} are missing",
+            str(path),
+            "use a newer snapshot, or bring back the log files that were removed",
+        )
 
 
 def log_files(folder: Path, zxid: int) -> list[Path]:
     """In their order, from the one on that may hold the transaction after `zxid`."""
-    found = sorted((_first(path), path) for path in folder.glob("log.*") if _first(path) >= 0)
+    found = sorted((_first(path), path) for path in folder.iterdir() if _first(path) >= 0)
     begun = [index for index, (first, _) in enumerate(found) if first <= zxid + 1]
     return [path for _, path in found[begun[-1] if begun else 0 :]]
 
 
 def _first(path: Path) -> int:
     """The zxid with which a log file begins, by its name; -1 if it is none."""
-    try:
-        return int(path.suffix[1:], 16)
-    except ValueError:
-        return -1
+    found = re.fullmatch(r"log\.([0-9a-f]{1,16})", path.name)
+    return int(found[1], 16) if found else -1

@@ -14,8 +14,11 @@ never away. undo.py brings it back from there.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+import shlex
+import shutil
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from enum import Enum
 from itertools import islice
@@ -31,6 +34,7 @@ from zkd.ownership import give_to_owner, make_folder
 from zkd.storage import apache_log
 from zkd.storage.agreement import MEND_LOG
 from zkd.storage.apache_format import is_snapshot, zxid_of
+from zkd.storage.apache_tree import write_tree_file
 from zkd.storage.aside import (
     REPLACED,
     Folders,
@@ -118,7 +122,7 @@ def restore(
                 "files back; otherwise give the tree-N.db in it",
             )
         newest = apache_log.newest_snapshot(snapshot) or apache_log.newest_snapshot(snapshot.parent)
-        mend = f"give the file: {newest}" if newest else "give a file in it"
+        mend = f"run: zkd import {shlex.quote(str(snapshot))}" if newest else "give a file in it"
         raise OperatorError("a snapshot is a file, this is a folder", str(snapshot), mend)
     if not snapshot.is_file():
         raise OperatorError("there is no such snapshot", str(snapshot), "see `zkd snapshot`")
@@ -129,10 +133,10 @@ def restore(
         take_new_names(log_dir)
         _refuse(data_dir, log_dir, existing)
         with explained(snapshot, "use another snapshot, of the format zkd or apache"):
-            reader = stack.enter_context(opened(snapshot, data_dir, settings.tree))
+            reader = stack.enter_context(_opened(snapshot, data_dir, settings))
         stack.enter_context(writing(data_dir))
         _check(reader.path, None, settings, progress, f"{snapshot} is damaged")
-        job = _Restore(reader, data_dir, log_dir, settings, effects_of, progress)
+        job = Restore(reader, data_dir, log_dir, settings, effects_of, progress)
         if existing is ExistingData.KEEP_LOG:
             replayed = job.onto_log()
         else:
@@ -148,6 +152,30 @@ def restore(
         zxid = snapshot_zxid
     nodes = job.node_count if nodes is None else nodes
     return Restored(snapshot_zxid, zxid, nodes, replayed, job.moved, refusal)
+
+
+@contextmanager
+def _opened(snapshot: Path, data_dir: Path, settings: StorageSettings) -> Iterator[TreeReader]:
+    """A snapshot to read from. One in Apache ZooKeeper's folder is at the zxid in its name, where
+    it was begun: the log has to be applied from there, not from the zxid at its end."""
+    in_folder = snapshot.parent.name == apache_log.FOLDER and zxid_of(snapshot.name) >= 0
+    if not (in_folder and is_snapshot(snapshot)):
+        with opened(snapshot, data_dir, settings.tree) as reader:
+            yield reader
+        return
+    with scratch_folder(data_dir) as scratch:
+        path = write_tree_file(snapshot, scratch, settings.tree, log_is_complete=False)
+        with closing(TreeReader(path)) as reader:
+            yield reader
+
+
+@contextmanager
+def scratch_folder(data_dir: Path) -> Iterator[Path]:
+    """A temporary folder in a locked dataDir. Those of killed processes are removed first."""
+    for left in data_dir.glob("snapshot-*.tmp"):
+        shutil.rmtree(left, ignore_errors=True)
+    with tempfile.TemporaryDirectory(prefix="snapshot-", suffix=".tmp", dir=data_dir) as folder:
+        yield Path(folder)
 
 
 def opened_once(
@@ -260,7 +288,7 @@ def _check(
         raise OperatorError(f"{text}: {findings}", str(path), "use another snapshot")
 
 
-class _Restore:
+class Restore:
     """The folders are locked, the snapshot is sound."""
 
     def __init__(
@@ -280,6 +308,8 @@ class _Restore:
         self.folders = Folders(data_dir, log_dir)
         self.moved: tuple[Path, ...] = ()
         self.node_count = reader.node_count
+        self.epochs = (0, 0)
+        """The accepted and the current epoch of a new log."""
 
     def _write_tree(self, number: int, tree_id: bytes) -> Path:
         writer = GenerationWriter(self.data_dir, number, tree_id, self.settings.tree)
@@ -292,9 +322,17 @@ class _Restore:
 
     # -- a new log -----------------------------------------------------------------------------
 
-    def anew(self, rows: Iterable[tuple[int, bytes]], *, fuzzy: bool) -> int:
+    def anew(
+        self,
+        rows: Iterable[tuple[int, bytes]],
+        *,
+        fuzzy: bool,
+        epochs: tuple[int, int] = (0, 0),
+        verify: Callable[[Path, Path], None] = lambda tree, log: None,
+    ) -> int:
         """REPLACE, or into folders without data. `rows`: the log above the snapshot; their number.
-        `fuzzy`: the snapshot may hold changes of these rows.
+        `fuzzy`: the snapshot may hold changes of these rows. `epochs`: the least accepted and
+        current one. `verify` gets the new tree and log, and raises if they must not become valid.
 
         The next start brings them into the tree, as after a crash."""
         old = [int(match[1]) for p in self.data_dir.iterdir() if (match := TREE_FILE.match(p.name))]
@@ -302,11 +340,12 @@ class _Restore:
         fresh = self.log_dir / NEW_LOG
         remove_tree(fresh)
         try:
-            tree_id, count, end = self._write_log(fresh, number, iter(rows))
+            tree_id, count, end = self._write_log(fresh, number, iter(rows), epochs)
             path = self._write_tree(number, tree_id)
             _check(path, tree_id, self.settings, self.progress, "the written data is damaged")
             if count and fuzzy:
                 self._let_be_fuzzy(path, end)
+            verify(path, fresh)
             old_files = [p for p in self._all_files() if not p.name.startswith(path.name)]
             later = later_snapshots(self.data_dir, self.reader.zxid)
             self._put_aside([*old_files, *later], Move(fresh, self.log_dir / LOG_NAME, aside=False))
@@ -333,14 +372,14 @@ class _Restore:
         return list(dict.fromkeys(files_of(self.log_dir) + files_of(self.data_dir)))
 
     def _write_log(
-        self, path: Path, number: int, rows: Iterator[tuple[int, bytes]]
+        self, path: Path, number: int, rows: Iterator[tuple[int, bytes]], least: tuple[int, int]
     ) -> tuple[bytes, int, int]:
         """A log of `rows`, that goes on above the snapshot: its id, their number, its end."""
         claims, _ = read_mark(self.log_dir / MARK_NAME)
         epoch = self.reader.zxid >> 32
-        epochs = (epoch, epoch)
+        epochs = (max(epoch, least[0]), max(epoch, least[1]))
         if claims is not None:
-            epochs = (max(epoch, claims.accepted_epoch), max(epoch, claims.current_epoch))
+            epochs = (max(epochs[0], claims.accepted_epoch), max(epochs[1], claims.current_epoch))
         log = LogWriter(path, cache_bytes=self.settings.log_cache_bytes)
         try:
             log.replace(number, self.reader.zxid, epochs)
@@ -354,6 +393,7 @@ class _Restore:
         finally:
             log.close()
         sync_file(path)
+        self.epochs = (log.meta.accepted_epoch, log.meta.current_epoch)
         return log.meta.id, count, log.end
 
     # -- the server's own log ------------------------------------------------------------------
