@@ -60,6 +60,7 @@ TABLE = {
     "restore": Entry("zkd.cli.restore", "restore", "Restore a server's data from a snapshot."),
     "import": Entry("zkd.cli.apache_import", "import_", "Take over the data of Apache ZooKeeper."),
     "export": Entry("zkd.cli.apache_export", "export", "Write data for Apache ZooKeeper."),
+    "purge": Entry("zkd.cli.purge", "purge", "Remove old snapshots."),
     "check": Entry("zkd.cli.check", "check", "Check a server's files and report faults."),
     "doctor": Entry("zkd.cli.doctor", "doctor", "Look for faults of running servers."),
     "tls": Entry("zkd.cli.tls", "tls", "Create and check certificates."),

@@ -223,9 +223,21 @@ def purge(
     """Remove old snapshots from dataDir/snapshots, those of each format by themselves, as the
     configuration says. `forms`: all that plugins know, if it is None. `taken`: stays in any case;
     beside those of an earlier server it may have the lowest zxid."""
+    old = old_snapshots(config, forms) if config.purge else []
+    gone = tuple(path for path in old if path != taken)
+    for path in gone:
+        path.unlink(missing_ok=True)
+        by_hand_mark(path).unlink(missing_ok=True)
+    return gone
+
+
+def old_snapshots(
+    config: Config, forms: Iterable[SnapshotFormat] | None = None, count: int | None = None
+) -> list[Path]:
+    """The snapshots that `purge` removes; with `count`, all but so many of each format."""
     folder = config.data_dir / FOLDER
-    if not config.purge or not folder.is_dir():
-        return ()
+    if not folder.is_dir():
+        return []
     if forms is None:
         plugins = loader.load(config.raw, "snapshot")
         forms = {one.item.name: one.item for one in plugins.snapshots}.values()
@@ -241,12 +253,9 @@ def purge(
         by_hand_s=config.snapshot_keep_manual / 1000,
         room=room / max(1, sum(map(bool, there.values()))),
     )
-    old = [one.path for found in there.values() for one in superfluous(found, rule)]
-    gone = tuple(path for path in old if path != taken)
-    for path in gone:
-        path.unlink(missing_ok=True)
-        by_hand_mark(path).unlink(missing_ok=True)
-    return gone
+    if count is not None:
+        rule = RetentionRule(count, hourly=0, daily=0, weekly=0, by_hand_s=0, room=rule.room)
+    return [one.path for found in there.values() for one in superfluous(found, rule)]
 
 
 def _whole(folder: Path, form: SnapshotFormat) -> list[KeptSnapshot]:

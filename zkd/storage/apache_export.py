@@ -36,8 +36,6 @@ MAXBUFFER: Final = 0xFFFFF
 RECORD_BYTES: Final = 1 << 16
 """Room for the path and the ACL beside the data of a znode."""
 
-failpoints.register({"export.written": "the folders of an export are whole, and not renamed"})
-
 
 @dataclass(frozen=True, slots=True)
 class ExportSource:

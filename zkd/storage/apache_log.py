@@ -115,7 +115,8 @@ def _require_next(zxid: int, last: int, path: Path) -> None:
 
 def log_files(folder: Path, zxid: int) -> list[Path]:
     """In their order, from the one on that may hold the transaction after `zxid`."""
-    found = sorted((_first(path), path) for path in folder.iterdir() if _first(path) >= 0)
+    paths = folder.iterdir() if folder.is_dir() else ()  # glob would hide a PermissionError
+    found = sorted((_first(path), path) for path in paths if _first(path) >= 0)
     begun = [index for index, (first, _) in enumerate(found) if first <= zxid + 1]
     return [path for _, path in found[begun[-1] if begun else 0 :]]
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd.storage.apache_format import SnapshotReader, open_snapshot, zxid_of
+from zkd.storage.apache_log import logged_above
 from zkd.storage.generation import GenerationWriter, NodeRow
 from zkd.storage.schema import FRESH_NODES, split
 from zkd.tree import acl as acls
@@ -25,6 +26,19 @@ _COUNT: Final = (
     "SELECT count(*), total(length(data)) FROM node WHERE parent = ?1"
     " OR (parent > ?1 || '/' AND parent < ?1 || '0') OR (parent = ?2 AND name = ?3)"
 )
+
+
+def log_reaches(snapshot: Path) -> bool:
+    """Whether the log beside a snapshot reaches its youngest znode. Raises OperatorError."""
+    zxid = zxid_of(snapshot.name)
+    end = max((logged for logged, _ in logged_above(snapshot.parent, zxid)), default=zxid)
+    with open_snapshot(snapshot) as file:
+        nodes = SnapshotReader(file, str(snapshot), unknown_acl=UNKNOWN_ACL).nodes()
+        return all(_czxid(node) <= end for node in nodes)
+
+
+def _czxid(node: NodeRow) -> int:
+    return int.from_bytes(node[2][:8])
 
 
 def write_tree_file(
@@ -52,7 +66,7 @@ def write_tree_file(
                 reader = SnapshotReader(file, str(snapshot), unknown_acl=UNKNOWN_ACL)
                 nodes = watched(reader.nodes())
                 if log_is_complete:
-                    nodes = (node for node in nodes if int.from_bytes(node[2][:8]) <= zxid)
+                    nodes = (node for node in nodes if _czxid(node) <= zxid)
                 _write_nodes(writer, nodes)
                 writer.sessions(reader.sessions.items())
         writer.sessions(more_sessions)

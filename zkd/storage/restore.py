@@ -34,7 +34,7 @@ from zkd.ownership import give_to_owner, make_folder
 from zkd.storage import apache_log
 from zkd.storage.agreement import MEND_LOG
 from zkd.storage.apache_format import is_snapshot, zxid_of
-from zkd.storage.apache_tree import write_tree_file
+from zkd.storage.apache_tree import log_reaches, write_tree_file
 from zkd.storage.aside import (
     REPLACED,
     Folders,
@@ -122,7 +122,9 @@ def restore(
                 "files back; otherwise give the tree-N.db in it",
             )
         newest = apache_log.newest_snapshot(snapshot) or apache_log.newest_snapshot(snapshot.parent)
-        mend = f"run: zkd import {shlex.quote(str(snapshot))}" if newest else "give a file in it"
+        mend = "give a file in it"
+        if newest:
+            mend = f"run `zkd import {shlex.quote(str(snapshot))}`, or give the file: {newest}"
         raise OperatorError("a snapshot is a file, this is a folder", str(snapshot), mend)
     if not snapshot.is_file():
         raise OperatorError("there is no such snapshot", str(snapshot), "see `zkd snapshot`")
@@ -164,7 +166,8 @@ def _opened(snapshot: Path, data_dir: Path, settings: StorageSettings) -> Iterat
             yield reader
         return
     with scratch_folder(data_dir) as scratch:
-        path = write_tree_file(snapshot, scratch, settings.tree, log_is_complete=False)
+        complete = log_reaches(snapshot)
+        path = write_tree_file(snapshot, scratch, settings.tree, log_is_complete=complete)
         with closing(TreeReader(path)) as reader:
             yield reader
 

@@ -164,6 +164,9 @@ def _objects(file: Iterable[bytes], name: str) -> Iterator[tuple[int, dict[str, 
         except UnicodeDecodeError:
             raise _fault("this line is not text in UTF-8", name, number) from None
         except (ValueError, RecursionError) as error:
+            if number == 1 and line.strip() == b"[":
+                what, mend = "the file is a JSON array", "for Consul's keys give --format consul"
+                raise OperatorError(what, f"{name}, line 1", mend) from None
             raise _fault(f"this line is not a JSON object: {error}", name, number) from None
         if not isinstance(fields, dict):
             raise _fault("this line is not a JSON object", name, number)
@@ -174,7 +177,8 @@ def _check_first(fields: dict[str, Any], where: str) -> None:
     version = fields.get("zkd_subtree")
     if version is None:
         what = "the first line does not say that this is a subtree"
-        raise OperatorError(what, where, "give a file of `zkd subtree export`")
+        mend = "give a file of `zkd subtree export`, or name its format with --format"
+        raise OperatorError(what, where, mend)
     if version != VERSION:
         what = f"the file has the format version {version!r}, this zkd reads {VERSION}"
         raise OperatorError(what, where, "use the version of zkd that has written it, or a later")

@@ -7,7 +7,7 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
@@ -17,10 +17,12 @@ import click
 from zkd import rights
 from zkd.cli.files import bar
 from zkd.cli.subtree.access import as_a_client, checked, connected, longest_request
+from zkd.cli.subtree.offline import OFFLINE, files_named, stored_subtree, znode_of
 from zkd.errors import OperatorError
 from zkd.escape import printable
 
 if TYPE_CHECKING:
+    from zkd.cli.subtree.lines import Znode
     from zkd.cli.subtree.writing import Writer
     from zkd.cli.zkclient import Client
 
@@ -42,57 +44,65 @@ def subtree() -> None:
 @subtree.command(name="export", context_settings=_HELP)
 @click.argument("path")
 @as_a_client
+@OFFLINE
 @click.option(
     "--output", type=click.Path(path_type=Path, dir_okay=False), metavar="FILE",
     help="Write to a new FILE, which gets its name when it is complete.",
 )  # fmt: skip
-def export_(path: str, output: Path | None, **options: Any) -> None:
+def export_(path: str, files: Path | None, output: Path | None, **options: Any) -> None:
     """Write the znode PATH and all below it to standard output, a JSON object a line.
 
     Clients go on writing meanwhile: each znode is as it was when it was read. Exit status 1 if some
     znodes are not readable for this session; they are named and left out.
+
+    Only an export from files, with --from, shows which znodes are containers or have a TTL.
     """
+    from zkd.cli.subtree import lines
+    from zkd.cli.subtree.reading import subtree as znodes_of
+
     path = checked(path)
     if output is not None and output.exists():
         raise OperatorError("the file exists already", str(output), "choose another name")
     if output is not None and not output.parent.is_dir():
         raise OperatorError("there is no such folder", str(output.parent), "create it first")
+    files = files_named(files, options)
     refused: list[str] = []
-    with (
-        rights.private(),
-        connected(options) as client,
-        _new_file(output) as file,
-        bar(output is None and sys.stdout.isatty()) as progress,
-    ):
-        total = _number_below(client, path) if sys.stderr.isatty() else 0
-        count = _export(client, path, file, refused, lambda n: progress("znodes", n, total))
+    with rights.private(), ExitStack() as stack:
+        if files is None:
+            client = stack.enter_context(connected(options))
+            client.sync(path)
+            zxid, total = (
+                client.last_zxid,
+                _number_below(client, path) if sys.stderr.isatty() else 0,
+            )
+            znodes = (found.relative_to(path) for found in znodes_of(client, path, refused))
+        else:
+            (zxid, nodes), total = stack.enter_context(stored_subtree(files, path)), 0
+            znodes = (znode_of(node, path) for node in nodes)
+        file = stack.enter_context(_new_file(output))
+        progress = stack.enter_context(bar(output is None and sys.stdout.isatty()))
+        count = _export(znodes, path, zxid, file, lambda n: progress("znodes", n, total))
+        file.write(f"{lines.last_line(count, len(refused))}\n".encode())
     if output is not None:
         click.echo(f"wrote {count} znodes to {output}")
     tell_refused(refused)
 
 
 def _export(
-    client: Client,
-    path: str,
-    file: IO[bytes],
-    refused: list[str],
-    progress: Callable[[int], None],
+    znodes: Iterable[Znode], path: str, zxid: int, file: IO[bytes], progress: Callable[[int], None]
 ) -> int:
-    """Write the lines of a subtree; the number of its znodes. Raises ZkError."""
+    """Write the first line and those of the znodes; their number. Raises ZkError."""
     from zkd.cli.subtree import lines
-    from zkd.cli.subtree.reading import subtree as znodes_of
 
-    client.sync(path)
     now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     count = 0
-    for found in znodes_of(client, path, refused):
+    for znode in znodes:
         if not count:
-            file.write(f"{lines.first_line(path, now, client.last_zxid)}\n".encode())
-        file.write(f"{lines.line_of(found.relative_to(path))}\n".encode())
+            file.write(f"{lines.first_line(path, now, zxid)}\n".encode())
+        file.write(f"{lines.line_of(znode)}\n".encode())
         count += 1
         if not count % _TOLD_EVERY:
             progress(count)
-    file.write(f"{lines.last_line(count, len(refused))}\n".encode())
     return count
 
 
@@ -141,6 +151,11 @@ def tell_refused(refused: list[str]) -> None:
 )
 @as_a_client
 @click.option("--to", "top", metavar="PATH", help="Where to create it. [default: where it was]")
+@click.option(
+    "--format", "form", type=click.Choice(["zkd", "etcd", "consul"], case_sensitive=False),
+    default="zkd", show_default=True,
+    help="etcd: FILE is of `etcdctl get --prefix -w json`. consul: of `consul kv export`.",
+)  # fmt: skip
 @click.option("--plan", is_flag=True, help="Show what would be done; change nothing.")
 @click.option("--replace", is_flag=True, help="Set data and ACL of znodes that exist and differ.")
 @click.option(
@@ -156,6 +171,7 @@ def tell_refused(refused: list[str]) -> None:
 def import_(
     file: Path,
     top: str | None,
+    form: str,
     plan: bool,
     replace: bool,
     delete: bool,
@@ -170,7 +186,7 @@ def import_(
     Nothing is written before the whole file was read and found complete. Znodes that exist are left
     alone without --replace. After an interruption run the same command again.
     """
-    from zkd.cli.subtree import lines
+    from zkd.cli.subtree import key_values, lines
     from zkd.cli.subtree.writing import Writer
 
     if delete and not (plan or yes):
@@ -179,8 +195,16 @@ def import_(
     name = "standard input" if str(file) == "-" else str(file)
     with ExitStack() as stack:
         source = stack.enter_context(_opened(file))
-        known, top = _examined(source, name, checked(top) if top else None, limit, delete)
-        source.seek(0)
+        znodes: Iterable[Znode]
+        implied: set[str] = set()
+        if form == "zkd":
+            known, top = _examined(source, name, checked(top) if top else None, limit, delete)
+            source.seek(0)
+            znodes = (znode for _, znode in lines.read(source, name))
+        else:
+            keys, top = key_values.parse(source.read(), form, name), checked(top or "/")
+            znodes, implied = keys.znodes, keys.implied
+            known = _examined_keys(znodes, name, top, limit)
         client = stack.enter_context(connected(options))
         require_parent(client, top)
         progress = stack.enter_context(bar(as_json or plan))
@@ -190,9 +214,15 @@ def import_(
                 click.echo(f"{what} {printable(path)}")
 
         writer = Writer(
-            client, top, replace=replace, plan=plan, ephemerals=ephemerals != "skip", tell=tell
+            client,
+            top,
+            replace=replace,
+            plan=plan,
+            ephemerals=ephemerals != "skip",
+            tell=tell,
+            keep_acls=form != "zkd",
+            keep_data=implied,
         )
-        znodes = (znode for _, znode in lines.read(source, name))
         writer.write(znodes, lambda done: progress("znodes", done, len(known)))
         if delete:
             writer.delete_others(known.__contains__)
@@ -205,7 +235,6 @@ def _examined(
     """The paths in a file, and where its top is to be. Raises OperatorError for all that keeps the
     file from being written whole, and if `delete` would remove what the export could not read."""
     from zkd.cli.subtree import lines
-    from zkd.cli.subtree.writing import request_bytes
 
     top = to or checked(lines.top_of(source, name))
     source.seek(0)
@@ -223,13 +252,7 @@ def _examined(
             fault = f"the parent of {printable(znode.path)} is ephemeral and cannot have children"
         if fault:
             raise OperatorError(fault, f"{name}, line {number}", "correct the line")
-        size = request_bytes(znode.below(top), znode)
-        if size > limit:
-            raise OperatorError(
-                f"this znode needs a request of {size} bytes; the servers take {limit}",
-                f"{name}, line {number}",
-                "raise jute.maxbuffer on all servers, and give it with --max-request",
-            )
+        _require_size(znode, top, limit, f"{name}, line {number}")
         known.add(znode.path)
         if znode.kind == lines.EPHEMERAL:
             childless.add(znode.path)
@@ -241,6 +264,32 @@ def _examined(
             "export the subtree as a user who may read all of it, or omit --delete",
         )
     return known, top
+
+
+def _examined_keys(znodes: Iterable[Znode], name: str, top: str, limit: int) -> set[str]:
+    """The paths of znodes that were keys. Raises OperatorError if one cannot be written."""
+    known = set()
+    for znode in znodes:
+        where = f"{name}, key {znode.path!r}"
+        if top == "/" and znode.path == "zookeeper":
+            mend = "import the keys below another path, with --to"
+            raise OperatorError("/zookeeper belongs to the servers", where, mend)
+        _require_size(znode, top, limit, where)
+        known.add(znode.path)
+    return known
+
+
+def _require_size(znode: Znode, top: str, limit: int, where: str) -> None:
+    """Raises OperatorError if the request that creates a znode has more than `limit` bytes."""
+    from zkd.cli.subtree.writing import request_bytes
+
+    size = request_bytes(znode.below(top), znode)
+    if size > limit:
+        raise OperatorError(
+            f"this znode needs a request of {size} bytes; the servers take {limit}",
+            where,
+            "raise jute.maxbuffer on all servers, and give it with --max-request",
+        )
 
 
 @contextmanager

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
+from itertools import groupby
+from pathlib import Path
 from typing import Any
 
 import click
 
 from zkd.cli.files import bar
 from zkd.cli.subtree.access import as_a_client, checked, connected, longest_request
+from zkd.cli.subtree.offline import OFFLINE, files_named, stored_subtree
 from zkd.cli.subtree.transfer import tell_refused
+from zkd.storage.check import Progress
 
 LISTING_BYTES = 16 + 4 + 68
 """The answer to getChildren2 without names: a header, their number and the stat."""
@@ -44,7 +48,7 @@ class Usages:
             row.znodes += 1
             row.bytes += size
 
-    def listed(self, path: str, names: list[str]) -> None:
+    def listed(self, path: str, names: Iterable[str]) -> None:
         """Note how long the answer is that lists these children."""
         size = LISTING_BYTES + sum(NAME_BYTES + len(name.encode()) for name in names)
         for row in self._rows_of(path):
@@ -76,32 +80,32 @@ class Usages:
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("path", default="/", metavar="[PATH]")
 @as_a_client
+@OFFLINE
 @click.option(
     "--depth", type=click.IntRange(min=0), default=1, show_default=True,
     help="Show the paths so many levels below PATH.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-def du(path: str, depth: int, as_json: bool, **options: Any) -> None:
+def du(path: str, files: Path | None, depth: int, as_json: bool, **options: Any) -> None:
     """Show the number of znodes and the bytes of data at and below PATH and each of its children.
 
     The largest are first. `Listing` is the longest answer that lists the children of one znode
     there, as a share of jute.maxbuffer: clients whose jute.maxbuffer is shorter cannot read it.
 
-    The command reads all data in the subtree.
+    The command reads all data in the subtree. With --from it needs no running server.
     """
-    from zkd.cli.subtree.reading import subtree
+    from zkd.cli.zkclient import REQUEST_MAX
 
     path = checked(path)
-    limit = longest_request(options)
-    refused: list[str] = []
+    files = files_named(files, options)
+    limit = longest_request(options) if files is None else REQUEST_MAX
     usages = Usages(path, depth)
-    with connected(options) as client, bar(as_json) as progress:
-        total = client.get(path)[1].numChildren and client.descendants_count(path) + 1
-        found = subtree(client, path, refused, acl=False, listed=usages.listed)
-        for done, znode in enumerate(found, 1):
-            usages.add(znode.path, len(znode.data or b""))
-            if not done % 1000:
-                progress("znodes", done, total)
+    refused: list[str] = []
+    with bar(as_json) as progress:
+        if files is None:
+            _count_served(usages, path, options, refused, progress)
+        else:
+            _count_stored(usages, path, files, progress)
     rows = usages.sorted()
     if as_json:
         click.echo(
@@ -113,3 +117,34 @@ def du(path: str, depth: int, as_json: bool, **options: Any) -> None:
         cells = ((r.znodes, r.bytes, f"{r.listing / limit:.0%}", r.path) for r in rows)
         show(("Znodes", "Bytes", "Listing", "Path"), cells)
     tell_refused(refused)
+
+
+def _count_served(
+    usages: Usages, top: str, options: dict[str, Any], refused: list[str], progress: Progress
+) -> None:
+    from zkd.cli.subtree.reading import subtree
+
+    with connected(options) as client:
+        total = client.get(top)[1].numChildren and client.descendants_count(top) + 1
+        found = subtree(client, top, refused, acl=False, listed=usages.listed)
+        for done, znode in enumerate(found, 1):
+            usages.add(znode.path, len(znode.data or b""))
+            if not done % 1000:
+                progress("znodes", done, total)
+
+
+def _count_stored(usages: Usages, top: str, files: Path, progress: Progress) -> None:
+    def children(paths: Iterable[tuple[str, int]]) -> Iterator[tuple[str, str]]:
+        """Count each znode; the parent and the name of those below the top."""
+        for done, (path, size) in enumerate(paths, 1):
+            usages.add(path, size)
+            if not done % 1000:
+                progress("znodes", done, 0)
+            if path != top:
+                parent, _, name = path.rpartition("/")
+                yield parent or "/", name
+
+    with stored_subtree(files, top) as (_, nodes):
+        found = children((node.path, len(node.data or b"")) for node in nodes)
+        for parent, siblings in groupby(found, key=lambda child: child[0]):
+            usages.listed(parent, (name for _, name in siblings))

@@ -6,7 +6,7 @@ another client came between, is compared again and the rest is written.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass
 
 from zkd.cli import zkrequests as rq
@@ -17,6 +17,7 @@ from zkd.errors import OperatorError
 from zkd.escape import printable
 
 NODE_EXISTS = -110
+UNIMPLEMENTED = -6
 RUNTIME_INCONSISTENCY = -2
 """The code of the parts of a multi that would have been done if another had not failed."""
 BATCH = 500
@@ -67,8 +68,13 @@ class Writer:
         plan: bool = False,
         ephemerals: bool = False,
         tell: Tell = lambda what, path: None,
+        keep_acls: bool = False,
+        keep_data: Container[str] = (),
     ) -> None:
-        """`ephemerals`: write ephemeral znodes as persistent ones, do not skip them."""
+        """`ephemerals`: write ephemeral znodes as persistent ones, do not skip them. `replace`
+        changes no ACL with `keep_acls`, and no data at the relative paths in `keep_data`."""
+        self.keep_acls = keep_acls
+        self.keep_data = keep_data
         self.client = client
         self.top = top
         self.replace = replace
@@ -110,6 +116,10 @@ class Writer:
                 self._do(znodes, there)
                 return
             except ZkError as error:
+                if error.code == UNIMPLEMENTED and any(z.kind == TTL for z in znodes.values()):
+                    mend = "set extendedTypesEnabled=true on all servers, and run this again"
+                    what = "the servers do not allow TTL znodes"
+                    raise OperatorError(what, error.path or self.top, mend) from None
                 lost = error.code in LOST
                 if not left or not (lost or error.code in (NODE_EXISTS, NO_NODE)):
                     raise
@@ -130,7 +140,10 @@ class Writer:
             for path, found in zip(paths, read(self.client, paths, acl=True), strict=True):
                 if isinstance(found, Found):
                     new = znodes[path]
-                    there[path] = (found.data != new.data, found.acl != new.acl)
+                    there[path] = (
+                        found.data != new.data and new.path not in self.keep_data,
+                        found.acl != new.acl and not self.keep_acls,
+                    )
                 elif found.code == NO_NODE:
                     del there[path]
                 else:

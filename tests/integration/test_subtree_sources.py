@@ -1,0 +1,97 @@
+"""`zkd subtree` and `zkd du` with a server's files and with keys of Consul; `zkd purge`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.security import make_acl
+
+from tests.harness.servers import Server, Zkd, running
+from tests.harness.trees import furnish
+from tests.integration.conftest import RunZkd
+from zkd.testing import server as zkd_server
+
+LOGIN = ("-a", "digest:reader:secret")
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[Server]:
+    with running(Zkd, {"extendedTypesEnabled": "true", "frontends": "1"}) as one:
+        furnish(one.address, "/app")
+        yield one
+
+
+def test_containers_and_ttls_are_carried_from_files(
+    server: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    file = tmp_path / "app.jsonl"
+    assert run_zkd("subtree", "export", "/app", "--from", server.config, "--output", file)[0] == 0
+    lines = file.read_text().splitlines()[1:]
+    kinds = {one["path"]: (one["kind"], one.get("ttl_ms")) for one in map(json.loads, lines[:-1])}
+    assert (kinds["container"], kinds["ttl"]) == (("container", None), ("ttl", 3_600_000))
+    assert run_zkd("subtree", "import", file, server.hosts, "--to", "/copy", *LOGIN)[0] == 0
+    again = run_zkd("subtree", "export", "/copy", server.folder / "data")[1]
+    assert again.splitlines()[1:] == lines
+    status, printed = run_zkd("subtree", "export", "/none", "--from", server.config)
+    assert (status, printed.splitlines()[0]) == (2, "zkd: there is no such znode")
+    with zkd_server() as without_ttls:
+        status, printed = run_zkd("subtree", "import", file, without_ttls.hosts, *LOGIN)
+    assert (status, "extendedTypesEnabled=true" in printed) == (2, True)
+
+
+@pytest.mark.parametrize("top", ["/", "/app"])
+def test_usage_from_files_is_that_of_the_server(
+    server: Server, run_zkd: RunZkd, tmp_path: Path, top: str
+) -> None:
+    file = tmp_path / "snapshot"
+    assert run_zkd("snapshot", server.config, "--format", "apache", "--output", file)[0] == 0
+    served = run_zkd("du", top, server.hosts, "--depth", "2", "--json", *LOGIN)
+    assert served[0] == 0
+    for files in ([file], ["--from", server.folder / "data"]):
+        assert run_zkd("du", top, *files, "--depth", "2", "--json") == served
+
+
+def test_keys_of_consul_replace_only_their_own_data(
+    server: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    file = tmp_path / "kv.json"
+    file.write_text(json.dumps([{"key": key, "value": "dg=="} for key in ("a", "b/c")], indent=1))
+    client = KazooClient(server.hosts)
+    client.start()
+    try:
+        acl = [make_acl("ip", "127.0.0.1", all=True)]
+        client.create("/kv", b"mine", acl=acl)
+        client.create("/kv/a", b"old", acl=acl)
+        command = ("subtree", "import", file, server.hosts, "--to", "/kv", "--replace")
+        assert "--format consul" in run_zkd(*command)[1]
+        assert run_zkd(*command, "--format", "consul") == (
+            0,
+            "2 created, 1 changed, 0 deleted, 1 left alone\n",
+        )
+        assert [client.get(path)[0] for path in ("/kv", "/kv/a", "/kv/b/c")] == [
+            b"mine",
+            b"v",
+            b"v",
+        ]
+        assert client.get_acls("/kv/a")[0] == acl
+    finally:
+        client.stop()
+        client.close()
+
+
+def test_purge(server: Server, run_zkd: RunZkd) -> None:
+    taken = []
+    for number in range(5):
+        assert run_zkd("shell", "-s", server.hosts, "create", f"/purge-{number}")[0] == 0
+        taken.append(Path(json.loads(run_zkd("snapshot", server.config, "--json")[1])["path"]))
+    assert run_zkd("purge", server.config) == (0, "0 snapshots removed, 0 bytes\n")
+    taken[1].with_name(f".{taken[1].name}.by-hand").unlink()
+    assert json.loads(run_zkd("purge", server.config, "--json")[1])["removed"] == [str(taken[1])]
+    assert "2 snapshots would be removed" in run_zkd("purge", server.config, "-n2", "--plan")[1]
+    assert taken[0].exists()
+    assert run_zkd("purge", server.config, "--count", "2")[0] == 0
+    assert sorted(taken[0].parent.glob("snapshot.*")) == sorted(taken[3:])
