@@ -25,7 +25,7 @@ PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constr
 
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 
-.PHONY: run test compile check docs bench chaos simulation large crowds ensembles runbooks differential configurations kazoo fuzz installs system setup clean
+.PHONY: run test compile check docs bench chaos simulation large crowds apache-folders ensembles runbooks differential configurations kazoo fuzz installs system setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -72,6 +72,10 @@ large: $(VENV)/.dev $(VENV)/.compiled
 # 10,000 clients that come back at once, and a million watches.
 crowds: $(VENV)/.dev $(VENV)/.compiled
 	$(BIN)/python -m pytest -m slow -s tests/integration/test_many_clients.py
+
+# zkd import and export with Apache ZooKeeper 3.8, and with 3.9.5 after `python -m tests.conformance.jars`.
+apache-folders: $(VENV)/.dev $(VENV)/.compiled system
+	$(BIN)/python -m pytest -m 'slow or not slow' -s tests/integration/test_apache_folders.py
 
 # Ensembles of zkd and Apache ZooKeeper in every role, every way back, over broken networks.
 ensembles: $(VENV)/.dev $(VENV)/.compiled system

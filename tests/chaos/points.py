@@ -25,7 +25,7 @@ from zkd import failpoints
 
 NOT_REACHED = (
     "log.epoch", "log.truncate", "log.truncated", "generation.", "snapshot.", "tree.checkpoint",
-    "member.", "format.", "migration.", "names.",
+    "member.", "format.", "migration.", "names.", "export.",
 )  # fmt: skip
 """Points that only an ensemble, a restore, a snapshot, an older folder or many megabytes of changes
 pass; the storage's own tests kill there."""

@@ -194,6 +194,12 @@ def test_an_ensemble_there_and_back(kind: str, run_zkd: RunZkd, tmp_path: Path) 
         done = report(run_zkd, "import", source.folder / "data", "--config", target.config)
         assert (done["myid"], done["digest_equal"]) == (number, True)
         assert done["current_epoch"] >= 2
+    # A member that has not started has its snapshot's tree, and the rest in its log.
+    alone = KINDS[kind](tmp_path / "alone", SETTINGS)
+    exported = report(run_zkd, "export", alone.folder / "data", "--config", zkd[2].config)
+    assert (exported["zxid"], exported["transactions"]) == (done["zxid"], done["transactions"])
+    with started(alone):
+        assert len(tree_with_session(alone, session)) == done["nodes"]
     with started(*zkd):
         with wire.Client(zkd[0].port) as client:
             client.ask(wire.CREATE, wire.create("/by-zkd", b"", wire.OPEN, 0))

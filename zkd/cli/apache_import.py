@@ -13,7 +13,7 @@ import click
 from zkd import rights
 from zkd.cli.files import bar, server_of
 from zkd.cli.init import folders
-from zkd.config import Config
+from zkd.config import Config, ConfigError
 from zkd.config.derived import storage_settings
 from zkd.errors import OperatorError
 from zkd.escape import printable
@@ -71,11 +71,15 @@ def import_(
     _require_folders(source, source_log)
     found = ApacheFolders.find(source, source_log)
     my_id = found.my_id()
-    if config is not None and data is None:  # a member's configuration is not valid without myid
-        targets = folders(config)
+    try:
+        server = server_of(config, data, log_dir)
+    except ConfigError:
+        if config is None or my_id is None:
+            raise
+        targets = folders(config)  # raises again unless the fault is about the file myid
         require_apart(found, *targets)
         _keep_my_id(targets[0], my_id)
-    server = server_of(config, data, log_dir)
+        server = server_of(config, data, log_dir)
     settings = storage_settings(server)
 
     def tree_after(

@@ -22,6 +22,7 @@ from zkd.storage.apache_source import ACCEPT_END, SourceState, apply_log, counte
 from zkd.storage.apache_tree import write_tree_file
 from zkd.storage.aside import Folders, take_back
 from zkd.storage.check import Progress
+from zkd.storage.files import find_log
 from zkd.storage.generation import NodeRow
 from zkd.storage.log import LogReader
 from zkd.storage.reader import TreeReader
@@ -95,7 +96,8 @@ def import_folders(
         take_back(Folders(data_dir, log_dir))
         take_new_names(log_dir)
         there = restore.files_of(data_dir) + restore.files_of(log_dir)
-        if there and not options.replace:
+        killed = (log_dir / restore.NEW_LOG).exists() and not find_log(log_dir).exists()
+        if there and not (options.replace or killed):  # a killed import leaves a tree without a log
             mend = "--replace replaces it (the old data is moved aside)"
             raise OperatorError("this folder already has the data of a server", str(there[0]), mend)
         scratch = stack.enter_context(restore.scratch_folder(data_dir))

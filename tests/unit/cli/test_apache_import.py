@@ -280,6 +280,16 @@ def test_what_an_export_refuses(zkd: RunZkd) -> None:
     assert "that of server 3" in refused(zkd, "export", "new", "--myid", "1")
 
 
+def test_an_import_that_was_killed_can_be_repeated(zkd: RunZkd) -> None:
+    recorded("standalone-snapshot.0", "standalone-log.1")
+    environment = os.environ | {"ZKD_FAILPOINTS": "generation.synced=kill:2"}
+    command = [sys.executable, "-m", "zkd", "import", "old"]
+    assert subprocess.run(command, env=environment, check=False).returncode == -9
+    assert "tree-1.db" in names("zkd-data")
+    assert report(zkd, "import", "old")["zxid"] == "0x13"
+    assert not list(Path("zkd-data").glob("*.tmp"))
+
+
 def test_an_export_that_was_killed_left_no_data_and_can_be_repeated(zkd: RunZkd) -> None:
     arguments = ["export", "new", "log", "--snapshot", str(VECTORS / "standalone-snapshot.13.gz")]
     environment = os.environ | {"ZKD_FAILPOINTS": "export.written=kill", "TMPDIR": "."}
