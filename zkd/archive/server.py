@@ -174,16 +174,22 @@ class ServerTimeline(Timeline):
         return False
 
     def put_tree(
-        self, store: Store, scratch: Path | None = None, watch: Callable[[int], None] | None = None
+        self,
+        store: Store,
+        scratch: Path | None = None,
+        watch: Callable[[int], None] | None = None,
+        *,
+        timeline: str | None = None,
     ) -> TreeFile:
-        """Copy the server's tree into a store, at the zxid that its file has.
+        """Copy the server's tree into a store, at the zxid that its file has. `timeline`: the name
+        of the timeline there, if it is not the server's.
 
         It needs room for an unpacked copy at the path `scratch`, by default in the history folder.
         `watch` is called with the bytes of each packed piece, and may raise to end the copy. Raises
         OperatorError, TreeUnavailable if the server is being synchronised."""
         copy = scratch or self.store.partial("tree")
         try:
-            file = self._copy_tree(copy)
+            file = self._copy_tree(copy, timeline or self.name)
             with copy.open("rb") as plain:
                 pieces = packed(iter(lambda: plain.read(PIECE_BYTES), b""))
                 store.put(file.name, _watched(pieces, watch))
@@ -191,7 +197,7 @@ class ServerTimeline(Timeline):
             remove_tree(copy)
         return file
 
-    def _copy_tree(self, copy: Path) -> TreeFile:
+    def _copy_tree(self, copy: Path, timeline: str) -> TreeFile:
         source = tree_path(self.data_dir, self.meta.generation)
         try:
             copy.parent.mkdir(mode=0o700, exist_ok=True)
@@ -213,7 +219,7 @@ class ServerTimeline(Timeline):
             raise OperatorError(f"the tree cannot be copied: {error}", str(copy), mend) from error
         if meta.id != self.meta.id or meta.fuzzy_upto > meta.zxid:
             raise TreeUnavailable("the server is being synchronised", str(source), "try again")
-        return TreeFile(self.name, meta.zxid, time_ms)
+        return TreeFile(timeline, meta.zxid, time_ms)
 
 
 def _name(meta: LogMeta, attempt: int) -> str:
