@@ -57,6 +57,9 @@ TABLE = {
     "snapshot compare": Entry(
         "zkd.cli.snapshot_contents", "compare", "Show what differs in two snapshots."
     ),
+    "backup": Entry("zkd.cli.backup.command", "backup", "Back up a server, once or continuously."),
+    "backup list": Entry("zkd.cli.backup.listing", "listing", "Show what a backup can restore."),
+    "backup verify": Entry("zkd.cli.backup.verify", "verify", "Check a backup by restoring it."),
     "restore": Entry("zkd.cli.restore", "restore", "Restore a server's data from a snapshot."),
     "import": Entry("zkd.cli.apache_import", "import_", "Take over the data of Apache ZooKeeper."),
     "export": Entry("zkd.cli.apache_export", "export", "Write data for Apache ZooKeeper."),

@@ -13,6 +13,7 @@ from typing import Any
 
 from zkd.config.key import Key
 from zkd.config.sections.admin import AdminSettings
+from zkd.config.sections.backup import BackupSettings
 from zkd.config.sections.basic import BasicSettings, BehaviourSettings
 from zkd.config.sections.ignored import INTERNALS
 from zkd.config.sections.limits import LimitSettings
@@ -58,6 +59,7 @@ _SECTIONS: tuple[tuple[Any, str], ...] = (
     (SecuritySettings, "TLS and authentication of clients"),
     (QuorumSettings, "Ensemble"),
     (OwnSettings, "Keys of zkd alone"),
+    (BackupSettings, "Backups"),
 )
 
 

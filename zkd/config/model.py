@@ -15,6 +15,7 @@ from types import MappingProxyType
 from zkd.config.findings import Finding
 from zkd.config.kinds import MIB
 from zkd.config.sections.admin import AdminSettings
+from zkd.config.sections.backup import BackupSettings
 from zkd.config.sections.basic import BasicSettings, BehaviourSettings
 from zkd.config.sections.limits import LimitSettings
 from zkd.config.sections.own import OwnSettings
@@ -28,6 +29,7 @@ LOG_WAL_BYTES_MAX = 32 * MIB
 
 @dataclass(frozen=True)
 class Config(
+    BackupSettings,
     OwnSettings,
     AdminSettings,
     SecuritySettings,

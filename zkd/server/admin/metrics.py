@@ -1,7 +1,8 @@
 """What the admin process counts itself, and how all processes' metrics become one list.
 
 Beside its own memory and CPU those of the supervisor, which is not on the bus; how often each
-process has been started, kept in dataDir/process-starts.json; how far the observers are behind.
+process has been started, kept in dataDir/process-starts.json; how far the observers are behind;
+how old the backup is.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.backup import status as backup_status
 from zkd.escape import printable
 from zkd.metrics.loop_stalls import Stalls
 from zkd.metrics.registry import Dump, Metrics, families, merge
@@ -48,6 +50,9 @@ class AdminMetrics:
         self._starts = Starts(config.data_dir / STARTS_NAME)
         self._metrics.gauge_set("zkd_observer_lag_txns", observer_lags)
         self._metrics.gauge_set("zkd_certificate_expiry_seconds", certificate_seconds_left)
+        configured = config.backup_to is not None or bool(config.backup_put)
+        for metric, read in backup_status.gauges(config.data_dir, configured=configured).items():
+            self._metrics.gauge(metric, read)
         self.stalls = Stalls(self._metrics, config, log)
 
     def count_starts(self, lives: dict[str, int]) -> None:

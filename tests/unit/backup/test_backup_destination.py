@@ -1,0 +1,98 @@
+"""The keys that name a destination, commands that fail or hang, and the status for the metrics."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from zkd.backup import status
+from zkd.backup.command_store import CommandStore
+from zkd.backup.destination import destination_of
+from zkd.cli.backup.destination import configured_store
+from zkd.config import Config, load
+from zkd.errors import OperatorError
+
+
+def config(folder: Path, **keys: str) -> Config:
+    return load(None, {"dataDir": str(folder)} | {f"backup.{k}": v for k, v in keys.items()})
+
+
+@pytest.mark.parametrize(
+    ("keys", "words"),
+    [
+        ({}, "no destination for backups is configured"),
+        ({"to": "s3://bucket"}, "not an absolute path"),
+        ({"to": "/srv", "put": "cat > {name}"}, "backup.to and backup.put are both set"),
+        ({"put": "cat > file"}, "has no {name}"),
+        ({"put": "cat > {name}"}, "backup.get is not set"),
+    ],
+)
+def test_wrong_keys_are_named(tmp_path: Path, keys: dict[str, str], words: str) -> None:
+    with pytest.raises(OperatorError) as raised:
+        configured_store(config(tmp_path, **keys))
+    assert words in raised.value.what
+
+
+@pytest.mark.parametrize(
+    ("command", "words"),
+    [
+        ("echo no such bucket >&2; exit 3", "failed with exit status 3: no such bucket"),
+        ("echo connecting >&2; sleep 60", "made no progress for 300ms and was ended"),
+    ],
+)
+def test_a_file_whose_command_fails_is_not_listed_and_is_sent_again(
+    tmp_path: Path, command: str, words: str
+) -> None:
+    broken = tmp_path / "broken"
+    broken.touch()
+    put = f"SECRET=s3cret; if [ -e {broken} ]; then {command}; fi; cat > {tmp_path}/{{name}}"
+    destination = destination_of(config(tmp_path, put=put, timeout="300ms"))
+    with destination.state.locked(""), pytest.raises(OperatorError, match=words) as raised:
+        destination.store.put("file", [b"all ", b"of it"])
+    assert "s3cret" not in str(raised.value) + destination.store.where
+    assert destination.names() == []
+    broken.unlink()
+    store = destination_of(config(tmp_path, put=put)).store
+    assert isinstance(store, CommandStore)
+    assert store.resend() == store.names() == ["file"]
+    assert (tmp_path / "file").read_bytes() == b"all of it"
+
+
+def test_a_command_that_succeeds_without_reading_has_stored_nothing(tmp_path: Path) -> None:
+    destination = destination_of(config(tmp_path, put="echo {name}"))
+    with destination.state.locked(""), pytest.raises(OperatorError, match="read 0 of 4 bytes"):
+        destination.store.put("file", [b"data"])
+    assert destination.names() == []
+
+
+def test_output_of_a_command_that_then_fails_is_an_error(tmp_path: Path) -> None:
+    store = configured_store(config(tmp_path, get="echo {name}; exit 1"))
+    with store.open("file") as stream, pytest.raises(OperatorError, match="exit status 1"):
+        stream.read()
+
+
+def test_names_are_the_ends_of_the_lines(tmp_path: Path) -> None:
+    listed = r"printf '2026-01-01 12 a.zst\r\n\nzkd/b.json\n'"
+    store = configured_store(config(tmp_path, get="cat {name}", list=listed))
+    assert store.names() == ["a.zst", "b.json"]
+
+
+def test_a_backup_ages_from_its_last_success(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def values(configured: bool = False) -> list[float | None]:
+        return [read() for read in status.gauges(tmp_path, configured=configured).values()]
+
+    monkeypatch.setattr(time, "time", lambda: 1000.0)
+    assert values() == [None] * 5
+    assert values(configured=True) == [0, None, 0, None, None]
+    status.record_success(tmp_path, status.BACKUP, 100, 1)
+    status.record_success(tmp_path, status.BACKUP, 900, 1)
+    status.record_failure(tmp_path, status.BACKUP, "away")
+    assert values() == [100, 1, 900, None, None]
+    status.record_success(tmp_path, status.VERIFY, 950, 7)
+    assert values()[2:] == [50, 0, 7]
+    (tmp_path / status.FOLDER / status.VERIFY).write_text("[")
+    assert values()[2:] == [900, None, None]

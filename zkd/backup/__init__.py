@@ -1,0 +1,1 @@
+"""Backups: a server's snapshots and transactions, copied into an archive elsewhere."""

@@ -1,0 +1,104 @@
+"""A store that is reached by an operator's shell commands: S3, restic, ssh and the like."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO
+
+from zkd.archive.store import Store
+from zkd.backup.shell_command import ShellCommand
+from zkd.backup.state import State
+from zkd.errors import OperatorError
+
+
+@dataclass(frozen=True, slots=True)
+class Commands:
+    """The commands of the keys backup.put, backup.get, backup.list and backup.delete."""
+
+    put: ShellCommand | None
+    get: ShellCommand | None
+    list: ShellCommand | None
+    delete: ShellCommand | None
+
+
+class CommandStore(Store):
+    """Runs one command for each file.
+
+    A file is written to the state's outbox first and is the command's standard input from there,
+    so the command never sees the end of a stream that was cut. The file leaves the outbox when the
+    command has succeeded. Until then it is not listed, and `resend` sends it again.
+    """
+
+    def __init__(self, where: str, commands: Commands, state: State) -> None:
+        self.where = where
+        self.commands = commands
+        self._state = state
+
+    def names(self) -> list[str]:
+        """The names that backup.list prints; without that command, those that were sent."""
+        if self.commands.list is None:
+            return sorted(self._state.sent())
+        with self.commands.list.output() as printed:
+            lines = [line.decode(errors="replace").split() for line in printed]
+        listed = {words[-1].rpartition("/")[2] for words in lines if words}
+        unfinished = {path.name for path in self._state.unsent()} - self._state.sent().keys()
+        return sorted(listed - unfinished)
+
+    @contextlib.contextmanager
+    def open(self, name: str) -> Iterator[BinaryIO]:
+        """The output of backup.get; reading its end raises OperatorError if the command failed."""
+        with self.require_get().output(name) as printed:
+            yield printed
+
+    def put(self, name: str, chunks: Iterable[bytes]) -> None:
+        """Store a file by backup.put."""
+        self.require_put()
+        self._send(self._state.spool(name, chunks))
+
+    def remove(self, name: str) -> None:
+        """Remove a file by backup.delete."""
+        self._required(self.commands.delete, "delete", "removed").run(name)
+        self._state.record_removed(name)
+
+    def place(self, name: str) -> str:
+        return f"{name} at {self.where}"
+
+    def resend(self) -> list[str]:
+        """Send the files again whose command failed or was interrupted; their names."""
+        paths = self._state.unsent()
+        for path in paths:
+            self._send(path)
+        return [path.name for path in paths]
+
+    def require_put(self) -> ShellCommand:
+        """The command backup.put; OperatorError if it is not set."""
+        return self._required(self.commands.put, "put", "written")
+
+    def require_get(self) -> ShellCommand:
+        """The command backup.get; OperatorError if it is not set."""
+        return self._required(self.commands.get, "get", "read")
+
+    def _send(self, path: Path) -> None:
+        with path.open("rb", buffering=0) as source:
+            self.require_put().run(path.name, source)
+            taken, size = source.tell(), path.stat().st_size
+        if taken < size:
+            raise OperatorError(
+                f"the command has ended with status 0, but has read {taken} of {size} bytes",
+                f"backup.put of {path.name}",
+                "it must read all its standard input; if it opens /dev/stdin, begin with `cat |`",
+            )
+        self._state.record_sent(path.name, size)
+        path.unlink()
+
+    def _required(self, command: ShellCommand | None, key: str, action: str) -> ShellCommand:
+        if command is None:
+            raise OperatorError(
+                f"files cannot be {action} there, because backup.{key} is not set",
+                self.where,
+                f"set backup.{key} to a shell command, or give --{key}",
+            )
+        return command

@@ -1,0 +1,100 @@
+"""The destination of backups that a configuration names: a folder, or shell commands."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from zkd.archive.store import FolderStore
+from zkd.backup.command_store import Commands, CommandStore
+from zkd.backup.shell_command import NAME, ShellCommand
+from zkd.backup.state import State
+from zkd.config import Config
+from zkd.errors import OperatorError
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    """A store, and what the server remembers of it."""
+
+    store: FolderStore | CommandStore
+    state: State
+
+    @property
+    def can_read(self) -> bool:
+        return isinstance(self.store, FolderStore) or self.store.commands.get is not None
+
+    @property
+    def can_remove(self) -> bool:
+        return isinstance(self.store, FolderStore) or self.store.commands.delete is not None
+
+    @property
+    def spools(self) -> bool:
+        """Whether each file is written to dataDir before it is sent."""
+        return isinstance(self.store, CommandStore)
+
+    def names(self) -> list[str]:
+        """The names of its files. Raises OperatorError, also if its folder is missing."""
+        if isinstance(self.store, FolderStore) and not self.store.path.is_dir():
+            raise OperatorError(
+                "the folder for backups does not exist",
+                self.store.where,
+                "mount its volume; if it is new, create it for the user of the server",
+            )
+        return self.store.names()
+
+    def sizes(self) -> dict[str, int]:
+        """The bytes of each file by its name; with commands only of those that this server sent."""
+        return self.store.sizes() if isinstance(self.store, FolderStore) else self.state.sent()
+
+
+def is_configured(config: Config) -> bool:
+    """Whether the configuration names a destination."""
+    return config.backup_to is not None or bool(config.backup_put or config.backup_get)
+
+
+def destination_of(config: Config) -> Destination:
+    """The destination of the keys backup.*. OperatorError if there is none, or a key is wrong."""
+    where = str(config.source or "")
+    if not is_configured(config):
+        raise OperatorError(
+            "no destination for backups is configured",
+            where,
+            "set backup.to to a folder, or backup.put to a command (docs/backup.md)",
+        )
+    commands = Commands(
+        _command("backup.put", config.backup_put, config.backup_timeout),
+        _command("backup.get", config.backup_get, config.backup_timeout),
+        _command("backup.list", config.backup_list, config.backup_timeout),
+        _command("backup.delete", config.backup_delete, config.backup_timeout),
+    )
+    if config.backup_to is None:
+        state = State(config.data_dir, config.backup_put)
+        program = _program(config.backup_put or config.backup_get)
+        return Destination(CommandStore(f"the destination of {program}", commands, state), state)
+    if given := commands.put or commands.get or commands.list or commands.delete:
+        raise OperatorError(f"backup.to and {given.key} are both set", where, "remove one of them")
+    require_absolute(config.backup_to)
+    folder = Path(os.path.normpath(config.backup_to))
+    return Destination(FolderStore(folder), State(config.data_dir, str(folder)))
+
+
+def require_absolute(folder: Path) -> None:
+    """OperatorError unless the value of backup.to is an absolute path."""
+    if not folder.is_absolute():
+        mend = "write the absolute path of a folder; for S3, ssh and the like use backup.put"
+        raise OperatorError("backup.to is not an absolute path", str(folder), mend)
+
+
+def _command(key: str, text: str, timeout_ms: int) -> ShellCommand | None:
+    if text and key != "backup.list" and NAME not in text:
+        mend = f"write {NAME} where the name of the file belongs: a backup has many files"
+        raise OperatorError(f"the command has no {NAME}", key, mend)
+    return ShellCommand(key, text, timeout_ms) if text else None
+
+
+def _program(text: str) -> str:
+    """The name of the program in a shell command, without variables that may hold secrets."""
+    first = text.split()[0]
+    return "the commands" if "=" in first else f"`{first.rpartition('/')[2]}`"

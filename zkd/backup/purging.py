@@ -1,0 +1,59 @@
+"""Removes the files of a backup that retention.py does not keep."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from zkd.archive.manifest import Manifest, Origin
+from zkd.archive.names import ManifestFile
+from zkd.archive.timeline import Timeline, put_manifest
+from zkd.backup.catalog import Catalog
+from zkd.backup.retention import Rule, covered, expired
+from zkd.config.kinds import DAY, MINUTE
+
+MERGED_STAY_MS: Final = 5 * MINUTE
+"""Segments that were merged stay so long, for a restore that has listed them before."""
+SILENT_MS: Final = 2 * DAY
+"""Another member's timeline is left to that member, unless it has not grown for so long."""
+
+
+def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: int) -> Iterator[str]:
+    """Remove files one by one, and yield the name of each; the caller may stop at any of them.
+
+    `present`: the name of the timeline that the server is in. Raises OperatorError."""
+    found = [catalog.timeline(name) for name in sorted(catalog.timeline_names())]
+    beginnings = [_begun_ms(one) for one in found if one.name in catalog.own]
+    living: list[Timeline] = []
+    ended: list[Timeline] = []
+    for timeline in found:
+        name = timeline.name
+        last_ms = max((piece.last_ms for piece in timeline.pieces()), default=0)
+        if name in catalog.own:
+            # Its last state may have lasted until the next timeline began.
+            ended_ms = min((one for one in beginnings if one > last_ms), default=last_ms)
+            is_over = name != present and ended_ms < rule.horizon_ms
+            (ended if is_over else living).append(timeline)
+        elif name in catalog.others:
+            heard_ms = max(last_ms, catalog.others[name].time_ms)
+            if heard_ms < min(rule.horizon_ms, now_ms - SILENT_MS):
+                ended.append(timeline)
+    names = [file.name for one in living for file in covered(one.files, now_ms - MERGED_STAY_MS)]
+    names += [file.name for file in expired(living, ended, rule)]
+    for timeline in ended:
+        if timeline.files:  # its manifest must no longer promise these transactions
+            other = catalog.others.get(timeline.name)
+            put_manifest(catalog, timeline.name, Manifest(other.origin if other else origin))
+    for name in dict.fromkeys(names):
+        catalog.remove(name)
+        yield name
+    for timeline in ended:
+        name = ManifestFile(timeline.name).name
+        if name in catalog and not catalog.timeline(timeline.name).pieces():
+            catalog.remove(name)
+            yield name
+
+
+def _begun_ms(timeline: Timeline) -> int:
+    """The time of the oldest tree of a timeline in ms since 1970; 0 if it has none."""
+    return min((tree.time_ms for tree in timeline.trees), default=0)

@@ -1,0 +1,270 @@
+"""Backs a server up in rounds: each sends what the destination lacks, and removes what is old."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import shutil
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from itertools import count, pairwise
+from typing import Final
+
+from zkd.archive.manifest import Manifest
+from zkd.archive.names import ManifestFile, TreeFile
+from zkd.archive.segment import Segment, time_of
+from zkd.archive.server import CACHE_BYTES, ServerTimeline
+from zkd.archive.timeline import Timeline, put_manifest, put_segment, timelines
+from zkd.backup.catalog import Catalog
+from zkd.backup.destination import Destination
+from zkd.backup.merging import Merger
+from zkd.backup.purging import purge
+from zkd.backup.retention import Rule, base_of
+from zkd.config import Config
+from zkd.config.origin import origin_of
+from zkd.errors import OperatorError
+from zkd.storage.check import Progress
+from zkd.storage.files import tree_path
+from zkd.storage.log import MAX_ZXID, count_between
+from zkd.storage.reader import open_tree
+
+LIST_EVERY_S: Final = 600
+MANIFEST_EVERY_S: Final = 10
+IDLE_MANIFEST_EVERY_S: Final = 60
+"""How often a continuous backup writes the manifest: with new transactions, and without."""
+PURGE_WITHIN_S: Final = 0.5
+"""A round of a continuous backup stops removing files after this time, and at least two files."""
+SPARE_BYTES: Final = 64 << 20
+"""The disk space that the copy of a tree must leave free for the server."""
+
+
+@dataclass(slots=True)
+class Round:
+    """What one round has done. The destination has the timeline up to `zxid`.
+
+    `complete_ms`: it has all that the server had acknowledged at this time (ms since 1970); None if
+    the server is a member that does not serve, or if the round did not write to the destination.
+    `gap`: the server no longer had some transactions. `size`: bytes sent.
+    """
+
+    timeline: str = ""
+    zxid: int = 0
+    complete_ms: int | None = None
+    tree: TreeFile | None = None
+    gap: bool = False
+    transactions: int = 0
+    size: int = 0
+    removed: int = 0
+    seconds: float = 0.0
+
+
+class Sender:
+    """The backups of one server to one destination. The caller holds the lock of its state."""
+
+    def __init__(
+        self,
+        config: Config,
+        destination: Destination,
+        committed: Callable[[], int | None],
+        progress: Progress,
+    ) -> None:
+        """`committed` returns up to where a member's log is committed, None if that is unknown."""
+        self._config, self._destination = config, destination
+        self._committed, self._progress = committed, progress
+        self._origin = origin_of(config)
+        self._catalog: Catalog | None = None
+        self._merger = Merger()
+        self._timeline = ""
+        self._manifest = (0, -math.inf)
+        """The zxid in the last manifest, and the monotonic time at which that was written."""
+
+    def send(self, *, last: bool = True, tree: bool = False, take_over: bool = False) -> Round:
+        """Do one round. Raises OperatorError and OSError; a later round continues.
+
+        `last`: no round follows soon, so nothing is left for later. `tree`: send a tree in any
+        case. `take_over`: count the timelines of other ensembles as this server's."""
+        begun = time.monotonic()
+        catalog, self._catalog = self._catalog, None  # after an error it is listed again
+        if catalog is None or begun - catalog.listed_at > LIST_EVERY_S or catalog.is_stale():
+            catalog = Catalog(self._destination, self._origin, take_over=take_over)
+        catalog.bytes_put = 0
+        done = Round()
+        if self._send_from_server(catalog, done, last, tree):
+            self._send_from_server(catalog, done, last, False)  # what lies above the new tree
+        if self._destination.can_remove:
+            self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
+        done.size, done.seconds = catalog.bytes_put, time.monotonic() - begun
+        self._catalog = catalog
+        return done
+
+    def _send_from_server(self, catalog: Catalog, done: Round, last: bool, tree: bool) -> bool:
+        """Send transactions, and then a tree or the manifest; True if it was a tree."""
+        config = self._config
+        now_ms = _now_ms()
+        with closing(
+            ServerTimeline(config.data_dir, config.data_log_dir, self._committed())
+        ) as server:
+            done.timeline = name = _timeline_for(server, catalog)
+            if ManifestFile(name).name not in catalog:
+                put_manifest(catalog, name, Manifest(self._origin))
+            catalog.claim(name)
+            if name != self._timeline:
+                self._finish_earlier(server, catalog, done)
+                self._timeline, self._merger, self._manifest = name, Merger(), (0, -math.inf)
+            for segment in self._send_missing(server, catalog.timeline(name), done):
+                if self._destination.can_remove and (merged := self._merger.add(segment)):
+                    put_segment(catalog, name, merged)
+            stored = catalog.timeline(name)
+            done.zxid = max((piece.last for piece in stored.pieces()), default=0)
+            is_reached = _reaches(stored, server.committed)
+            if done.tree is None and (tree or not is_reached or self._is_tree_due(stored)):
+                done.gap = bool(stored.trees) and not is_reached
+                done.tree = self._put_tree(server, catalog, name)
+                return True
+            if not is_reached:
+                what = "the server has changed its data during the backup"
+                raise OperatorError(what, str(config.data_dir), "try again")
+            self._put_manifest(catalog, done, now_ms if server.is_complete else None, last)
+        return False
+
+    # -- transactions --------------------------------------------------------------------------
+
+    def _send_missing(self, source: Timeline, stored: Timeline, done: Round) -> Iterator[Segment]:
+        """Continue each span of `stored` as far as `source` can, and yield what was sent. That also
+        replaces files that were lost. Gaps that purging has made stay."""
+        base = base_of(stored, self._rule().horizon_ms)
+        end = max((piece.last for piece in source.pieces()), default=0)
+        spans = stored.spans()
+        gaps = [(one.last, other.first) for one, other in pairwise(spans)]
+        for after, upto in [*gaps, *((span.last, MAX_ZXID) for span in spans[-1:])]:
+            if base is not None and after < base.zxid:
+                continue
+            reached = after
+            for segment in source.segments(after, upto):
+                if segment.after != reached:
+                    break
+                put_segment(stored.store, stored.name, segment)
+                reached = segment.last
+                done.transactions += len(segment)
+                total = done.transactions + count_between(reached, end)
+                self._progress("transactions", done.transactions, total)
+                yield segment
+
+    def _finish_earlier(self, server: ServerTimeline, catalog: Catalog, done: Round) -> None:
+        """Send the ends of timelines that the server has left, if its history still has them."""
+        for source in timelines(server.store):
+            if source.name != server.name and source.name in catalog.own:
+                stored = catalog.timeline(source.name)
+                if not _contradicts(source, stored):
+                    for _ in self._send_missing(source, stored, done):
+                        continue
+
+    # -- trees ---------------------------------------------------------------------------------
+
+    def _is_tree_due(self, stored: Timeline) -> bool:
+        """Whether the newest tree is old or far behind, and the server's file has a newer one."""
+        config, newest = self._config, stored.trees[-1]
+        replayed, reached = 0, newest.zxid
+        for file in stored.files:
+            if file.last > reached:
+                replayed += count_between(reached, file.last)
+                reached = file.last
+        is_old = _now_ms() - newest.time_ms >= config.backup_snapshot_interval
+        if not replayed or not (is_old or replayed >= config.backup_snapshot_transactions):
+            return False
+        with closing(
+            open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES)
+        ) as tree:
+            return tree.zxid > newest.zxid
+
+    def _put_tree(self, server: ServerTimeline, catalog: Catalog, name: str) -> TreeFile:
+        scratch = self._destination.state.scratch
+        size = tree_path(server.data_dir, server.meta.generation).stat().st_size
+        needed = size * (2 if self._destination.spools else 1) + SPARE_BYTES
+        if (free := shutil.disk_usage(scratch).free) < needed:
+            raise OperatorError(
+                f"a copy of the tree needs {needed >> 20} MB, and {free >> 20} MB are free",
+                str(server.data_dir),
+                "free some space; the copy is removed when it has been sent",
+            )
+        sent = 0
+
+        def watch(piece: int) -> None:
+            nonlocal sent
+            sent += piece
+            self._progress("snapshot", sent, max(sent, size))
+
+        self._progress("snapshot", 0, size)
+        file = server.put_tree(catalog, scratch / "tree", watch, timeline=name)
+        self._progress("snapshot", size, size)
+        return file
+
+    # -- the end of a round --------------------------------------------------------------------
+
+    def _put_manifest(
+        self, catalog: Catalog, done: Round, complete_ms: int | None, last: bool
+    ) -> None:
+        zxid, written = self._manifest
+        every_s = IDLE_MANIFEST_EVERY_S if zxid == done.zxid else MANIFEST_EVERY_S
+        if last or time.monotonic() - written >= every_s:
+            manifest = Manifest(self._origin, done.zxid, complete_ms or 0)
+            put_manifest(catalog, done.timeline, manifest)
+            self._manifest = (done.zxid, time.monotonic())
+        if catalog.bytes_put:
+            done.complete_ms = complete_ms
+
+    def _purge(self, catalog: Catalog, done: Round, until: float) -> None:
+        for _ in purge(catalog, done.timeline, self._origin, self._rule(), _now_ms()):
+            done.removed += 1
+            if done.removed > 1 and time.monotonic() > until:
+                return
+
+    def _rule(self) -> Rule:
+        config = self._config
+        return Rule(
+            _now_ms() - config.backup_keep_transactions,
+            config.backup_keep_hourly,
+            config.backup_keep_daily,
+            config.backup_keep_weekly,
+        )
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def _reaches(stored: Timeline, zxid: int) -> bool:
+    """Whether the last span of a timeline has a tree, and ends at `zxid` or later."""
+    if not stored.trees:
+        return False
+    span = stored.spans()[-1]
+    return span.first <= stored.trees[-1].zxid and span.last >= zxid
+
+
+def _timeline_for(server: ServerTimeline, catalog: Catalog) -> str:
+    """The name of the server's timeline at the destination.
+
+    It is the server's own name, unless its folders were put back to an earlier state, for example
+    with a virtual machine. Then zxids are used again, and a name is derived from it."""
+    known = catalog.timeline_names() | catalog.own
+    name = server.name
+    for attempt in count(1):
+        following = hashlib.sha256(f"{server.name} {attempt}".encode()).hexdigest()[:8]
+        if following not in known:
+            break
+        name = following
+    stored = catalog.timeline(name)
+    is_ahead = max((piece.last for piece in stored.pieces()), default=0) > server.log.last()
+    return following if is_ahead or _contradicts(server, stored) else name
+
+
+def _contradicts(source: Timeline, stored: Timeline) -> bool:
+    """Whether `source` has another transaction at the zxid at which `stored` ends."""
+    if not stored.files:
+        return False
+    file = max(stored.files, key=lambda one: one.last)
+    body = source.log.body(file.last) if isinstance(source, ServerTimeline) else None
+    body = body or source.transaction(file.last)
+    return body is not None and time_of(body) != file.last_ms

@@ -1,0 +1,153 @@
+"""What a server remembers of one destination, in a folder below dataDir/backup.
+
+`lock` is held by the running backup. `sent` has a line `NAME SIZE` for each file that a command has
+stored, and `NAME -` for each that it has removed. `outbox` has the files that are being sent.
+`timelines` has the name of each timeline there that belongs to this server.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import hashlib
+import os
+import shutil
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from zkd import ownership
+from zkd.backup.status import FOLDER
+from zkd.errors import OperatorError
+
+_REMOVED: Final = "-"
+
+
+class Locked(OperatorError):
+    """Another process backs this server up to the same destination."""
+
+
+class State:
+    """The folder of one destination. Only the holder of `locked` may change it."""
+
+    def __init__(self, data_dir: Path, destination: str) -> None:
+        """`destination`: any text that differs between destinations."""
+        digest = hashlib.sha256(os.fsencode(destination)).hexdigest()
+        self.folder = data_dir / FOLDER / digest[:12]
+        self.scratch = self.folder / "scratch"
+        """For temporary files; it is emptied when the lock is taken."""
+        self._outbox = self.folder / "outbox"
+        self._sent = self.folder / "sent"
+        self._timelines = self.folder / "timelines"
+
+    @contextlib.contextmanager
+    def locked(self, where: str) -> Iterator[None]:
+        """Hold the lock. Raises Locked, which names the destination `where`, and OSError."""
+        if not (data_dir := self.folder.parents[1]).is_dir():
+            mend = "give the server's CONFIG, or its dataDir with --data"
+            raise OperatorError("there is no such folder", str(data_dir), mend)
+        ownership.make_folder(self._outbox)
+        with _appending(self.folder / "lock") as descriptor:
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip()
+                raise Locked(
+                    f"another zkd backup (pid {holder or 'unknown'}) of this server is running",
+                    where,
+                    "wait for its end; use either the timer or --follow, not both",
+                ) from None
+            os.ftruncate(descriptor, 0)
+            os.write(descriptor, b"%d\n" % os.getpid())
+            shutil.rmtree(self.scratch, ignore_errors=True)
+            ownership.make_folder(self.scratch)
+            yield
+
+    def timelines(self) -> set[str]:
+        """The names of this server's timelines at the destination, also of removed ones."""
+        with contextlib.suppress(FileNotFoundError):
+            return set(self._timelines.read_text(errors="replace").split())
+        return set()
+
+    def record_timeline(self, name: str) -> None:
+        """Record that a timeline at the destination belongs to this server."""
+        if name not in self.timelines():
+            _append(self._timelines, name)
+
+    def forget(self) -> None:
+        """Forget all that was sent, for a destination that was emptied."""
+        for path in (self._timelines, self._sent, *self.unsent()):
+            path.unlink(missing_ok=True)
+
+    def sent(self) -> dict[str, int]:
+        """The size in bytes of each file that was sent and not removed, by its name."""
+        sizes: dict[str, int] = {}
+        with contextlib.suppress(FileNotFoundError), self._sent.open(errors="replace") as lines:
+            for line in lines:
+                name, _, size = line.rstrip("\n").partition(" ")
+                if size.isdecimal():
+                    sizes[name] = int(size)
+                elif size == _REMOVED:
+                    sizes.pop(name, None)
+        return sizes
+
+    def record_sent(self, name: str, size: int) -> None:
+        """Record that a file of `size` bytes is at the destination."""
+        _append(self._sent, f"{name} {size}")
+
+    def record_removed(self, name: str) -> None:
+        """Record that a file is no longer at the destination."""
+        _append(self._sent, f"{name} {_REMOVED}")
+
+    def compact(self) -> None:
+        """Rewrite `sent` with one line for each file that still exists."""
+        if self._sent.exists():
+            lines = (f"{name} {size}\n".encode() for name, size in self.sent().items())
+            self._write(self._sent, lines)
+
+    def spool(self, name: str, chunks: Iterable[bytes]) -> Path:
+        """Write a whole file into the outbox, durably; its path."""
+        self._write(self._outbox / name, chunks)
+        return self._outbox / name
+
+    def unsent(self) -> list[Path]:
+        """The files in the outbox, the oldest first."""
+        with contextlib.suppress(FileNotFoundError):
+            return sorted(self._outbox.iterdir(), key=lambda path: path.stat().st_mtime_ns)
+        return []
+
+    def _write(self, path: Path, chunks: Iterable[bytes]) -> None:
+        fresh = self.scratch / "writing"
+        try:
+            with fresh.open("wb") as file:
+                ownership.adopt(fresh)
+                file.writelines(chunks)
+                file.flush()
+                os.fdatasync(file.fileno())
+            fresh.replace(path)
+        except OSError as error:
+            raise OperatorError(
+                f"a file for the backup cannot be written: {error.strerror}",
+                str(self.folder),
+                "dataDir needs free space for one snapshot",
+            ) from None
+        finally:
+            fresh.unlink(missing_ok=True)
+
+
+def _append(path: Path, line: str) -> None:
+    """Add a line durably. A line end comes first as well, to end a line that was cut."""
+    with _appending(path) as descriptor:
+        os.write(descriptor, f"\n{line}\n".encode())
+        os.fdatasync(descriptor)
+
+
+@contextlib.contextmanager
+def _appending(path: Path) -> Iterator[int]:
+    """The descriptor of a file, which is created for the folder's owner if it is missing."""
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o600)
+    try:
+        ownership.adopt(path)
+        yield descriptor
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,107 @@
+"""The results of the last backup and the last verification: two JSON files in dataDir/backup.
+
+`zkd backup` writes them, and the admin process makes metrics of them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import time
+from collections.abc import Callable
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from zkd import ownership
+
+FOLDER: Final = "backup"
+BACKUP: Final = "last-backup.json"
+VERIFY: Final = "last-verify.json"
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """The attempts of one kind. Times are Unix times in seconds.
+
+    `first_s`: of the first attempt. `good_s`: of the last good one, which took `seconds`; None
+    without one. `error`: why the last attempt failed; empty if it was good.
+    """
+
+    first_s: float
+    good_s: float | None = None
+    seconds: float | None = None
+    error: str = ""
+
+
+def read(data_dir: Path, name: str) -> Status | None:
+    """The status in the file BACKUP or VERIFY; None if it is missing or unreadable."""
+    try:
+        fields = json.loads((data_dir / FOLDER / name).read_bytes())
+        good_s, seconds = (
+            None if fields[key] is None else float(fields[key]) for key in ("good_s", "seconds")
+        )
+        return Status(float(fields["first_s"]), good_s, seconds, str(fields["error"]))
+    except (OSError, ValueError, TypeError, KeyError):
+        return None
+
+
+def record_success(data_dir: Path, name: str, good_s: float, seconds: float) -> None:
+    """Record a good attempt that took so many seconds."""
+    before = read(data_dir, name) or Status(good_s)
+    _write(data_dir / FOLDER / name, Status(before.first_s, good_s, seconds))
+
+
+def record_failure(data_dir: Path, name: str, error: str) -> None:
+    """Record a failed attempt; the time of the last good one stays."""
+    before = read(data_dir, name) or Status(time.time())
+    _write(data_dir / FOLDER / name, replace(before, error=error))
+
+
+def _write(path: Path, status: Status) -> None:
+    """Replace the file. If that fails the old status stays, and its age raises the alert."""
+    fresh = path.with_name(f"{path.name}.{os.getpid()}")
+    with contextlib.suppress(OSError):
+        try:
+            if path.parent.parent.is_dir():
+                ownership.make_folder(path.parent)
+            fresh.write_text(json.dumps(asdict(status)) + "\n")
+            ownership.adopt(fresh)
+            fresh.replace(path)
+        finally:
+            fresh.unlink(missing_ok=True)
+
+
+def gauges(data_dir: Path, *, configured: bool) -> dict[str, Callable[[], float | None]]:
+    """A function for each metric of backups, by its name; None means that there is no value.
+
+    Without a good attempt an age counts from the first attempt of a backup. Without any, it counts
+    from this call if a destination is `configured`.
+    """
+    begun_s = time.time() if configured else None
+
+    def age(name: str) -> float | None:
+        status = read(data_dir, name)
+        if status is not None and status.good_s is not None:
+            since_s: float | None = status.good_s
+        else:
+            first = read(data_dir, BACKUP) or status
+            since_s = begun_s if first is None else first.first_s
+        return None if since_s is None else round(max(0.0, time.time() - since_s), 1)
+
+    def failed(name: str) -> float | None:
+        status = read(data_dir, name)
+        return None if status is None else int(bool(status.error))
+
+    def restore_seconds() -> float | None:
+        status = read(data_dir, VERIFY)
+        return None if status is None else status.seconds
+
+    return {
+        "zkd_backup_age_seconds": lambda: age(BACKUP),
+        "zkd_backup_failed": lambda: failed(BACKUP),
+        "zkd_backup_verify_age_seconds": lambda: age(VERIFY),
+        "zkd_backup_verify_failed": lambda: failed(VERIFY),
+        "zkd_backup_restore_seconds": restore_seconds,
+    }
