@@ -135,3 +135,32 @@ groups:
           summary: "processes of {{ $labels.instance }} die again and again"
           action: "see process.died in the log, and the kernel's log for out of memory"
           runbook: docs/runbooks/out-of-memory.md
+      - alert: ZkdBackupOld
+        expr: zkd_backup_age_seconds > 26 * 3600
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has made no good backup for more than a day"
+          action: "see whether the timer or service runs; zkd backup CONFIG shows the error"
+          runbook: docs/runbooks/backup-fails.md
+      - alert: ZkdBackupFails
+        expr: zkd_backup_failed > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the last backup of {{ $labels.instance }} failed"
+          action: "read the error in dataDir/backup/last-backup.json; the next good backup catches up"
+          runbook: docs/runbooks/backup-fails.md
+      - alert: ZkdBackupUnverified
+        expr: zkd_backup_verify_age_seconds > 9 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "the backup of {{ $labels.instance }} has not been verified for nine days"
+          action: "run zkd backup verify CONFIG, and enable zkd-backup-verify@.timer"
+          runbook: docs/runbooks/backup-fails.md
+      - alert: ZkdBackupDamaged
+        expr: zkd_backup_verify_failed > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "the backup of {{ $labels.instance }} could not be restored"
+          action: "zkd backup verify CONFIG names the file; remove it, and zkd backup CONFIG sends it again"
+          runbook: docs/runbooks/backup-fails.md

@@ -39,6 +39,10 @@ RINGS = {
     "ZkdFollowerLags": {'zkd_follower_lag_txns{sid="2"}': "20000x40"},
     "ZkdWatchStorm": {"zkd_watch_events_total": "0+1000000x40"},
     "ZkdStartWillBeSlow": {"zkd_log_backlog_txns": "6000000x40"},
+    "ZkdBackupOld": {"zkd_backup_age_seconds": "100000x40"},
+    "ZkdBackupFails": {"zkd_backup_failed": "1x40"},
+    "ZkdBackupUnverified": {"zkd_backup_verify_age_seconds": "800000x40"},
+    "ZkdBackupDamaged": {"zkd_backup_verify_failed": "1x40"},
     "ZkdProcessesRestart": {'zkd_process_starts_total{process="peer"}': "0+1x40"},
 }
 """Series, a value a minute, that make it ring within half an hour."""

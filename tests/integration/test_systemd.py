@@ -40,6 +40,7 @@ def test_the_units_are_without_fault(tmp_path: Path) -> None:
             (tmp_path / unit.name).write_text(text)
     names = [tmp_path / "zkd.service", tmp_path / "zkd@one.service"]
     names += [tmp_path / "zkd-snapshot@one.service", tmp_path / "zkd-snapshot@one.timer"]
+    names += [tmp_path / unit.name.replace("@", "@one") for unit in UNITS.glob("zkd-backup*")]
     done = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", *map(str, names)],
         capture_output=True,

@@ -12,6 +12,7 @@ pytestmark = pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}")
 
 SERVER = """
 mkdir -p /etc/zkd /srv/backup
+id zkd || echo zkd:x:64181:64181::/var/lib/zkd:/bin/false >> /etc/passwd
 printf 'dataDir=/var/lib/zkd\\nclientPort=2181\\n' > /etc/zkd/zoo.cfg
 systemctl start zkd
 zkd shell create /app x

@@ -102,6 +102,11 @@ def clients_refused(booted: Machine) -> None:
     booted.run("zkd shell -s zk1:2181 -a digest:ann:secret create /private x auth::r")
 
 
+def backup_fails(booted: Machine) -> None:
+    booted.run("install -d -o zkd /srv/backup; echo backup.to=/srv/backup >> /etc/zkd/zoo.cfg")
+    booted.run("zkd backup /etc/zkd/zoo.cfg && rm /srv/backup/* && ! zkd backup /etc/zkd/zoo.cfg")
+
+
 STATES: dict[str, Callable[[Machine], None]] = {
     "quorum-loss": quorum_loss,
     "leader-flapping": leader_flapping,
@@ -114,6 +119,7 @@ STATES: dict[str, Callable[[Machine], None]] = {
     "machine-replaced": machine_replaced,
     "does-not-start": does_not_start,
     "clients-refused": clients_refused,
+    "backup-fails": backup_fails,
 }
 
 

@@ -124,3 +124,25 @@ def test_several_servers_on_one_machine_each_with_its_snapshots(booted: Machine)
     booted.run("systemctl stop zkd@east")
     assert property_of(booted, "zkd@west", "ActiveState") == "active"
     assert booted.told("systemctl --failed --no-legend") == ""
+
+
+def test_backups_run_in_their_closed_units(booted: Machine) -> None:
+    """The server is a member, which the continuous backup has to ask also after its restart."""
+
+    lines = ["dataDir=/var/lib/zkd/kept", "clientPort=2184", "admin.enableServer=false"]
+    lines += [
+        "standaloneEnabled=false",
+        "initLimit=5",
+        "syncLimit=2",
+        "server.1=localhost:2888:3888",
+    ]
+    booted.run("systemd-sysusers; mkdir -p /var/lib/zkd/kept; echo 1 > /var/lib/zkd/kept/myid")
+    service = install(booted, "/etc/zkd/kept.cfg", *lines, "backup.to=/srv/backup/kept")
+    booted.run(f"systemctl restart {service}; zkd status -s 127.0.0.1:2184 --wait 30")
+    booted.run("cp /var/lib/zkd/kept/backup/last-backup.json /tmp/before || touch /tmp/before")
+    booted.run("zkd shell -s 127.0.0.1:2184 create /kept")
+    booted.until("cmp /tmp/before /var/lib/zkd/kept/backup/last-backup.json || true", "differ")
+    booted.run("systemctl stop zkd-backup-follow@kept")
+    booted.run("systemctl start zkd-backup@kept && systemctl start zkd-backup-verify@kept")
+    booted.until("journalctl -u zkd-backup-verify@kept", "digest: equal to the server's")
+    booted.run(f"systemctl disable --now {service} zkd-backup-follow@kept")

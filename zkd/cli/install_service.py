@@ -18,6 +18,8 @@ from pathlib import Path
 
 import click
 
+from zkd import config as configuration
+from zkd.backup.destination import require_absolute
 from zkd.cli.init import folders
 from zkd.errors import OperatorError
 from zkd.storage.apache_log import refuse_folders
@@ -42,6 +44,9 @@ class Service:
     program: Path
     data: tuple[Path, ...]
     """Its folders that the units do not open by themselves."""
+    backs_up: bool = False
+    """Whether the configuration names a destination for backups."""
+    backup_folder: Path | None = None
 
     @property
     def name(self) -> str:
@@ -57,15 +62,23 @@ class Service:
         for source in sorted(shipped().iterdir()):
             target = _OTHERS.get(source.name, _UNITS / source.name)
             yield target, source.read_text().replace(SHIPPED_PROGRAM, str(self.program))
-        for unit, command in ((self.name, "serve"), (self.snapshots, "snapshot --scheduled")):
-            if text := self._drop_in(command):
+        # With "-" the unit starts while the folder is missing, so the command can report that.
+        destination = [] if self.backup_folder is None else [f'"-{self.backup_folder}"']
+        for unit, command, writable in (
+            (self.name, "serve", []),
+            (self.snapshots, "snapshot --scheduled", []),
+            (f"zkd-backup@{self.config.stem}", "backup", destination),
+            (f"zkd-backup-follow@{self.config.stem}", "backup --follow", destination),
+            (f"zkd-backup-verify@{self.config.stem}", "backup verify", []),
+        ):
+            if text := self._drop_in(command, writable):
                 yield _UNITS / f"{unit}.service.d" / "configuration.conf", text
 
-    def _drop_in(self, command: str) -> str:
+    def _drop_in(self, command: str, writable: list[str]) -> str:
         lines = []
         if self.config.parent != CONFIGURATIONS:
             lines += ["ExecStart=", f"ExecStart={self.program} {command} {self.config}"]
-        lines += [f"ReadWritePaths={folder}" for folder in self.data]
+        lines += [f"ReadWritePaths={folder}" for folder in (*self.data, *writable)]
         head = f"# The settings that {self.config} needs. Written by zkd install-service."
         return "\n".join([head, "[Service]", *lines, ""]) if lines else ""
 
@@ -79,11 +92,18 @@ class Service:
         ]
         for folder in map(shlex.quote, map(str, self.data)):
             steps.append(f"install -d -m 700 -o zkd -g zkd {folder} && chown -R zkd: {folder}")
+        if self.backup_folder is not None:
+            steps.append(f"install -d -m 700 -o zkd -g zkd {shlex.quote(str(self.backup_folder))}")
+        backups = [
+            f"systemctl enable --now zkd-backup-follow@{self.config.stem}",
+            f"systemctl enable --now zkd-backup-verify@{self.config.stem}.timer",
+        ]
         return [
             *steps,
             "systemctl daemon-reload",
             f"systemctl enable --now {self.name}",
             f"systemctl enable --now {self.snapshots}.timer",
+            *(backups if self.backs_up else ()),
         ]
 
 
@@ -118,7 +138,13 @@ def plan(config: Path, program: Path | None, root: Path) -> Service:
         _refuse_hidden(folder, "the data", f"set dataDir below {STATE}")
     own = STATE if config == CONFIGURATIONS / "zoo.cfg" else STATE / config.stem
     others = (folder for folder in data if not folder.is_relative_to(own))
-    return Service(config, program, tuple(others))
+    keys = configuration.examine(root / config.relative_to("/")).raw
+    backup_folder = Path(keys["backup.to"]) if keys.get("backup.to") else None
+    if backup_folder is not None:
+        require_absolute(backup_folder)
+        _refuse_hidden(backup_folder, "the backups", "set backup.to below /srv or /mnt")
+    backs_up = backup_folder is not None or bool(keys.get("backup.put"))
+    return Service(config, program, tuple(others), backs_up, backup_folder)
 
 
 def _refuse_hidden(path: Path, what: str, mend: str) -> None:
@@ -166,6 +192,7 @@ def install_service(file: Path, root: Path, program: Path | None, as_json: bool)
         return
     for name in written:
         click.echo(f"wrote {name}")
-    click.echo(f"\nTo start {service.name} and take hourly snapshots, run as root:\n")
+    backups = " and backups" if service.backs_up else ""
+    click.echo(f"\nTo start {service.name} and take hourly snapshots{backups}, run as root:\n")
     for step in service.next_steps():
         click.echo(f"    {step}")

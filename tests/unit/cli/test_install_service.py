@@ -90,3 +90,15 @@ def test_the_folder_of_an_apache_zookeeper_is_not_taken_from_it(
     assert isinstance(refused, tuple)
     assert "has the data of Apache ZooKeeper" in refused[1]
     assert not (tmp_path / UNITS).exists()
+
+
+def test_the_backup_units_may_write_to_the_destination(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    told = install(tmp_path, "/etc/zkd/zoo.cfg", "/var/lib/zkd\nbackup.to=/srv/my backup", capsys)
+    assert isinstance(told, dict)
+    assert "systemctl enable --now zkd-backup-follow@zoo" in told["next"]
+    assert "systemctl enable --now zkd-backup-verify@zoo.timer" in told["next"]
+    drop_ins = {path.parent.name: path.read_text() for path in (tmp_path / UNITS).glob("*.d/*")}
+    assert set(drop_ins) == {"zkd-backup@zoo.service.d", "zkd-backup-follow@zoo.service.d"}
+    assert all('ReadWritePaths="-/srv/my backup"\n' in text for text in drop_ins.values())
