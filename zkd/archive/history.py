@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
+from zkd.archive.callers import Caller
 from zkd.archive.changes import Change, ChangeFinder
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import Segment, time_of
@@ -17,6 +18,8 @@ from zkd.jute.codec import Malformed
 from zkd.storage.log import MAX_ZXID
 
 SPANS_SHOWN: Final = 4
+COUNTER: Final = 0xFFFF_FFFF
+"""The bits of a zxid that count within its epoch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +37,7 @@ class Moment:
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """A zxid of a timeline whose tree can be made."""
+    """A zxid of a timeline."""
 
     timeline: Timeline
     zxid: int
@@ -104,6 +107,16 @@ class History:
                 yield segment
             done.append((timeline, span))
 
+    def callers(self, zxids: Iterable[int]) -> Iterator[Caller]:
+        """The callers that may have sent the transactions with these zxids."""
+        wanted = sorted(set(zxids))
+        for timeline in self.timelines:
+            done = -1
+            for zxid in wanted:
+                if zxid > done and (segment := next(timeline.segments(zxid - 1, wanted[-1]), None)):
+                    done = segment.last
+                    yield from segment.callers
+
     # -- moments -------------------------------------------------------------------------------
 
     def find(self, moment: Moment, timeline: str | None = None) -> Point:
@@ -115,8 +128,8 @@ class History:
         points = [point for one in chosen if (point := _point(one, moment)) is not None]
         if not points:
             raise self._not_covered(moment, chosen)
-        if moment.zxid is not None and len(points) > 1:
-            self._require_one(moment, points)
+        if moment.zxid is not None and len(chosen) > 1:
+            self._require_one(moment, [Point(one, points[-1].zxid) for one in chosen])
         return points[-1]
 
     def _require_one(self, moment: Moment, points: Sequence[Point]) -> None:
@@ -154,6 +167,8 @@ def _point(timeline: Timeline, moment: Moment) -> Point | None:
         zxid = timeline.spans()[-1].last
         if timeline.quiet_until()[0] > zxid:
             return None  # its last files are missing
+    elif zxid and not zxid & COUNTER:  # the beginning of an epoch is no transaction
+        zxid = next((segment.after for segment in timeline.segments(zxid, zxid + 1)), zxid)
     if zxid is None or not any(span.first <= zxid <= span.last for span in spans):
         return None
     is_base = zxid == 0 or any(zxid == base for base, _ in timeline.bases())

@@ -15,7 +15,8 @@ Who sends what to whom:
     storage   -> peer      OPENED, DURABLE, FAILED
                            in an ensemble also SAVED, TRUNCATED, INSTALLED
     storage   -> front-end DURABLE
-    admin     -> storage   JOIN, if there are commit observers
+    front-end -> admin     CALLERS
+    admin     -> storage   JOIN, KEEP
     storage   -> admin     DURABLE with what is committed, ten times a second at most
     front-end -> front-end COUNTS
     anyone    -> anyone    QUERY, REPLY (statistics for four-letter words, metrics, the console)
@@ -120,6 +121,12 @@ INSTALLED: Final = 24
 """(INSTALLED, incarnation, zxid, generation): INSTALL is durable."""
 CONFIGURED: Final = 25
 """(CONFIGURED, text, version, time_ms): what /zookeeper/config shows from the next BEGIN on."""
+
+# For the history.
+CALLERS: Final = 26
+"""(CALLERS, life, [caller]): who has sent transactions, as in zkd/archive/callers.py."""
+KEEP: Final = 27
+"""(KEEP, zxid): the rows of the log above this zxid are not in the history yet."""
 
 # Codes of items in REQUESTS beside the client's own opcodes; negative, so that none can collide.
 NEW_SESSION: Final = -10

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 from typing import Any
@@ -288,3 +288,45 @@ def choice(*words: str, aliases: Mapping[str, str] | None = None) -> Kind:
         return ParsedValue(found)
 
     return Kind("one of " + ", ".join(word or "(empty)" for word in words), read, str)
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """How long something is kept, and how many bytes of it; false if one of them is 0."""
+
+    time_ms: int
+    size: int
+
+    def __bool__(self) -> bool:
+        return self.time_ms > 0 and self.size > 0
+
+
+def retention(default: Retention) -> Kind:
+    """A time, a size, or both with a comma between them; what is left out is the default's. `0` and
+    `off` keep nothing."""
+    mend = "give a time, a size or both, such as 7d,1GB; or off"
+
+    def read(text: str) -> ParsedValue:
+        if text.lower() in ("0", "off"):
+            return ParsedValue(Retention(0, 0))
+        values: dict[str, int] = {}
+        for word in map(str.strip, text.split(",")):
+            match = _NUMBER.fullmatch(word)
+            if match is None or not match[2] or word.startswith("-"):
+                raise ValueError(f"'{word}' is not a number with a unit: {mend}")
+            if match[2] == "M":
+                raise ValueError(f"'{word}' may mean minutes or megabytes: write m or MB")
+            name, kind = ("time_ms", MS) if match[2].lower() in _TIMES else ("size", BYTES)
+            if name in values:
+                raise ValueError(f"'{text}' has two times or two sizes: {mend}")
+            try:
+                values[name] = kind.read(word).value
+            except ValueError:
+                raise ValueError(f"'{match[2]}' in '{word}' is no unit: {mend}") from None
+        return ParsedValue(replace(default, **values))
+
+    def show(value: Any) -> str:
+        size = show_bytes(value.size)
+        return f"{show_ms(value.time_ms)},{size}{'B' * size.isdigit()}" if value else "off"
+
+    return Kind("duration,size", read, show)

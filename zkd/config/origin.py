@@ -1,11 +1,16 @@
-"""Describes the server of a configuration for the manifests of its archives."""
+"""The server of a configuration as its archives know it."""
 
 from __future__ import annotations
 
 import socket
+from contextlib import closing, suppress
 
 from zkd.archive.manifest import Origin
+from zkd.archive.recording import seal
+from zkd.archive.server import ServerTimeline
 from zkd.config.model import Config
+from zkd.errors import OperatorError
+from zkd.storage.database import leaving_no_trace
 
 
 def origin_of(config: Config) -> Origin:
@@ -19,3 +24,15 @@ def origin_of(config: Config) -> Origin:
             host = f"{here}/{address.host}" if is_local else address.host
             members.append(f"{host}:{address.quorum_port}")
     return Origin(here, str(config.data_dir.resolve()), config.my_id or 0, tuple(sorted(members)))
+
+
+def seal_history(config: Config) -> None:
+    """Put the end of a stopped server's log into its history, before the log is replaced. Missing
+    or damaged files and a full disk are no error: they may be the reason for the restore."""
+    if config.history_retain:
+        with (
+            suppress(OperatorError, OSError),
+            leaving_no_trace(),
+            closing(ServerTimeline(config.data_dir, config.data_log_dir)) as timeline,
+        ):
+            seal(timeline, origin_of(config))

@@ -47,6 +47,7 @@ from zkd.storage.files import (
     with_beside,
 )
 from zkd.storage.generation import remove_tree
+from zkd.storage.log import MAX_ZXID
 from zkd.storage.logkeeper import LogKeeper
 from zkd.storage.pending import Pending
 from zkd.storage.presence import Presence, keep_young
@@ -76,6 +77,8 @@ __all__ = [
 
 ROOM_BYTES = 1 << 20
 """Least room beside the reserve with which a server goes on whose disk was full."""
+NEEDED_BYTES_MAX = 2 << 30
+"""A log of more bytes is purged also of rows that the history has not got yet."""
 FOLD = 64
 """Transactions folded between two looks at the clock; fewer if they have many effects."""
 FOLD_EFFECTS = 256
@@ -104,6 +107,8 @@ class Engine:
         self.settings = settings
         self.data_dir, self.log_dir = Path(data_dir), Path(log_dir)
         self.effects_of = effects_of
+        self.needed_above = MAX_ZXID
+        """The history has not got the rows above this zxid yet: they are purged last."""
         self._migrating = migrating
         began = time.monotonic()
         log_path = find_log(self.log_dir)
@@ -492,7 +497,7 @@ class Engine:
         self._alive()
         deadline = time.monotonic() + budget_s
         try:
-            self.keeper.purge(self.tree.synced, quiet=False)
+            self.keeper.purge(self._purgeable(), quiet=False)
             if self._fold(deadline):
                 return True
             synced, refusals = self.tree.synced, self.tree.refusals
@@ -503,13 +508,19 @@ class Engine:
                 self._became_full()
             self.keeper.checkpoint()
             if quiet and not more:
-                self.keeper.purge(self.tree.synced, quiet=True)
+                self.keeper.purge(self._purgeable(), quiet=True)
             return more
         except (apsw.Error, OSError) as e:
             judged = self._judge(e)
             if isinstance(judged, LogFull):
                 return False
             raise judged from e
+
+    def _purgeable(self) -> int:
+        """The last zxid that the log may lose. The history cannot hold a large or full log."""
+        if self.full or self.keeper.used_bytes > NEEDED_BYTES_MAX:
+            return self.tree.synced
+        return min(self.tree.synced, self.needed_above)
 
     def _fold(self, deadline: float) -> bool:
         """Fold what is committed into the tree's changes."""

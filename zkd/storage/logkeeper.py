@@ -55,6 +55,8 @@ class LogKeeper:
         """Rows in the log; the engine adds what it appends."""
         self.checkpoints = 0
         """How often the WAL became free to begin again."""
+        self.used_bytes = 0
+        """The size of the log's content when its WAL last began again."""
         self._allowed = settings.log_retain
         self._purging = False
         self._at = self._next = settings.log_wal_bytes // FRAME_BYTES
@@ -146,7 +148,7 @@ class LogKeeper:
     def _weigh(self) -> None:
         """How many rows the log may keep, by number and by bytes."""
         settings = self.settings
-        used = self.log.used_bytes()
+        used = self.used_bytes = self.log.used_bytes()
         allowed = settings.log_retain
         if used > settings.log_retain_bytes:
             allowed = min(allowed, self.rows * settings.log_retain_bytes // used)
@@ -155,7 +157,7 @@ class LogKeeper:
     def purge(self, upto: int, *, quiet: bool) -> None:
         """One slice of old rows, none above `upto`. More of them are no reason to hurry: what is
         not `quiet` comes often, and what is quiet should stay so."""
-        if not self.settings.purge:
+        if not self.settings.purge or upto <= self.log.meta.purged_to:
             return
         surplus = self.rows - self._allowed
         spared = self._allowed // PURGE_SLACK if quiet else self._allowed

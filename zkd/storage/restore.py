@@ -111,8 +111,10 @@ def restore(
     effects_of: EffectsOf,
     progress: Progress,
     existing: ExistingData = ExistingData.REFUSE,
+    before_replacing: Callable[[], None] = lambda: None,
 ) -> Restored:
-    """Make a server's files anew out of a snapshot. OperatorError: nothing was changed."""
+    """Make a server's files anew out of a snapshot. OperatorError: nothing was changed.
+    `before_replacing` is called when the snapshot is checked, while the old files are in place."""
     if snapshot.is_dir():
         if find_log(snapshot).exists():
             raise OperatorError(
@@ -138,6 +140,7 @@ def restore(
             reader = stack.enter_context(_opened(snapshot, data_dir, settings))
         stack.enter_context(writing(data_dir))
         _check(reader.path, None, settings, progress, f"{snapshot} is damaged")
+        before_replacing()
         job = Restore(reader, data_dir, log_dir, settings, effects_of, progress)
         if existing is ExistingData.KEEP_LOG:
             replayed = job.onto_log()

@@ -56,9 +56,11 @@ def undo(
     *,
     effects_of: EffectsOf,
     folder: Path | None = None,
+    before_replacing: Callable[[], None] = lambda: None,
 ) -> Undone:
     """Bring back what the last restore has put aside, or what is in `folder`, which a restore or
-    this function has made. OperatorError: nothing was changed."""
+    this function has made. OperatorError: nothing was changed. `before_replacing` is called while
+    the present files are in place."""
     for one in (data_dir, log_dir):
         if not one.is_dir():
             raise OperatorError("there is no such folder", str(one), "give the server's dataDir")
@@ -67,6 +69,7 @@ def undo(
         take_back(folders)
         take_new_names(log_dir)
         name = _wanted(folders, folder)
+        before_replacing()
         with writing(data_dir):
             moved = _with_reserve(log_dir, lambda: _exchange(folders, name, settings))
     zxid, nodes, refusal = opened_once(data_dir, log_dir, settings, effects_of)

@@ -251,6 +251,7 @@ class InOneProcess:
         return client
 
     def close(self) -> None:
+        self.frontend.listener.close()
         self.frontend.replica.view.reader.close()
         self.loop.run_until_complete(self.loop.shutdown_default_executor())
         self.loop.close()

@@ -13,6 +13,7 @@ from zkd.config.key import own, pattern
 from zkd.config.kinds import (
     BYTES,
     DAY,
+    GIB,
     INT,
     MIB,
     MINUTE,
@@ -24,9 +25,13 @@ from zkd.config.kinds import (
     TEXT,
     WORDS,
     Network,
+    Retention,
     choice,
     duration,
+    retention,
 )
+
+HISTORY = Retention(7 * DAY, GIB)
 
 
 @dataclass(frozen=True, init=False, repr=False, eq=False)
@@ -84,6 +89,24 @@ class OwnSettings:
         100_000,
         "Number of transactions that purging keeps in the log; up to twice as many under load.",
         minimum=0,
+        reloadable=True,
+    )
+    history_retain: Retention = own(
+        "history.retain",
+        retention(HISTORY),
+        HISTORY,
+        "How far back the history in dataDir/history reaches, and its largest size; off: none is "
+        "recorded.",
+        reloadable=True,
+        note="It never takes more than a tenth of the disk space that is free or used by it.",
+    )
+    history_ask: str = own(
+        "history.ask",
+        TEXT,
+        "",
+        "Shell command by which `zkd history` asks the member {id} on {host} for its clients: "
+        "ssh {host} zkd history callers.",
+        default_text="none",
         reloadable=True,
     )
     reserve_bytes: int = own(

@@ -46,7 +46,7 @@ class AdminMetrics:
     ) -> None:
         """`name`: of the process. The functions give the values of two gauges, by observer and by
         certificate."""
-        self._metrics = Metrics(name)
+        self.registry = self._metrics = Metrics(name)
         self._starts = Starts(config.data_dir / STARTS_NAME)
         self._metrics.gauge_set("zkd_observer_lag_txns", observer_lags)
         self._metrics.gauge_set("zkd_certificate_expiry_seconds", certificate_seconds_left)

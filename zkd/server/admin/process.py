@@ -1,4 +1,4 @@
-"""The admin process: commit observers and metrics exporters; nothing that a client waits for.
+"""The admin process: history, commit observers, metrics exporters; nothing that a client waits for.
 
     exporter's thread -- read_metrics --> main loop -- QUERY --> all other processes
                       <-- their dumps --            <-- REPLY --
@@ -22,13 +22,15 @@ from typing import TYPE_CHECKING, Any, Final
 import zmq
 
 from zkd import logs
-from zkd.bus.messages import DURABLE, JOIN, QUERY, REPLY, decode
+from zkd.archive.callers import Caller
+from zkd.bus.messages import CALLERS, DURABLE, JOIN, KEEP, QUERY, REPLY, decode
 from zkd.bus.questions import What
 from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
 from zkd.server.admin.certificates import Certificates
 from zkd.server.admin.counter_totals import CounterTotals
 from zkd.server.admin.exporters import ExporterRunner
+from zkd.server.admin.history import Recorder
 from zkd.server.admin.metrics import AdminMetrics, as_families, lag
 from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import ObserverRunner, pages_of
@@ -92,6 +94,9 @@ class Admin:
             partial(self.metrics.count, "snapshot_error_count"),
             lambda: child.runtime_dir,
         )
+        self.recorder = Recorder(self.config, self.log, self.metrics.registry)
+        self._kept: int | None = None
+        """What this life of storage was last asked to keep for the history."""
         self.site: Site | None = None
         self.web: WebServer | None = None
         self._loaded: SimpleQueue[loader.PluginSet | BaseException] = SimpleQueue()
@@ -108,6 +113,8 @@ class Admin:
         child.ready()
         self._start_web()
         threading.Thread(target=self.snapshots.run, name="snapshots", daemon=True).start()
+        threading.Thread(target=self.recorder.run, name="history", daemon=True).start()
+        self._join(child.lives)
         threading.Thread(target=self._load, name="plugins", daemon=True).start()
         while not child.stopping:
             timeout_s = self.questions.timeout_s(WAIT_S)
@@ -124,6 +131,7 @@ class Admin:
             self.certificates.look(time.monotonic())
             self._take_loaded()
             self._drain()
+            self._ask_to_keep()
             self.questions.send_and_end()
             logs.tick()
         self._stop()
@@ -159,6 +167,8 @@ class Admin:
                 return
             if message[0] == DURABLE:
                 self._heard(message[3])
+            elif message[0] == CALLERS:
+                self.recorder.callers.add(message[1], map(Caller._make, message[2]))
             elif message[0] == REPLY:
                 self.questions.take_reply(message)
             elif message[0] == QUERY:
@@ -169,23 +179,31 @@ class Admin:
         self.metrics.count_starts(lives)
         self._join(lives)
 
+    def _ask_to_keep(self) -> None:
+        """Inform storage which rows of the log the history still needs, if that has changed."""
+        needed = self.recorder.needed_above
+        if self.storage is not None and needed != self._kept:
+            self._kept = needed
+            self.storage.send((KEEP, needed))
+
     def _join(self, lives: dict[str, int]) -> None:
-        """Storage tells what is committed to those who want to know: observers."""
+        """Have the present life of storage report what is committed."""
+        self.recorder.lives = tuple(lives.values())
         life = lives.get("storage", 0)
-        if self.plugins is None or not self.plugins.observers or not life:
+        if not life:
             return
         if self.storage is None or self.storage.life < life:
             if self.storage is not None:
                 self.storage.close()
             self.storage = self.bus.connect_queue("storage", life)
             self.storage.send((JOIN, self.child.name, self.child.life, []))
-            self._is_known = False
+            self._is_known, self._kept = False, None
 
     def _stop(self) -> None:
         """Ask all plugins to end at the same time; what does not is left behind."""
         enders = [
             threading.Thread(target=runner.stop, args=(STOP_LIMIT_S,), daemon=True)
-            for runner in (self.observers, self.exporters, self.snapshots, self.web)
+            for runner in (self.observers, self.exporters, self.snapshots, self.recorder, self.web)
             if runner is not None
         ]
         deadline = time.monotonic() + STOP_LIMIT_S + LOG_S
@@ -211,7 +229,7 @@ class Admin:
             self.site.pages = pages_of(loaded.observers, loaded.faults)
 
     def _take_loaded(self) -> None:
-        """The plugins have been imported: start the exporters, ask storage for the observers."""
+        """The plugins have been imported: start the exporters and the observers."""
         try:
             loaded = self._loaded.get_nowait()
         except Empty:
@@ -222,7 +240,8 @@ class Admin:
         self.metrics.count_faults(loaded.faults)
         self.exporters = ExporterRunner(loaded.exporters, self.read_metrics, faults=loaded.faults)
         self.exporters.start()
-        self._join(self.child.lives)
+        if self.committed >= 0:
+            self._heard(self.committed)
         self.log.info(
             "plugins.loaded",
             observers=[one.item.name for one in loaded.observers],
@@ -232,8 +251,8 @@ class Admin:
 
     def _heard(self, committed: int) -> None:
         """Storage has said what is durable and committed."""
-        self.committed = committed
-        if not self._is_known:
+        self.committed = self.recorder.committed = committed
+        if self.plugins is not None and self.plugins.observers and not self._is_known:
             self._look_at_history()
         if self.observers is not None:
             self.observers.committed(committed)

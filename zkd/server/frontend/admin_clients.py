@@ -1,4 +1,4 @@
-"""Connections of the server's own admin process.
+"""Connections of the server's own admin process, and of `zkd restore`.
 
 They come by a socket in the runtime directory, which nobody else can enter. So they need not log
 in, may do everything, have no limits of an address, and may send REWRITE, which for all others is

@@ -26,8 +26,8 @@ class Client(asyncio.Protocol):
         "address", "admitted", "buffer", "established", "has_read_only", "heard", "identities",
         "last_latency", "last_op", "last_xid", "last_zxid", "latency_max", "latency_min",
         "latency_sum", "line_held", "login", "muted", "number", "out", "password", "pending",
-        "read_only", "received", "secure", "sent", "session", "state", "timed", "timeout_ms",
-        "transport", "waited_ms", "watching",
+        "read_only", "received", "reported", "secure", "sent", "session", "state", "timed",
+        "timeout_ms", "transport", "waited_ms", "watching",
     )  # fmt: skip
     trusted = False
     """It is the server's own admin process (admin_clients.py)."""
@@ -46,6 +46,8 @@ class Client(asyncio.Protocol):
         self.read_only = False
         """It would."""
         self.identities: tuple[Identity, ...] = ()
+        self.reported: object = None
+        """The very tuple `identities` with which the history knows its writes (callers.py)."""
         self.login: AuthExchange | None = None
         """A login by SASL that has begun."""
         self.buffer: list[bytes] = []

@@ -556,6 +556,8 @@ class Connection(Client):
         shared = self.shared
         if shared.audit is not None:
             shared.audit.disconnected(self)
+        if self.reported is not None or self.pending:
+            shared.callers.disconnected(self, shared.replica.applied)
         shared.to_peer.remove(self)
         shared.clients.remove(self)
         if self.admitted:

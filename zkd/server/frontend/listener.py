@@ -50,15 +50,14 @@ class Listener:
             if secure_listener is not None:
                 secure = self._tls.secure
                 self._servers.append(await shared.loop.create_server(secure, sock=secure_listener))
-            if shared.config.distributed:
-                await self._listen_inside()
+            await self._listen_inside()
             if ready:
                 child.ready()
 
         start_task(shared, serve())
 
     async def _listen_inside(self) -> None:
-        """Take the admin process for a client. The socket is made again when it is gone."""
+        """Accept the clients that restore. The socket is made again when it is gone."""
         shared = self._shared
         place = trusted_place(shared.child.runtime_dir, shared.child.name)
         if self._inside is None or not Path(place).exists():
@@ -72,14 +71,18 @@ class Listener:
         if not shared.child.stopping:
             shared.loop.call_later(LOOK_EVERY_S, lambda: start_task(shared, self._listen_inside()))
 
-    def end(self) -> None:
-        """Let no more clients in, and stop the loop when the requests in flight have been answered,
-        or after a short time."""
+    def close(self) -> None:
+        """Let no more clients in."""
         for server in self._servers:
             server.close()
         self._servers.clear()
         if self._inside is not None:
             self._inside.close()
+
+    def end(self) -> None:
+        """Let no more clients in, and stop the loop when the requests in flight have been answered,
+        or after a short time."""
+        self.close()
         patience_s = min(
             self._shared.config.request_throttler_shutdown_timeout / 1000, STOP_LIMIT_S
         )

@@ -56,6 +56,7 @@ from zkd.plugins.auth import AuthRegistry
 from zkd.server.child import SupervisorGone, collect_cycles
 from zkd.server.frontend import audit, login_required, reads, states, statistics
 from zkd.server.frontend.admission import Admission
+from zkd.server.frontend.callers import CallerReports
 from zkd.server.frontend.clients import Clients
 from zkd.server.frontend.commit_metrics import CommitMetrics
 from zkd.server.frontend.connection import Connection
@@ -125,6 +126,7 @@ class FrontEnd:
         metrics.count_faults(plugins.faults)
         self.commit_metrics = CommitMetrics(metrics.registry, sampling=config.metrics_sampling)
         self.audit = audit.begin(child, log, metrics.registry, auth, plugins)
+        self.callers = CallerReports(config, child.life, loop, auth)
         self.replica = replica = Replica(
             config,
             auth,
@@ -163,6 +165,7 @@ class FrontEnd:
         shared.to_peer, shared.from_peer = to_peer, from_peer
         shared.other_frontends, shared.questions = self.other_frontends, self.questions
         shared.counters, shared.metrics, shared.audit = counters, metrics, self.audit
+        shared.callers = self.callers
         shared.request_metrics = self.request_metrics = RequestMetrics(
             config, log, metrics.registry, counters, auth, clients, replica
         )
@@ -310,10 +313,13 @@ class FrontEnd:
             counters = self.counters
             counters.done_ops.append(entry[states.OP])
             counters.done_ms.append((self._now - arrived) * 1000)
+            if conn.reported is not conn.identities:
+                self.callers.wrote(conn, txn)
             conn.complete(txn, self._now)
             self.clients.unflushed.add(conn)
         elif life == self.life:
             self.metrics.stale_replies.value += 1
+            self.callers.wrote_later(txn)
             if self.audit is not None:
                 self.audit.completed_later(txn)
         if effects and effects[-1][0] >= fx.QUOTA:
@@ -441,6 +447,11 @@ class FrontEnd:
         self.to_peer.peer, new = self._newer(self.to_peer.peer, "peer", lives)
         if new and self.to_peer.peer is not None:
             self.from_peer.join(self.to_peer.peer)
+        admin = self.callers.admin
+        if lives.get("admin", 0) > (0 if admin is None else admin.life):
+            if admin is not None:
+                admin.close()
+            self.callers.connect(self.bus.connect_queue("admin", lives["admin"]))
         for name in lives:
             if name.startswith("frontend") and name != self.child.name:
                 self.other_frontends.meet(name, lives[name])

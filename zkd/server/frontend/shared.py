@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from zkd.server.frontend.admission import Admission
 from zkd.server.frontend.audit import Audit
+from zkd.server.frontend.callers import CallerReports
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.clients import Clients
 from zkd.server.frontend.counters import Counters
@@ -55,6 +56,7 @@ class Shared:
     slow_requests: SlowRequests
     word_answers: WordAnswers
     audit: Audit | None
+    callers: CallerReports
 
     serving: bool
     """Clients get their sessions here."""

@@ -31,6 +31,7 @@ from zkd.bus.messages import (
     INSTALL,
     INSTALLED,
     JOIN,
+    KEEP,
     OPEN,
     OPENED,
     QUERY,
@@ -97,6 +98,8 @@ class Storage:
             progress=self._progress,
             migrating=self._migrating,
         )
+        if config.history_retain:
+            self.engine.needed_above = 0
         self._tell_migration()
         for note in self.engine.notes:
             self.log.warning("storage.note", note=note)
@@ -256,6 +259,8 @@ class Storage:
                 elif kind == COMMITTED:  # waits for the end of the batch, and does not part it
                     if message[1] == incarnation:
                         self.committed = message[2]
+                elif kind == KEEP:
+                    self.engine.needed_above = message[1]
                 else:
                     if batch:
                         self._append(batch)

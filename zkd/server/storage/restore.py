@@ -54,6 +54,7 @@ def _one(
     log: Log,
     alive: Callable[[], None],
 ) -> dict[str, Any]:
+    from zkd.config.origin import seal_history
     from zkd.storage.replay import replayer
     from zkd.storage.restore import ExistingData, restore
 
@@ -76,6 +77,7 @@ def _one(
                 effects_of=replayer(settings),
                 progress=progress,
                 existing=ExistingData.REPLACE,
+                before_replacing=lambda: seal_history(config),
             )
     except OperatorError as error:
         log.error("restore.failed", what=error.what, where=error.where, mend=error.mend)

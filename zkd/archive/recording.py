@@ -1,0 +1,129 @@
+"""Writes a server's history: segments of its log, a tree now and then, and removes old files."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from zkd.archive.manifest import Manifest, Origin
+from zkd.archive.names import TreeFile
+from zkd.archive.retention import Limits, superfluous, tree_is_due
+from zkd.archive.server import ServerTimeline
+from zkd.archive.store import FolderStore
+from zkd.archive.timeline import put_manifest, put_segment
+from zkd.errors import OperatorError
+from zkd.ownership import make_folder
+from zkd.storage.files import tree_path
+
+PACKED_AT_BEST: Final = 10
+"""A tree's file is not expected to get smaller than by this factor."""
+
+
+class TreeTooLarge(OperatorError):
+    """The history has no room for a tree."""
+
+    def __init__(self, limits: Limits, where: str) -> None:
+        super().__init__(
+            f"a packed tree may take {limits.tree_bytes} bytes of the history, and needs more",
+            where,
+            "raise the size in history.retain or free disk space; until then `zkd show` and `zkd "
+            "restore` begin at the snapshots in dataDir/snapshots",
+        )
+
+
+def limits_of(store: FolderStore, time_ms: int, size: int) -> Limits:
+    """The limits of a history on its disk as that is now. Raises OperatorError, OSError."""
+    return Limits.on_disk(
+        time_ms, size, _free_bytes(store.path.parent), sum(store.sizes().values())
+    )
+
+
+def recorded(timeline: ServerTimeline) -> int:
+    """The last transaction that is in a segment; 0 if there is none."""
+    return max((file.last for file in timeline.files), default=0)
+
+
+def begin(timeline: ServerTimeline, origin: Origin) -> None:
+    """Make the folder and the manifest, unless they exist. Raises OperatorError, OSError."""
+    make_folder(timeline.store.path)
+    if not timeline.has_manifest:
+        put_manifest(timeline.store, timeline.name, Manifest(origin))
+        timeline.has_manifest = True
+
+
+def record(
+    timeline: ServerTimeline, origin: Origin, upto: int, done: Callable[[int], bool]
+) -> None:
+    """Write what the log has above the last segment, up to `upto`. `done` is called with the last
+    zxid of each new segment, and returns whether to continue. Raises OperatorError, OSError."""
+    store = timeline.store
+    after = recorded(timeline)
+    while (segment := timeline.from_log(after, min(upto, timeline.committed))) is not None:
+        begin(timeline, origin)
+        put_segment(store, timeline.name, segment)
+        after = segment.last
+        if not done(after):
+            break
+    timeline.list_again(store.names())
+
+
+def seal(timeline: ServerTimeline, origin: Origin) -> None:
+    """Write all the rest of a stopped server's log, and that nothing has followed it until now.
+    Raises OperatorError, OSError."""
+    make_folder(timeline.store.path)
+    record(timeline, origin, timeline.committed, lambda _: True)
+    put_manifest(timeline.store, timeline.name, Manifest(origin, *timeline.quiet_until()))
+
+
+def base_of(timeline: ServerTimeline) -> TreeFile | None:
+    """The history's newest tree from which the present can be reached, which may be the empty one
+    of zxid 0 that has no file; None if there is none."""
+    span = timeline.spans()[-1]
+    if timeline.trees and timeline.trees[-1].zxid >= span.first:
+        return timeline.trees[-1]
+    return TreeFile(timeline.name, 0, span.first_ms) if span.first == 0 else None
+
+
+def needs_tree(timeline: ServerTimeline, base: TreeFile, limits: Limits) -> bool:
+    """Whether a tree is due although there is this one. Raises OperatorError."""
+    above = [file for file in timeline.files if file.last > base.zxid]
+    sizes = timeline.store.sizes()
+    return tree_is_due(base, above, sizes, timeline.node_count, limits, _now_ms())
+
+
+def add_tree(timeline: ServerTimeline, limits: Limits) -> TreeFile:
+    """Copy the server's tree into its history. Raises OperatorError, TreeTooLarge, OSError."""
+    with suppress(FileNotFoundError):  # `put_tree` reports it
+        plain = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
+        if plain > min(limits.tree_bytes * PACKED_AT_BEST, _free_bytes(timeline.data_dir) / 2):
+            raise TreeTooLarge(limits, timeline.store.where)
+    written = 0
+
+    def watch(size: int) -> None:
+        nonlocal written
+        written += size
+        if written > limits.tree_bytes:
+            raise TreeTooLarge(limits, timeline.store.where)
+
+    return timeline.put_tree(timeline.store, watch=watch)
+
+
+def trim(store: FolderStore, present: str, limits: Limits) -> None:
+    """Remove what is beyond the limits, and what killed processes have left. `present`: the name of
+    the server's timeline. Raises OperatorError."""
+    store.remove_partial()
+    for name in superfluous(store.sizes(), present, limits, _now_ms()):
+        store.remove(name)
+
+
+def _free_bytes(folder: Path) -> int:
+    found = os.statvfs(folder)
+    return found.f_bavail * found.f_frsize
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

@@ -1,0 +1,79 @@
+"""The callers that front-ends report, kept in memory and in a journal until segments have them."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from zkd.archive.callers import JOURNAL, OPEN, Caller, journal_lines, read_journal
+from zkd.archive.store import FolderStore
+
+CALLERS_MAX: Final = 500_000
+"""The oldest callers are forgotten beyond this number, which is reached only while no segment can
+be written."""
+NO_LIFE: Final = 0
+"""Stands for the front-end of a caller that was read from the journal."""
+
+
+class CallerJournal:
+    """The callers of transactions that are in no segment yet. For any thread."""
+
+    def __init__(self, store: FolderStore) -> None:
+        self._store = store
+        self._lock = threading.Lock()
+        self._callers: dict[tuple[int, int], tuple[Caller, int]] = {}
+        """By session and first zxid: each with the life of the front-end that has reported it."""
+        self._lines = 0
+        self._is_whole = True
+        """Whether the file has all of `_callers`."""
+        with suppress(OSError):  # the recorder reports what is wrong with the folder
+            for caller in read_journal(store.path):
+                self._callers[caller[:2]] = caller, NO_LIFE
+                self._lines += 1
+
+    def add(self, life: int, callers: Iterable[Caller]) -> None:
+        """Take what a front-end reports. It replaces what is known of the same callers."""
+        with self._lock:
+            self._add([(caller, life) for caller in callers])
+
+    def _add(self, callers: list[tuple[Caller, int]]) -> None:
+        for caller, life in callers:
+            self._callers[caller[:2]] = caller, life
+        if len(self._callers) > CALLERS_MAX:
+            self._callers = dict(list(self._callers.items())[-CALLERS_MAX // 2 :])
+        self._lines += len(callers)
+        try:
+            self._store.path.mkdir(mode=0o700, exist_ok=True)
+            flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
+            with os.fdopen(os.open(self._store.path / JOURNAL, flags, 0o600), "wb") as file:
+                file.write(journal_lines(caller for caller, _ in callers))
+        except OSError:  # `forget` writes the file again, or reports why it cannot
+            self._is_whole = False
+
+    def end_orphans(self, lives: Iterable[int], zxid: int) -> None:
+        """End at `zxid` the callers of all front-ends but those with these lives."""
+        living = set(lives)
+        with self._lock:
+            orphans = [
+                (caller._replace(last=max(zxid, caller.first)), life)
+                for caller, life in self._callers.values()
+                if caller.last == OPEN and life not in living
+            ]
+            if orphans:
+                self._add(orphans)
+
+    def forget(self, recorded: int) -> None:
+        """Forget the callers that have ended at or below a zxid, and write the file again if most
+        of its lines are outdated. Raises OperatorError."""
+        with self._lock:
+            self._callers = {
+                key: known for key, known in self._callers.items() if known[0].last > recorded
+            }
+            if self._is_whole and self._lines <= 2 * len(self._callers):
+                return
+            lines = journal_lines(caller for caller, _ in self._callers.values())
+            self._store.put(JOURNAL, [lines])
+            self._lines, self._is_whole = len(self._callers), True

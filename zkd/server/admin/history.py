@@ -1,0 +1,198 @@
+"""The thread that records the server's history from its log: docs/history.md.
+
+Clients never wait for it. Storage purges no row that is not recorded, up to a limit, so the thread
+may be seconds behind. It opens the files for each piece of work, because restores replace them.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Iterable
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+import apsw
+
+from zkd.archive import recording
+from zkd.archive.names import SegmentFile, parse
+from zkd.archive.retention import PERIODS, Limits
+from zkd.archive.segment import SEGMENT_BYTES, time_of
+from zkd.archive.server import ServerTimeline, TreeUnavailable
+from zkd.archive.store import FolderStore
+from zkd.config.derived import rank_among_members
+from zkd.config.origin import origin_of
+from zkd.errors import OperatorError
+from zkd.server.admin.callers import CallerJournal
+from zkd.storage.files import HISTORY_NAME, find_log
+from zkd.storage.log import MAX_ZXID, LogReader, count_between
+from zkd.storage.stagger import wait_for_slot
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.logs import Log
+    from zkd.metrics.registry import Metrics
+
+LOOK_EVERY_S: Final = 0.5
+"""A transaction is recorded one look after it was committed: by then its caller has arrived."""
+SEGMENT_S: Final = 120.0
+"""A transaction is put into a segment at the latest after this time."""
+UPKEEP_S: Final = 60.0
+"""How often the files are compared with their limits while nothing is written."""
+RETRY_S: Final = 5.0
+TREE_PAUSE: Final = 50
+"""Between two trees lies at least so many times the time that the first one took."""
+SLOT_S: Final = 10.0
+"""The length of each member's slot for trees (zkd/storage/stagger.py)."""
+
+
+class Recorder:
+    """Records while `history.retain` is not 0. `run` is the thread; the attributes `committed`,
+    `lives` and `callers` are for the main thread to feed, `needed_above` for it to pass on."""
+
+    def __init__(self, config: Config, log: Log, metrics: Metrics) -> None:
+        self._config = config
+        self._log = log
+        self._errors = metrics.counter("zkd_history_errors_total")
+        self._store = FolderStore(config.data_dir / HISTORY_NAME)
+        self.callers = CallerJournal(self._store)
+        self.committed = -1
+        """What storage has said last; -1 before that."""
+        self.lives: Iterable[int] = ()
+        """The present lives of the server's processes."""
+        self.needed_above = 0
+        """The log has to keep the rows above this zxid."""
+        self._bytes = 0
+        self._oldest_ms = 0
+        """The time of the oldest transaction in the history; 0 if there is none."""
+        metrics.gauge("zkd_history_bytes", lambda: self._bytes)
+        metrics.gauge("zkd_history_reach_seconds", self._reach_s)
+        self._ending = threading.Event()
+        self._log_identity: tuple[bytes, int, int] | None = None
+        """Id, generation and losses of the log when the last work was done."""
+        self._lives_seen: Iterable[int] | None = None
+        self._recorded = 0
+        self._segment_at = self._upkeep_at = self._tree_at = 0.0
+        """When these are due, by the monotonic clock. The first segment is due at once: a member
+        that has been away may lose its log to a snapshot of the leader."""
+
+    def stop(self, timeout_s: float) -> None:
+        """End the thread after the segment at hand; the log keeps the rest."""
+        self._ending.set()
+
+    def run(self) -> None:
+        """Record until `stop`."""
+        settled, pause_s, reported = -1, LOOK_EVERY_S, ""
+        while not self._ending.wait(pause_s):
+            before, settled, pause_s = settled, self.committed, LOOK_EVERY_S
+            if not self._config.history_retain:
+                self.needed_above, self._log_identity = MAX_ZXID, None
+                continue
+            try:
+                if before >= 0 and self._is_due(before):
+                    self._work(before)
+                    reported = ""
+            except (OperatorError, OSError, apsw.Error) as error:
+                self.needed_above, self._log_identity, pause_s = MAX_ZXID, None, RETRY_S
+                self._errors.add()
+                if reported != (reported := getattr(error, "what", str(error))):
+                    self._log.error("history.failed", reason=str(error))
+
+    def _is_due(self, settled: int) -> bool:
+        """Whether there is work, by a look that takes a fraction of the time of `_work`."""
+        now = time.monotonic()
+        if settled > self._recorded:
+            self._segment_at = min(self._segment_at, now + min(SEGMENT_S, self._period_s()))
+        if self._log_identity is None or self._lives_seen is not self.lives:
+            return True
+        if now >= min(self._segment_at, self._upkeep_at):
+            return True
+        if settled == self._recorded:
+            return False
+        with closing(LogReader(find_log(self._config.data_log_dir))) as log:
+            meta = log.meta()
+            if (meta.id, meta.generation, meta.losses) != self._log_identity:
+                return True
+            return self._is_much(log, settled)
+
+    def _is_much(self, log: LogReader, settled: int) -> bool:
+        """Whether what is not recorded fills a segment, or would keep the log from its purge."""
+        rows = count_between(self._recorded, settled)
+        size = rows * log.row_bytes(self._recorded, settled)
+        return rows > self._config.log_retain // 2 or size >= SEGMENT_BYTES
+
+    def _work(self, settled: int) -> None:
+        """Record what is due, take a tree if one is needed, and remove old files."""
+        config, lives = self._config, self.lives
+        with closing(ServerTimeline(config.data_dir, config.data_log_dir, settled)) as timeline:
+            if lives is not self._lives_seen:
+                self.callers.end_orphans(lives, timeline.log.last())
+            self._lives_seen = lives
+            meta = timeline.meta
+            self._log_identity = (meta.id, meta.generation, meta.losses)
+            self._upkeep_at = time.monotonic() + min(UPKEEP_S, self._period_s())
+            self._took(recording.recorded(timeline))
+            retain = config.history_retain
+            limits = recording.limits_of(self._store, retain.time_ms, retain.size)
+            if time.monotonic() >= self._tree_at:
+                self._take_tree(timeline, limits)
+            if time.monotonic() >= self._segment_at or self._is_much(timeline.log, settled):
+                self._record(timeline, settled, limits)
+            recording.trim(self._store, timeline.name, limits)
+            self._measure(timeline)
+
+    def _period_s(self) -> float:
+        return self._config.history_retain.time_ms / 1000 / PERIODS
+
+    def _record(self, timeline: ServerTimeline, settled: int, limits: Limits) -> None:
+        if 0 < self._recorded < timeline.meta.purged_to:
+            fields = {"after": hex(self._recorded), "upto": hex(timeline.meta.purged_to)}
+            self._log.warning("history.gap", **fields)
+        try:
+            recording.record(timeline, origin_of(self._config), settled, self._took)
+        except OperatorError:
+            recording.trim(self._store, timeline.name, limits)  # the disk may be full
+            raise
+        self._segment_at = math.inf
+        self.callers.forget(self._recorded)
+
+    def _took(self, zxid: int) -> bool:
+        """Note that all up to this zxid is recorded; whether to continue."""
+        self._recorded = self.needed_above = zxid
+        return not self._ending.is_set()
+
+    def _take_tree(self, timeline: ServerTimeline, limits: Limits) -> None:
+        """Take a tree at once if there is none, otherwise in this member's slot when one is due."""
+        base = recording.base_of(timeline)
+        if base is not None:
+            if not recording.needs_tree(timeline, base, limits):
+                return
+            if wait_s := wait_for_slot(*rank_among_members(self._config), SLOT_S, time.time()):
+                self._upkeep_at = min(self._upkeep_at, time.monotonic() + wait_s)
+                return
+        began = time.monotonic()
+        try:
+            recording.begin(timeline, origin_of(self._config))
+            tree = recording.add_tree(timeline, limits)
+        except TreeUnavailable:
+            self._upkeep_at = began + RETRY_S
+            return
+        except OperatorError as error:
+            self._tree_at = began + min(self._period_s(), 3600)
+            self._log.warning("history.no_tree", what=error.what, mend=error.mend)
+            return
+        took_s = time.monotonic() - began
+        self._tree_at = began + took_s * TREE_PAUSE
+        self._log.info("history.tree", zxid=hex(tree.zxid), seconds=round(took_s, 3))
+
+    def _reach_s(self) -> float:
+        return max(0.0, time.time() - self._oldest_ms / 1000) if self._oldest_ms else 0.0
+
+    def _measure(self, timeline: ServerTimeline) -> None:
+        """Renew the values of the metrics."""
+        sizes = self._store.sizes()
+        self._bytes = sum(sizes.values())
+        found = [file.first_ms for name in sizes if isinstance(file := parse(name), SegmentFile)]
+        first = timeline.log.body(timeline.log.first() or 0)
+        self._oldest_ms = min(found + ([] if first is None else [time_of(first)]), default=0)
