@@ -25,7 +25,7 @@ PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constr
 
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 
-.PHONY: run test compile check docs bench chaos simulation large crowds apache-folders ensembles runbooks differential configurations kazoo fuzz installs system setup clean
+.PHONY: run test compile check docs bench chaos simulation large moments crowds apache-folders ensembles runbooks differential configurations kazoo fuzz installs system setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -68,6 +68,10 @@ simulation: $(VENV)/.dev
 large: $(VENV)/.dev $(VENV)/.compiled
 	$(BIN)/python -m pytest -m slow -s tests/integration/test_large_directory.py \
 	    tests/integration/test_large_tree.py
+
+# Restores to many random zxids under load, of the tree and of subtrees, against a model.
+moments: $(VENV)/.dev $(VENV)/.compiled
+	$(BIN)/python -m pytest -m slow tests/integration/test_restore_moments.py
 
 # 10,000 clients that come back at once, and a million watches.
 crowds: $(VENV)/.dev $(VENV)/.compiled

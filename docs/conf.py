@@ -17,8 +17,8 @@ ROOT = Path(__file__).parents[1]
 
 # The order in the navigation. A page of docs/ that is not here is in the group "Look up".
 START = ["getting-started", "migration", "compatibility", "clients", "testing"]
-RUN = ["ensembles", "operations", "backup", "restore", "limits", "security", "tls", "sasl"]
-RUN += ["performance", "recovery"]
+RUN = ["ensembles", "operations", "backup", "restore", "history", "limits", "security", "tls"]
+RUN += ["sasl", "performance", "recovery"]
 
 project = "zkd"
 html_title = "zkd"

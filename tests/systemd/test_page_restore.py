@@ -16,8 +16,9 @@ printf 'dataDir=/var/lib/zkd\\nclientPort=2181\\n' > /etc/zkd/zoo.cfg
 systemctl start zkd
 zkd shell create /app x
 zkd shell create /app/config workers=4
-zkd snapshot /etc/zkd/zoo.cfg
-cp -a /var/lib/zkd/snapshots /srv/backup/
+mkdir /srv/backup/zkd
+zkd backup /etc/zkd/zoo.cfg --to /srv/backup/zkd
+zkd shell --auth digest:ops:secret -y deleteall /app
 """
 
 

@@ -45,6 +45,12 @@ TABLE = {
     "sessions": Entry("zkd.cli.sessions", "sessions", "List sessions and their ephemerals."),
     "requests": Entry("zkd.cli.requests", "requests", "Show a server's last requests."),
     "log": Entry("zkd.cli.log", "log", "Show what is in a transaction log."),
+    "history": Entry("zkd.cli.history.changes", "history", "List who changed a znode, and when."),
+    "history callers": Entry(
+        "zkd.cli.history.members", "callers", "Answer the `zkd history` of another member."
+    ),
+    "show": Entry("zkd.cli.history.trees", "show", "Show a znode as it was at a past moment."),
+    "diff": Entry("zkd.cli.history.trees", "diff", "Show what has changed between two moments."),
     "shed": Entry("zkd.cli.shed", "shed", "Move a share of the clients to other servers."),
     "ensemble": Entry(
         "zkd.cli.ensemble.command",
@@ -60,7 +66,7 @@ TABLE = {
     "backup": Entry("zkd.cli.backup.command", "backup", "Back up a server, once or continuously."),
     "backup list": Entry("zkd.cli.backup.listing", "listing", "Show what a backup can restore."),
     "backup verify": Entry("zkd.cli.backup.verify", "verify", "Check a backup by restoring it."),
-    "restore": Entry("zkd.cli.restore", "restore", "Restore a server's data from a snapshot."),
+    "restore": Entry("zkd.cli.restore", "restore", "Bring back a past tree or subtree."),
     "import": Entry("zkd.cli.apache_import", "import_", "Take over the data of Apache ZooKeeper."),
     "export": Entry("zkd.cli.apache_export", "export", "Write data for Apache ZooKeeper."),
     "purge": Entry("zkd.cli.purge", "purge", "Remove old snapshots."),

@@ -21,6 +21,8 @@ from zkd.storage.stored_settings import log_dir_of
 
 Command = Callable[..., Any]
 
+HEAD_BYTES = 64 << 10
+
 
 def which_server(command: Command) -> Command:
     """The options that name a server's files; see `server_of`."""
@@ -52,6 +54,23 @@ def server_of(config: Path | None, data: Path | None, log_dir: Path | None) -> C
 def folders_of(data: Path) -> dict[str, str]:
     """dataDir and dataLogDir of the server that has its data in a folder."""
     return {"dataDir": str(data), "dataLogDir": str(log_dir_of(data))}
+
+
+def is_configuration(path: Path) -> bool:
+    """Whether a path is that of a server's configuration, by the content of the file."""
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        head = file.read(HEAD_BYTES)
+    return b"\0" not in head and b"dataDir" in head
+
+
+def arguments_for(server: Config) -> list[str]:
+    """The arguments with which `server_of` finds this server."""
+    if server.source is not None:
+        return [str(server.source)]
+    apart = ["--log-dir", str(server.data_log_dir)] * (server.data_log_dir != server.data_dir)
+    return ["--data", str(server.data_dir), *apart]
 
 
 def require_folders(config: Config) -> None:

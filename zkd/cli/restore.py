@@ -1,43 +1,125 @@
-"""`zkd restore`: a stopped server's data out of a snapshot, zkd's own or Apache ZooKeeper's.
+"""`zkd restore`: a past tree out of a snapshot, a backup or the server's own history.
 
-What was there is moved into a folder `replaced-...`, never removed; `--undo` brings it back.
+A stopped server gets new files. What was there is moved into a folder `replaced-...`, never
+removed; `--undo` brings it back. A serving one gets transactions (zkd/cli/history/live.py).
 """
 
 from __future__ import annotations
 
 import json
 import shlex
+from collections.abc import Iterator
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    contextmanager,
+    nullcontext,
+)
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import apsw
 import click
 
 from zkd import rights
-from zkd.cli.files import bar, server_of, which_server
+from zkd.archive import names
+from zkd.archive.history import History, Moment
+from zkd.cli.backup.destination import configured_store
+from zkd.cli.console import folder_of_server
+from zkd.cli.files import arguments_for, bar, is_configuration, server_of, which_server
+from zkd.cli.history import live
+from zkd.cli.history.arguments import BEFORE, MomentType, which_timeline, znode_path
+from zkd.cli.history.past import PastTree, from_history, from_snapshot, require_same_ensemble
+from zkd.cli.history.rewriting import present_tree
+from zkd.cli.history.source import backup_history, opened_history, server_history, server_in
 from zkd.config import Config
 from zkd.config.derived import storage_settings
+from zkd.config.origin import seal_history
 from zkd.errors import OperatorError
+from zkd.plugins.current import data_missing
 from zkd.storage.check import check as check_files
+from zkd.storage.files import find_log
 from zkd.storage.replay import replayer
-from zkd.storage.restore import ExistingData, Restored
+from zkd.storage.restore import ExistingData, Restored, locked
 from zkd.storage.restore import restore as restore_files
 from zkd.storage.undo import undo
+from zkd.tree.paths import ROOT
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """What is restored. `path`: SOURCE; without it the history of the server that is restored, or
+    with `from_backup` its backup."""
+
+    path: Path | None
+    from_backup: bool
+    moment: Moment | None
+    timeline: str | None
+
+    @property
+    def is_snapshot(self) -> bool:
+        """Whether the source is one file; a folder that is neither a backup nor asked for a moment
+        counts as one, for the error that names the file in it."""
+        path = self.path
+        if path is None or self.from_backup:
+            return False
+        if path.is_dir():
+            return self.moment is None and not any(names.parse(one.name) for one in path.iterdir())
+        return not is_configuration(path)
+
+    @contextmanager
+    def opened(self, server: Config, below: str, quiet: bool) -> Iterator[PastTree]:
+        """The tree for a server, of which only the subtree `below` is right."""
+        with ExitStack() as stack:
+            if self.path is not None and self.is_snapshot:
+                past = stack.enter_context(from_snapshot(self.path, server))
+            else:
+                with self._history(server) as history, bar(quiet) as progress:
+                    wanted = self.moment or Moment(), self.timeline, below
+                    past = stack.enter_context(from_history(history, *wanted, server, progress))
+            yield past
+
+    def _history(self, server: Config) -> AbstractContextManager[History]:
+        if self.path is not None:
+            return opened_history(self.path, from_backup=self.from_backup)
+        if self.from_backup:
+            return nullcontext(backup_history(configured_store(server)))
+        return server_history(server)
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("snapshot", required=False, type=click.Path(path_type=Path))
+@click.argument("snapshot", metavar="[SOURCE]", required=False, type=click.Path(path_type=Path))
 @which_server
+@click.option("--to-zxid", type=MomentType(times=False), help="The state after this transaction.")
+@click.option(
+    "--to-time", type=MomentType(zxids=False), help="The state at this time (UTC) or age (15m, 2h)."
+)
+@click.option("--before", type=BEFORE, help="The state before this transaction.")
+@which_timeline
+@click.option("--from-backup", is_flag=True, help="Read the backup that CONFIG names.")
+@click.option(
+    "--path", callback=znode_path, help="Bring back only this subtree, while the server runs."
+)
+@click.option(
+    "--live", "is_live", is_flag=True, help="Bring back the whole tree while the server runs."
+)
+@click.option(
+    "--only-missing", is_flag=True, help="With --path or --live: leave existing znodes alone."
+)
+@click.option("--plan", is_flag=True, help="Show what would change, and change nothing.")
+@click.option("--other-ensemble", is_flag=True, help="Accept the data of another ensemble.")
 @click.option(
     "--keep-log",
     is_flag=True,
     help="Repair a damaged tree: restore the snapshot, then apply the server's own log above it.",
 )
-@click.option("--replace", is_flag=True, help="Replace the server's data, including its log.")
+@click.option("--replace", is_flag=True, help="Replace a stopped server's data, including its log.")
 @click.option(
     "--undo",
     "undoes",
     is_flag=True,
-    help="Bring back the data that the last --replace removed, or the data in the folder SNAPSHOT.",
+    help="Bring back the data that the last --replace removed, or the data in the folder SOURCE.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @rights.private()
@@ -46,37 +128,119 @@ def restore(
     config: Path | None,
     data: Path | None,
     log_dir: Path | None,
+    to_zxid: Moment | None,
+    to_time: Moment | None,
+    before: Moment | None,
+    timeline: str | None,
+    from_backup: bool,
+    path: str | None,
+    is_live: bool,
+    only_missing: bool,
+    plan: bool,
+    other_ensemble: bool,
     keep_log: bool,
     replace: bool,
     undoes: bool,
     as_json: bool,
 ) -> None:
-    """Create a stopped server's data from SNAPSHOT.
+    """Bring back the tree of a past moment, or one subtree of it.
 
-    SNAPSHOT is a file of `zkd snapshot`, a tree-N.db, or a snapshot of Apache ZooKeeper. If that is
-    in its folder version-2, the newer transactions in the log files there are restored, too.
+    SOURCE is the folder of a backup, a snapshot of zkd or Apache ZooKeeper, or a tree-N.db. Without
+    it the server's own history is read; another server's CONFIG or dataDir means that one's. A
+    history needs --to-zxid, --to-time or --before; a backup without them gives its last state.
 
     The server is that of CONFIG, the one whose data is in --data, or by default the one that `zkd
-    serve` without a configuration starts in this folder. If it has data already, an option has to
-    say what to do with it. --undo needs no SNAPSHOT: `zkd restore --undo CONFIG`.
+    serve` without a configuration starts in this folder. If that one has no data, it is the one of
+    /etc/zkd/zoo.cfg, unless a SOURCE is to become new files.
+
+    With --path or --live the server has to run, and its ensemble gets ordinary transactions.
+    Otherwise it has to be stopped, and if it has data, --replace or --keep-log has to say what to
+    do with it. --undo needs no SOURCE: `zkd restore --undo CONFIG`.
     """
+    moments = [one for one in (to_zxid, to_time, before) if one is not None]
+    serving = is_live or path is not None
     if keep_log + replace + undoes > 1:
         raise click.UsageError("give one of --keep-log, --replace and --undo")
+    if len(moments) > 1:
+        raise click.UsageError("give one of --to-zxid, --to-time and --before")
+    if serving and (keep_log or replace):
+        raise click.UsageError("--path and --live write to a running server, and replace no files")
+    if only_missing and not serving:
+        raise click.UsageError("--only-missing needs --path or --live")
     if undoes:
+        if moments or serving or plan or from_backup:
+            raise click.UsageError("--undo brings back a stopped server's files, and nothing else")
         if snapshot is not None and not snapshot.is_dir() and config is None:
             snapshot, config = None, snapshot
         _undo(server_of(config, data, log_dir), snapshot, as_json)
         return
-    if snapshot is None:
-        raise click.UsageError("name the SNAPSHOT")
-    server = server_of(config, data, log_dir)
-    existing = (
-        ExistingData.KEEP_LOG
-        if keep_log
-        else ExistingData.REPLACE
-        if replace
-        else ExistingData.REFUSE
-    )
+    if snapshot is not None and config is None and data is None and is_configuration(snapshot):
+        snapshot, config = None, snapshot
+    source = Source(snapshot, from_backup, next(iter(moments), None), timeline)
+    if snapshot is None and not from_backup and not moments:
+        raise click.UsageError("name the SNAPSHOT or backup, or a moment of the server's history")
+    if source.is_snapshot and moments:
+        raise click.UsageError("a snapshot has one moment only: name a backup, or no SOURCE")
+    may_be_service = not (config or data or log_dir) and (snapshot is None or serving or plan)
+    server = (server_in(None) if may_be_service else None) or server_of(config, data, log_dir)
+    if serving or plan:
+        request = live.Request(server, path or ROOT, only_missing, other_ensemble, as_json)
+        if not plan:
+            folder_of_server(server)
+        elif (missing := data_missing(server.data_dir, server.data_log_dir)) is not None:
+            raise missing
+        with source.opened(server, request.below, as_json) as past:
+            (live.show_plan if plan else live.restore_live)(past, request)
+        return
+    existing = ExistingData.REPLACE if replace else ExistingData.REFUSE
+    existing = ExistingData.KEEP_LOG if keep_log else existing
+    if snapshot is not None and source.is_snapshot:
+        _restore(snapshot, str(snapshot), server, existing, as_json)
+        return
+    _require_stopped(server, existing)
+    with source.opened(server, ROOT, as_json) as past:
+        if not other_ensemble:
+            _require_own(past, server)
+        _restore(past.reader.path, past.where, server, existing, as_json, str(past))
+
+
+def _require_stopped(server: Config, existing: ExistingData) -> None:
+    """Raises OperatorError if the server runs, or has data that may not be replaced."""
+    if not find_log(server.data_log_dir).exists() or not server.data_dir.is_dir():
+        return
+    try:
+        with locked(server.data_dir, server.data_log_dir):
+            pass
+    except OperatorError as error:
+        mend = "add --path or --live to restore while it runs; or stop it, and add --replace"
+        raise OperatorError(f"the server is running: {error.what}", error.where, mend) from error
+    if existing is ExistingData.REFUSE:
+        raise OperatorError(
+            "this folder already has the data of a server",
+            str(server.data_dir),
+            "--plan shows what would change; --replace replaces the data, and moves the old aside",
+        )
+
+
+def _require_own(past: PastTree, server: Config) -> None:
+    """Raises OperatorError if the server has data of another ensemble than the past tree's."""
+    with ExitStack() as stack:
+        try:
+            present = stack.enter_context(present_tree(server, None))
+        except (OperatorError, apsw.Error):  # lost or damaged data is a reason to restore
+            return
+        require_same_ensemble(past, server, present, present.node_count)
+
+
+def _restore(
+    snapshot: Path,
+    shown: str,
+    server: Config,
+    existing: ExistingData,
+    as_json: bool,
+    moment: str = "",
+) -> None:
+    """Make a stopped server's files of a snapshot. `shown` names it, `moment` its zxid and time."""
     settings = storage_settings(server)
     with bar(as_json) as progress:
         done = restore_files(
@@ -87,13 +251,16 @@ def restore(
             effects_of=replayer(settings),
             progress=progress,
             existing=existing,
+            before_replacing=lambda: seal_history(server),
         )
         if done.refusal is None:
             _verify(server, progress)
     if as_json:
-        click.echo(json.dumps(_report(snapshot, server, done)))
+        click.echo(json.dumps(_report(shown, server, done)))
     else:
-        _print(snapshot, server, done, existing)
+        moment = moment or f"0x{done.snapshot_zxid:x}"
+        click.echo(f"restored {shown} ({moment}) into {server.data_dir}")
+        _print(server, done, existing)
     if done.refusal is not None:
         raise done.refusal
 
@@ -106,6 +273,7 @@ def _undo(server: Config, folder: Path | None, as_json: bool) -> None:
         settings,
         effects_of=replayer(settings),
         folder=None if folder is None else folder.absolute(),
+        before_replacing=lambda: seal_history(server),
     )
     if as_json:
         report = {
@@ -137,20 +305,9 @@ def _verify(server: Config, progress: Any) -> None:
         raise OperatorError(f"restored, but {first.what}", first.where, first.mend)
 
 
-def _way_back(server: Config) -> str:
-    """The command that undoes this one."""
-    if server.source is not None:
-        where = [str(server.source)]
-    else:
-        where = ["--data", str(server.data_dir)]
-        if server.data_log_dir != server.data_dir:
-            where += ["--log-dir", str(server.data_log_dir)]
-    return shlex.join(["zkd", "restore", "--undo", *where])
-
-
-def _report(snapshot: Path, server: Config, done: Restored) -> dict[str, Any]:
+def _report(snapshot: str, server: Config, done: Restored) -> dict[str, Any]:
     return {
-        "snapshot": str(snapshot),
+        "snapshot": snapshot,
         "data_dir": str(server.data_dir),
         "data_log_dir": str(server.data_log_dir),
         "snapshot_zxid": f"0x{done.snapshot_zxid:x}",
@@ -162,12 +319,12 @@ def _report(snapshot: Path, server: Config, done: Restored) -> dict[str, Any]:
     }
 
 
-def _print(snapshot: Path, server: Config, done: Restored, existing: ExistingData) -> None:
-    click.echo(f"restored {snapshot} (0x{done.snapshot_zxid:x}) into {server.data_dir}")
+def _print(server: Config, done: Restored, existing: ExistingData) -> None:
     if done.replayed:
         click.echo(f"and {done.replayed} transactions of the log above it")
     click.echo(f"{done.nodes} znodes, the server continues at 0x{done.zxid:x}")
     for folder in done.moved:
         click.echo(f"the previous data is in {folder}")
     if done.moved and existing is ExistingData.REPLACE:
-        click.echo(f"to bring it back: {_way_back(server)}")
+        way_back = shlex.join(["zkd", "restore", "--undo", *arguments_for(server)])
+        click.echo(f"to bring it back: {way_back}")

@@ -7,7 +7,9 @@ running server, without a lock: one read transaction on the tree, short ones on 
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +20,8 @@ from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import find_log
 from zkd.storage.log import MAX_ZXID, LogReader
 from zkd.storage.reader import Node, TreeReader, open_tree
+from zkd.storage.rows import Row
+from zkd.storage.schema import join
 from zkd.storage.stored_settings import is_member
 from zkd.tree import effects as fx
 from zkd.tree.effects import Effect
@@ -75,7 +79,7 @@ class CurrentTree(SnapshotSource):
         if kind == fx.CREATED:
             self._changed[path] = (effect[3], stat, effect[4])
             return
-        old = self._changed[path] if path in self._changed else self._reader.node(path)
+        old = self.node(path)
         assert old is not None, f"{path} is changed, but does not exist"
         data, _, acl = old
         if kind in (fx.CHANGED, fx.QUOTA):
@@ -83,6 +87,30 @@ class CurrentTree(SnapshotSource):
         elif kind == fx.ACL:
             acl = effect[3]
         self._changed[path] = (data, stat, acl)
+
+    def node(self, path: str) -> Node | None:
+        """Data, raw stat and ACL of a znode; None if there is none."""
+        return self._changed[path] if path in self._changed else self._reader.node(path)
+
+    def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
+        """As `TreeReader.scan`; the number of rows may differ from `limit`, but is 0 only at the
+        end."""
+        while True:
+            rows = self._reader.scan(after, limit)
+            begin = bisect_right(self._keys, after)
+            end = bisect_right(self._keys, rows[-1][:2]) if len(rows) == limit else None
+            found = [row for row in rows if join(row[0], row[1]) not in self._changed]
+            for key in self._keys[begin:end]:
+                if (node := self._changed[join(*key)]) is not None:
+                    found.append((*key, *node))
+            if found or end is None:
+                return sorted(found, key=lambda row: row[:2])
+            after = rows[-1][:2]
+
+    @cached_property
+    def _keys(self) -> list[tuple[str, str]]:
+        """Parent and name of each changed znode, sorted."""
+        return sorted(map(_key, self._changed))
 
     def sessions(self) -> Mapping[int, int]:
         return self._sessions

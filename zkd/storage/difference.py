@@ -13,27 +13,26 @@ first where they are deleted.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from struct import Struct
 from typing import Final
 
 import apsw
 
-from zkd.storage.reader import TreeReader
-from zkd.storage.schema import join
+from zkd.storage.rows import Row, Rows, subtree
+from zkd.storage.schema import join, split
 from zkd.tree import rewrite
 from zkd.tree.ephemeral import CONTAINER, NORMAL, TTL, kind, ttl_ms
-from zkd.tree.paths import CONFIG, QUOTA, SPECIAL
+from zkd.tree.paths import CONFIG, QUOTA, ROOT, SPECIAL
 from zkd.tree.quota import STATS_NODE
 from zkd.tree.settings import TreeSettings
 
-SLICE: Final = 1000
 _numbers: Final = Struct(">32xiiiq4xi8x").unpack
 """Reads version, cversion, aversion, ephemeralOwner and numChildren of a raw stat."""
 
-Row = tuple[str, str, bytes | None, bytes, bytes | None]
-"""parent, name, data, raw stat, acl."""
+Leaves = Callable[[Row | None, Row | None], bool]
+"""Whether to leave a znode alone, by its live row and the wanted one; None where there is none."""
 END: Final[Row] = ("\U0010ffff", "", None, b"", None)
 
 
@@ -43,17 +42,26 @@ class Difference:
     _gone: apsw.Cursor
 
     def __init__(
-        self, live: TreeReader, wanted: TreeReader, settings: TreeSettings, scratch: Path
+        self,
+        live: Rows,
+        wanted: Rows,
+        settings: TreeSettings,
+        scratch: Path,
+        below: str = ROOT,
+        leaves: Leaves | None = None,
     ) -> None:
-        """`scratch`: a file that is not there yet."""
+        """`scratch`: a file that is not there yet. `below`: only this subtree is compared, and what
+        is missing above it is created."""
         self._live = live
         self._wanted = wanted
+        self._below = below
+        self._leaves = leaves
         self._settings = settings
         self._scratch = scratch
         self.found = 0
         """Nodes that differ."""
-        self._going: set[str] = set()
-        """Nodes of another kind."""
+        self.going: set[str] = set()
+        """Nodes of another kind: they are deleted, and only the next comparison creates them."""
         self._parent = "?"
         self._parents_counter: int | None = None
         """In the snapshot; None if no such node is there to stay."""
@@ -67,6 +75,7 @@ class Difference:
             gone.execute("CREATE TABLE gone (path TEXT)")
             gone.execute("BEGIN")
             self._gone = gone.cursor()
+            yield from self._above()
             yield from self._walk()
             for (path,) in gone.execute("SELECT path FROM gone ORDER BY rowid DESC"):
                 self.found += 1
@@ -74,8 +83,16 @@ class Difference:
         finally:
             gone.close()
 
+    def _above(self) -> Iterator[bytes]:
+        """Create the missing znodes on the way to the subtree."""
+        below = self._below
+        for path in (below[:at] for at in range(1, len(below)) if below[at] == "/"):
+            if self._live.node(path) is None and (node := self._wanted.node(path)) is not None:
+                self.found += 1
+                yield from self._only_wanted((*split(path), *node))
+
     def _walk(self) -> Iterator[bytes]:
-        live, wanted = _rows(self._live), _rows(self._wanted)
+        live, wanted = subtree(self._live, self._below), subtree(self._wanted, self._below)
         mine, other = next(live, END), next(wanted, END)
         while mine is not END or other is not END:
             here, there = mine[:2], other[:2]
@@ -83,7 +100,8 @@ class Difference:
                 other = next(wanted, END)
                 continue
             parts: list[bytes] = []
-            if not self._goes(min(here, there)[0]):
+            pair = mine if here <= there else None, other if there <= here else None
+            if not self._goes(min(here, there)[0]) and not (self._leaves and self._leaves(*pair)):
                 if here == there:
                     parts = self._mend(mine, other)
                 elif here < there:
@@ -103,7 +121,7 @@ class Difference:
         if path == CONFIG:
             return []
         if self._kind(mine) != self._kind(other):
-            self._going.add(path)
+            self.going.add(path)
             self._drop_all(path)
             return []
         parts = []
@@ -164,8 +182,8 @@ class Difference:
 
     def _goes(self, parent: str) -> bool:
         """Does this parent, or one above it, go because of its kind?"""
-        while self._going and parent:
-            if parent in self._going:
+        while self.going and parent:
+            if parent in self.going:
                 return True
             parent = parent[: parent.rfind("/")]
         return False
@@ -174,25 +192,6 @@ class Difference:
         self._gone.execute("INSERT INTO gone VALUES (?)", (path,))
 
     def _drop_all(self, path: str) -> None:
-        """A live node and all below it: its children, and what is deeper."""
-        self._drop(path)
-        for start, end in ((path, path + "\0"), (path + "/", path + "0")):
-            place = (start, "")
-            while rows := self._live.scan(place, SLICE):
-                for parent, name, *_ in rows:
-                    if parent >= end:
-                        break
-                    self._drop(join(parent, name))
-                place = rows[-1][:2]
-                if place[0] >= end:
-                    break
-
-
-def _rows(reader: TreeReader) -> Iterator[Row]:
-    root = reader.node("/")
-    if root is not None:
-        yield ("", "", *root)
-    place = ("", "")
-    while rows := reader.scan(place, SLICE):
-        yield from rows
-        place = rows[-1][:2]
+        """Delete a live node and all below it."""
+        for parent, name, *_ in subtree(self._live, path):
+            self._drop(join(parent, name))

@@ -84,6 +84,11 @@ def set_acl(path: str, acl: bytes | None, aversion: int) -> bytes:
     return SET_ACL + string(path) + buffer(acl) + INT.pack(aversion)
 
 
+def path_of(part: bytes) -> str:
+    """The path that a part is about."""
+    return Reader(part, 1).string() or ""
+
+
 # ---- the transaction
 
 

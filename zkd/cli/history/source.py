@@ -14,6 +14,7 @@ from zkd.archive.history import History
 from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import timelines
+from zkd.cli.backup.destination import configured_store
 from zkd.cli.console import ask
 from zkd.cli.files import folders_of
 from zkd.config import Config
@@ -42,16 +43,18 @@ def server_in(given: Path | None) -> Config | None:
 
 
 @contextmanager
-def opened_history(given: Path | None) -> Iterator[History]:
-    """The history of the server that `server_in` finds, or the backup in the folder. Raises
-    OperatorError."""
+def opened_history(given: Path | None, *, from_backup: bool = False) -> Iterator[History]:
+    """The history of the server that `server_in` finds, with `from_backup` its backup; or the
+    backup in the folder. Raises OperatorError."""
     config = server_in(given)
     if config is None:
         assert given is not None
         yield backup_history(FolderStore(given))
-        return
-    with server_history(config) as history:
-        yield history
+    elif from_backup:
+        yield backup_history(configured_store(config))
+    else:
+        with server_history(config) as history:
+            yield history
 
 
 def backup_history(store: Store) -> History:

@@ -16,7 +16,7 @@ import socket
 import tempfile
 import threading
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from struct import Struct
 from typing import Any, Final
@@ -44,7 +44,7 @@ SESSION_MS: Final = 40_000
 PINGS_EACH_TIMEOUT: Final = 4
 ANSWER_WITHIN_S: Final = 60.0
 PING: Final = -2
-AGAIN: Final = "send the snapshot again; the finished part is kept"
+AGAIN: Final = "repeat the command, or send the snapshot again; the finished part is kept"
 
 _reply: Final = Struct(">iqi").unpack_from
 
@@ -64,7 +64,7 @@ def put_back(path: Path, live: Path, config: Config, runtime_dir: Path) -> dict[
             with opened(live, scratch) as reader:
                 zxid = reader.zxid
                 difference = Difference(reader, wanted, settings, scratch / f"gone-{count}")
-                write(session, difference, config.jute_maxbuffer)
+                write(session, difference.parts(), config.jute_maxbuffer)
             if not difference.found:
                 return {"zxid": zxid, "nodes": changed, "rounds": count}
             changed += difference.found
@@ -91,18 +91,22 @@ def scratch_folder(data_dir: Path) -> Iterator[Path]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def write(session: Session, difference: Difference, frame_max: int) -> None:
-    """Write all that differs; what the server holds and applies then has it."""
+def require_fit(part: bytes, frame_max: int) -> None:
+    """Raises OperatorError if a part is too large for a request."""
+    if len(part) + 8 > frame_max:
+        raise OperatorError(
+            f"{rewrite.path_of(part)} has more data than a request may have on this server",
+            "jute.maxbuffer",
+            f"set it to more than {len(part) + 8} on all servers, then {AGAIN}",
+        )
+
+
+def write(session: Session, parts: Iterable[bytes], frame_max: int) -> None:
+    """Write these parts of a `Difference`; what the server holds and applies then has them."""
     batch: list[bytes] = []
     size = 0
-    for part in difference.parts():
-        if len(part) + 8 > frame_max:
-            path = part[5 : 5 + int.from_bytes(part[1:5], "big")].decode("utf-8", "replace")
-            raise OperatorError(
-                f"{path} has more data than a request may have on this server",
-                "jute.maxbuffer",
-                f"set it to more than {len(part) + 8} on all servers, then {AGAIN}",
-            )
+    for part in parts:
+        require_fit(part, frame_max)
         alone = part[:1] == rewrite.SET_ACL
         if batch and (alone or len(batch) == BATCH_PARTS or size + len(part) > BATCH_BYTES):
             session.send(Op.REWRITE, b"".join(batch), len(batch))

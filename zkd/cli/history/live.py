@@ -1,0 +1,128 @@
+"""`zkd restore --path`, `--live` and `--plan`: the steps, and what is printed of them."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections import Counter
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from typing import Any
+
+import click
+
+from zkd.archive.history import Moment
+from zkd.cli.console import folder_of_server
+from zkd.cli.files import arguments_for, bar
+from zkd.cli.history import rewriting
+from zkd.cli.history.past import PastTree, require_same_ensemble
+from zkd.cli.history.rewriting import CHANGE, CREATE, DELETE, Plan
+from zkd.cli.history.source import committed_of, server_history
+from zkd.cli.history.trees import no_such_znode
+from zkd.config import Config
+from zkd.errors import OperatorError
+from zkd.escape import printable
+from zkd.plugins.snapshots import DEFAULT_FORMAT, take
+from zkd.server.admin.rewriting import Session
+from zkd.tree.paths import ROOT
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """What the options ask for."""
+
+    server: Config
+    below: str
+    only_missing: bool
+    other_ensemble: bool
+    as_json: bool
+
+
+def show_plan(past: PastTree, request: Request) -> None:
+    """Print what a restore would change, and change nothing. Raises OperatorError."""
+    with ExitStack() as stack:
+        plan = _first_plan(stack, past, request, committed_of(request.server))
+        if request.as_json:
+            head = _report(past, request, plan.counts)
+            print(json.dumps(head)[:-1], end=', "plan": [')
+            for number, (verb, path) in enumerate(plan.steps()):
+                print(", " * bool(number) + json.dumps({"op": verb, "path": path}), end="")
+            print("]}")
+            return
+        for verb, path in plan.steps():
+            print(verb, printable(path))
+        print(f"as it was at {past}, would be: {_summary(plan.counts)}")
+
+
+def restore_live(past: PastTree, request: Request) -> None:
+    """Write what differs, and print what was done. Raises OperatorError."""
+    server = request.server
+    with ExitStack() as stack:
+        session = stack.enter_context(closing(Session(folder_of_server(server))))
+        began = session.zxid
+        plan = _first_plan(stack, past, request, began)
+        way_back = _way_back(request, began) if plan.counts.keys() - {CREATE} else None
+        if way_back is not None and not request.as_json:
+            click.echo(f"to go back: {printable(way_back)}")
+        progress = stack.enter_context(bar(request.as_json))
+        rewriting.carry_out(plan, session, server, progress)
+        counts = plan.counts
+        if plan.size and not request.only_missing:
+            leaves = rewriting.not_left_over(plan, began)
+            with rewriting.present_tree(server, session.zxid) as present:
+                again = rewriting.planned(present, past.reader, server, request.below, leaves)
+                rest = stack.enter_context(again)
+            rewriting.carry_out(rest, session, server, progress)
+            counts = counts + rest.counts
+        ended = session.zxid
+    if request.as_json:
+        more = {"first_zxid": hex(began), "last_zxid": hex(ended), "undo": way_back}
+        click.echo(json.dumps(_report(past, request, counts) | more))
+    else:
+        click.echo(f"restored {printable(request.below)} as it was at {past}: {_summary(counts)}")
+
+
+def _first_plan(stack: ExitStack, past: PastTree, request: Request, committed: int | None) -> Plan:
+    """The plan against the server's tree, valid until the stack is closed."""
+    if past.reader.node(request.below) is None:
+        raise no_such_znode(request.below, past.reader.zxid)
+    server = request.server
+    leaves = rewriting.existing if request.only_missing else None
+    with rewriting.present_tree(server, committed) as present:
+        if not request.other_ensemble:
+            require_same_ensemble(past, server, present, present.node_count)
+        return stack.enter_context(
+            rewriting.planned(present, past.reader, server, request.below, leaves)
+        )
+
+
+def _way_back(request: Request, zxid: int) -> str:
+    """The command that brings back the state of a zxid. If the history cannot, a snapshot is taken
+    for it."""
+    server = request.server
+    with server_history(server) as history:
+        name = history.timelines[-1].name
+        try:
+            history.find(Moment(zxid), name)
+            source = ["--to-zxid", hex(zxid), *["--timeline", name] * (len(history.timelines) > 1)]
+        except OperatorError:
+            source = []
+    if not source or not server.history_retain:
+        source = [str(take(server, DEFAULT_FORMAT, None, committed=zxid, by_hand=True).path)]
+    what = ["--live"] if request.below == ROOT else ["--path", request.below]
+    return shlex.join(["zkd", "restore", *source, *arguments_for(server), *what])
+
+
+def _report(past: PastTree, request: Request, counts: Counter[str]) -> dict[str, Any]:
+    return {
+        "source": past.where,
+        "zxid": hex(past.reader.zxid),
+        "path": request.below,
+        "created": counts[CREATE],
+        "changed": counts[CHANGE],
+        "deleted": counts[DELETE],
+    }
+
+
+def _summary(counts: Counter[str]) -> str:
+    return f"{counts[CREATE]} created, {counts[CHANGE]} changed, {counts[DELETE]} deleted"
