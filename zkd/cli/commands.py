@@ -51,6 +51,7 @@ TABLE = {
     ),
     "show": Entry("zkd.cli.history.trees", "show", "Show a znode as it was at a past moment."),
     "diff": Entry("zkd.cli.history.trees", "diff", "Show what has changed between two moments."),
+    "sql": Entry("zkd.cli.sql.command", "sql", "Query znodes, sessions and history with SQL."),
     "shed": Entry("zkd.cli.shed", "shed", "Move a share of the clients to other servers."),
     "ensemble": Entry(
         "zkd.cli.ensemble.command",

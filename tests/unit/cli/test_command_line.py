@@ -174,7 +174,17 @@ def test_completion_offers_subcommands_and_shell_commands() -> None:
         )  # fmt: skip
         return [line.partition(",")[2] for line in done.stdout.splitlines()]
 
-    expected = ["serve", "status", "shell", "subtree", "sessions", "show", "shed", "snapshot"]
+    expected = [
+        "serve",
+        "status",
+        "shell",
+        "subtree",
+        "sessions",
+        "show",
+        "sql",
+        "shed",
+        "snapshot",
+    ]
     assert complete("zkd s", 1) == expected
     assert complete("zkd shell getA", 2) == ["getAcl", "getAllChildrenNumber"]
 

@@ -1,0 +1,93 @@
+"""The result of a query as a table, as JSON lines or as CSV."""
+
+from __future__ import annotations
+
+import base64
+import csv
+import json
+import math
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Final
+
+import apsw
+from rich.cells import cell_len
+
+from zkd.cli.sql.query import Row
+from zkd.cli.sql.values import text_of
+from zkd.escape import printable
+
+AHEAD_BYTES: Final = 16 << 20
+"""About so much of a result is read before its first row is printed."""
+CELL_BYTES: Final = 64
+"""About what a value takes in memory beside its content."""
+WIDEST: Final = 80
+"""A longer value is printed whole, but does not widen its column."""
+
+
+def read_ahead(rows: Iterator[Row]) -> list[Row]:
+    """The first rows. For most queries these are all, so the server's files are closed before a
+    slow reader of the output can hold them open."""
+    found, size = [], 0
+    for row in rows:
+        found.append(row)
+        size += sum(len(one) for one in row if isinstance(one, str | bytes)) + CELL_BYTES * len(row)
+        if size >= AHEAD_BYTES:
+            break
+    return found
+
+
+def print_table(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row]) -> None:
+    """One line for each row, with escapes for what is not printable. The first rows give the
+    columns their widths."""
+    lines = [list(map(printable, columns)), *map(_cells, first)]
+    widths = [
+        max((size for size in map(_width, column) if size <= WIDEST), default=0)
+        for column in zip(*lines, strict=True)
+    ]
+    for *cells, last in chain(lines, map(_cells, rest)):
+        padded = (cell + " " * (size - _width(cell)) for cell, size in zip(cells, widths))  # noqa: B905
+        print("  ".join([*padded, last]))
+
+
+def print_json(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row]) -> None:
+    """One object for each row. Bytes that are not UTF-8 are in base64, under NAME_base64."""
+    names: list[str] = []
+    for at, name in enumerate(columns, 1):
+        names.append(f"{name}:{at}" if name in names else name)
+    for row in chain(first, rest):
+        print(json.dumps(dict(map(_member, names, row))))
+
+
+def print_csv(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row]) -> None:
+    """The names and the rows as RFC 4180 has them; NULL is empty. A terminal gets escapes."""
+    writer = csv.writer(sys.stdout)
+    shown = printable if sys.stdout.isatty() else str
+    for row in chain([columns], first, rest):
+        writer.writerow(["" if value is None else shown(_text(value)) for value in row])
+
+
+def _member(name: str, value: apsw.SQLiteValue) -> tuple[str, object]:
+    if isinstance(value, bytes):
+        text = text_of(value)
+        if text is None:
+            return f"{name}_base64", base64.b64encode(value).decode()
+        return name, text
+    return name, None if isinstance(value, float) and math.isinf(value) else value
+
+
+def _cells(row: Row) -> list[str]:
+    return ["NULL" if value is None else printable(_text(value)) for value in row]
+
+
+def _text(value: apsw.SQLiteValue) -> str:
+    """Bytes that are not UTF-8 are written as a literal of SQL."""
+    if not isinstance(value, bytes):
+        return str(value)
+    text = text_of(value)
+    return f"x'{value.hex()}'" if text is None else text
+
+
+def _width(text: str) -> int:
+    return len(text) if text.isascii() else cell_len(text)
