@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Iterator
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.systemd.machine import Machine, machine, missing
 
 pytestmark = pytest.mark.skipif(
@@ -139,9 +141,10 @@ def test_backups_run_in_their_closed_units(booted: Machine) -> None:
     booted.run("systemd-sysusers; mkdir -p /var/lib/zkd/kept; echo 1 > /var/lib/zkd/kept/myid")
     service = install(booted, "/etc/zkd/kept.cfg", *lines, "backup.to=/srv/backup/kept")
     booted.run(f"systemctl restart {service}; zkd status -s 127.0.0.1:2184 --wait 30")
-    booted.run("cp /var/lib/zkd/kept/backup/last-backup.json /tmp/before || touch /tmp/before")
+    restarted_s = time.time()
     booted.run("zkd shell -s 127.0.0.1:2184 create /kept")
-    booted.until("cmp /tmp/before /var/lib/zkd/kept/backup/last-backup.json || true", "differ")
+    status = "cat /var/lib/zkd/kept/backup/last-backup.json || echo {}"
+    until(lambda: (json.loads(booted.told(status)).get("good_s") or 0) > restarted_s)
     booted.run("systemctl stop zkd-backup-follow@kept")
     booted.run("systemctl start zkd-backup@kept && systemctl start zkd-backup-verify@kept")
     booted.until("journalctl -u zkd-backup-verify@kept", "digest: equal to the server's")

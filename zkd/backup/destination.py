@@ -71,8 +71,7 @@ def destination_of(config: Config) -> Destination:
     )
     if config.backup_to is None:
         state = State(config.data_dir, config.backup_put)
-        program = _program(config.backup_put or config.backup_get)
-        return Destination(CommandStore(f"the destination of {program}", commands, state), state)
+        return Destination(CommandStore("the destination of backup.put", commands, state), state)
     if given := commands.put or commands.get or commands.list or commands.delete:
         raise OperatorError(f"backup.to and {given.key} are both set", where, "remove one of them")
     require_absolute(config.backup_to)
@@ -92,9 +91,3 @@ def _command(key: str, text: str, timeout_ms: int) -> ShellCommand | None:
         mend = f"write {NAME} where the name of the file belongs: a backup has many files"
         raise OperatorError(f"the command has no {NAME}", key, mend)
     return ShellCommand(key, text, timeout_ms) if text else None
-
-
-def _program(text: str) -> str:
-    """The name of the program in a shell command, without variables that may hold secrets."""
-    first = text.split()[0]
-    return "the commands" if "=" in first else f"`{first.rpartition('/')[2]}`"

@@ -36,7 +36,7 @@ IDLE_MANIFEST_EVERY_S: Final = 60
 """How often a continuous backup writes the manifest: with new transactions, and without."""
 PURGE_WITHIN_S: Final = 0.5
 """A round of a continuous backup stops removing files after this time, and at least two files."""
-SPARE_BYTES: Final = 64 << 20
+SPARE_BYTES: Final = 16 << 20
 """The disk space that the copy of a tree must leave free for the server."""
 
 

@@ -19,6 +19,7 @@ from zkd.backup.command_store import CommandStore
 from zkd.backup.destination import Destination, destination_of, is_configured
 from zkd.cli.console import ask
 from zkd.cli.files import Command, folders_of
+from zkd.cli.init import MYID
 from zkd.config import Config
 from zkd.errors import OperatorError
 
@@ -49,10 +50,12 @@ class Target:
 
     def committed(self) -> int | None:
         """Up to where a member's log is committed; None unless it serves and answers."""
-        if self.config.standalone and self.config.source is not None:
+        config = self.config
+        may_be_member = config.source is None and (config.data_dir / MYID).exists()  # by --data
+        if config.standalone and not may_be_member:
             return None
         try:
-            answers = ask(self.config, ("frontend",), {"parts": []}).values()
+            answers = ask(config, ("frontend",), {"parts": []}).values()
         except (OperatorError, OSError, ZMQError):
             return None
         return max((int(one["applied"]) for one in answers if one.get("serving")), default=None)
