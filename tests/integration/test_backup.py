@@ -248,11 +248,15 @@ def test_transactions_that_the_server_no_longer_has_leave_a_gap_and_a_snapshot(
     assert backups.json("verify")["good"]
 
 
-def test_a_full_destination_keeps_its_backup(backups: Backups, metrics: Metrics) -> None:
+def test_a_full_destination_keeps_its_backup_and_is_purged(
+    backups: Backups, metrics: Metrics
+) -> None:
     backups.to.mkdir()
     with mounted(backups.to, 4):
         backups.grow()
-        ballast = fill(backups.to)
+        backups.write(os.urandom(100_000))
+        backups.grow("--snapshot")
+        fill(backups.to)
         before = backups.files()
         backups.write(os.urandom(50_000))
         status, printed = backups.run()
@@ -260,7 +264,7 @@ def test_a_full_destination_keeps_its_backup(backups: Backups, metrics: Metrics)
         assert backups.files() == before
         assert metrics()["failed"] == 1
         assert backups.json("verify")["good"]
-        ballast.unlink()
+        assert backups.run("--set=backup.keep.transactions=0")[0] == 2  # but it makes room
         assert backups.json()["transactions"] == 1
 
 

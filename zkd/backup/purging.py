@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from zkd.archive.manifest import Manifest, Origin
-from zkd.archive.names import ManifestFile
+from zkd.archive.names import ManifestFile, SegmentFile, TreeFile
 from zkd.archive.timeline import Timeline, put_manifest
 from zkd.backup.catalog import Catalog
 from zkd.backup.retention import Rule, covered, expired
@@ -38,15 +38,20 @@ def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: in
             heard_ms = max(last_ms, catalog.others[name].time_ms)
             if heard_ms < min(rule.horizon_ms, now_ms - SILENT_MS):
                 ended.append(timeline)
-    names = [file.name for one in living for file in covered(one.files, now_ms - MERGED_STAY_MS)]
-    names += [file.name for file in expired(living, ended, rule)]
-    for timeline in ended:
-        if timeline.files:  # its manifest must no longer promise these transactions
-            other = catalog.others.get(timeline.name)
-            put_manifest(catalog, timeline.name, Manifest(other.origin if other else origin))
-    for name in dict.fromkeys(names):
-        catalog.remove(name)
-        yield name
+    files: list[SegmentFile | TreeFile] = [
+        file for one in living for file in covered(one.files, now_ms - MERGED_STAY_MS)
+    ]
+    files += expired(living, ended, rule)
+    ended_names = {one.name for one in ended}
+    promising = {one.name for one in ended if one.files}
+    # Those of living timelines come first: their removal needs no room for a new manifest.
+    for file in sorted(dict.fromkeys(files), key=lambda one: one.timeline in ended_names):
+        if file.timeline in promising:  # its manifest must no longer name its transactions
+            promising.remove(file.timeline)
+            other = catalog.others.get(file.timeline)
+            put_manifest(catalog, file.timeline, Manifest(other.origin if other else origin))
+        catalog.remove(file.name)
+        yield file.name
     for timeline in ended:
         name = ManifestFile(timeline.name).name
         if name in catalog and not catalog.timeline(timeline.name).pieces():

@@ -7,7 +7,7 @@ import math
 import shutil
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from itertools import count, pairwise
 from typing import Final
@@ -91,8 +91,16 @@ class Sender:
             catalog = Catalog(self._destination, self._origin, take_over=take_over)
         catalog.bytes_put = 0
         done = Round()
-        if self._send_from_server(catalog, done, last, tree):
-            self._send_from_server(catalog, done, last, False)  # what lies above the new tree
+        try:
+            if self._send_from_server(catalog, done, last, tree):
+                self._send_from_server(catalog, done, last, False)  # what lies above the new tree
+        except OperatorError:
+            # A destination that is full gets room for the next round in this way only.
+            if self._destination.can_remove and done.timeline:
+                with suppress(OperatorError):
+                    if catalog.timeline(done.timeline).trees:
+                        self._purge(catalog, done, math.inf)
+            raise
         if self._destination.can_remove:
             self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
         done.size, done.seconds = catalog.bytes_put, time.monotonic() - begun
