@@ -128,6 +128,7 @@ def test_several_servers_on_one_machine_each_with_its_snapshots(booted: Machine)
     assert booted.told("systemctl --failed --no-legend") == ""
 
 
+@pytest.mark.slow
 def test_backups_run_in_their_closed_units(booted: Machine) -> None:
     """The server is a member, which the continuous backup has to ask also after its restart."""
 
