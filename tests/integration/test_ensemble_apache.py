@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from kazoo.client import KazooClient
+from kazoo.interfaces import IAsyncResult
+from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from tests.harness import apache, wire
 from tests.harness.ensemble import Writer, seen
@@ -102,6 +105,16 @@ def test_a_member_without_data_gets_a_snapshot(
     assert_equal_everywhere(mixed, writer.stop())
 
 
+def create_twice(client: KazooClient, path: str) -> IAsyncResult:
+    """Create a znode, delete it, and create it again with a child whose ACL no other znode has."""
+    multi = client.transaction()
+    multi.create(path)
+    multi.delete(path)
+    multi.create(path)
+    multi.create(f"{path}/child", acl=[*OPEN_ACL_UNSAFE, make_digest_acl(path, "x", read=True)])
+    return multi.commit_async()
+
+
 def test_a_snapshot_of_a_tree_that_goes_on(mixed: BlockingEnsemble) -> None:
     """Apache ZooKeeper writes the tree as it changes: the snapshot holds more than it says."""
     mixed.settings["maxSessionTimeout"] = "30000"  # who reads such a tree sends no pings meanwhile
@@ -115,8 +128,8 @@ def test_a_snapshot_of_a_tree_that_goes_on(mixed: BlockingEnsemble) -> None:
     mixed.start(3, ZKD)
     rounds = 0
     while not mixed.mode(3):
-        for answer in [client.create_async(f"/w/{top}/{rounds}") for top in range(200)]:
-            answer.get()
+        for answer in [create_twice(client, f"/w/{top}/{rounds}") for top in range(200)]:
+            assert not any(isinstance(result, Exception) for result in answer.get())
         rounds += 1
     assert_equal_everywhere(mixed, {str(top) for top in range(200)})
 

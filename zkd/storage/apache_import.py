@@ -120,7 +120,6 @@ def import_folders(
             state.snapshot,
             scratch,
             settings.tree,
-            log_is_complete=model.newest_change <= state.zxid,
             more_sessions=ended.items(),
             watched=lambda nodes: counted(nodes, "convert", count, progress),
         )

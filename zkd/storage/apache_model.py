@@ -196,10 +196,13 @@ class ApacheModel:
         self._put(path, self._get(path), new)
 
     def _delete(self, path: str, zxid: int) -> None:
+        """A znode with children stays: a fuzzy snapshot has them from a later create of it."""
         above = _key(path)[0] or "/"
         parent = self._get(above)
         if parent is not None and zxid > parent.pzxid:
             self._put(above, parent, parent._replace(pzxid=zxid))
+        if self._column("SELECT 1 FROM node WHERE parent = ? LIMIT 1", path):
+            return
         self.digest = (self.digest - _digest(path, self._get(path))) & MASK
         self._db.execute("DELETE FROM node WHERE parent = ? AND name = ?", _key(path))
 
@@ -214,7 +217,7 @@ class ApacheModel:
 
     # -- results -------------------------------------------------------------------------------
 
-    def _column(self, query: str, *values: int | bytes) -> list[Any]:
+    def _column(self, query: str, *values: int | bytes | str) -> list[Any]:
         return [row[0] for row in self._db.execute(query, values)]
 
     def node_count(self) -> int:

@@ -34,7 +34,7 @@ from zkd.ownership import give_to_owner, make_folder
 from zkd.storage import apache_log
 from zkd.storage.agreement import MEND_LOG
 from zkd.storage.apache_format import is_snapshot, zxid_of
-from zkd.storage.apache_tree import log_reaches, write_tree_file
+from zkd.storage.apache_tree import write_tree_file
 from zkd.storage.aside import (
     REPLACED,
     Folders,
@@ -169,8 +169,7 @@ def _opened(snapshot: Path, data_dir: Path, settings: StorageSettings) -> Iterat
             yield reader
         return
     with scratch_folder(data_dir) as scratch:
-        complete = log_reaches(snapshot)
-        path = write_tree_file(snapshot, scratch, settings.tree, log_is_complete=complete)
+        path = write_tree_file(snapshot, scratch, settings.tree)
         with closing(TreeReader(path)) as reader:
             yield reader
 

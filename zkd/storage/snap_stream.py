@@ -25,13 +25,12 @@ from zkd.storage.apache_format import (
     read_sessions,
     write_tree,
 )
+from zkd.storage.apache_nodes import UNKNOWN_ACL, write_nodes
 from zkd.storage.generation import GenerationWriter, NodeRow
 from zkd.storage.reader import TreeReader
 
 SIGNATURE = "BenWasHere"
 _SIGNED = len(SIGNATURE).to_bytes(4, "big") + SIGNATURE.encode()
-GROUP_NODES = 500
-GROUP_BYTES = 1 << 20
 
 _ALL = "SELECT parent, name, data, stat, acl FROM node ORDER BY parent, name"
 
@@ -80,23 +79,7 @@ def read_stream(
     except apsw.ConstraintError as e:
         raise source.error("a session occurs twice") from e
     lists = read_acls(source)
-    nodes = 0
-    for group in _groups(read_nodes(source, lists)):
-        nodes += writer.nodes(group)
+    nodes = write_nodes(writer, read_nodes(source, lists, UNKNOWN_ACL))
     if source.text() != SIGNATURE:
         raise source.error("the signature at the end of the snapshot is wrong")
     return StreamEnd(nodes, source.offset, source.rest())
-
-
-def _groups(nodes: Iterator[NodeRow]) -> Iterator[list[NodeRow]]:
-    """A few nodes, and not too many bytes, at a time."""
-    group: list[NodeRow] = []
-    size = 0
-    for node in nodes:
-        group.append(node)
-        size += len(node[1] or b"")
-        if len(group) >= GROUP_NODES or size >= GROUP_BYTES:
-            yield group
-            group, size = [], 0
-    if group:
-        yield group

@@ -1,8 +1,8 @@
 """Replay: a committed transaction's bytes become changes of a `MutableTree`.
 
-Nothing is checked again: the transaction was validated where it was prepared. What the tree already
-holds is skipped as Apache ZooKeeper does, since a snapshot that was taken while the server worked
-may hold more than its name says.
+Nothing is checked again: the transaction was validated where it was prepared. A snapshot that was
+taken while its server worked may hold more than its name says, so a create may find its znode and
+a delete may find children. The tree is right again after the last transaction that it held.
 
 Source: `DataTree.processTxn` of Apache ZooKeeper; docs/development/storage-formats.md 3.
 """
@@ -21,6 +21,7 @@ from zkd.tree.effects import Effect, settled
 from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, ttl_owner
 from zkd.tree.mutable import MutableTree
 from zkd.tree.paths import ROOT
+from zkd.tree.stat import num_children
 
 _WORLD_SIZE: Final = len(acls.WORLD_ALL)
 _cversion: Final = Struct(">36xi28x").unpack
@@ -164,14 +165,15 @@ def _create_node(
         state.create(
             path, parent_path, parent, data, acl, raw, cversion, txn.zxid, txn.time_ms, effects
         )
-        return result
-    state.set_acl(path, node, acl, _aversion(node.stat)[0], txn.zxid, effects)
-    if kind == Op.CREATE:
-        state.raise_cversion(parent_path, parent, cversion, txn.zxid, effects)
+    elif node is not parent:  # from a fuzzy snapshot: the transactions that follow make it again
+        children = num_children(node.stat)
+        state.delete(path, node, parent_path, parent, txn.zxid, effects)
+        state.create(
+            path, parent_path, parent, data, acl, raw, cversion, txn.zxid, txn.time_ms, effects
+        )
+        if children:
+            state.keep_children(path, children, txn.zxid, effects)
     return result
-
-
-_aversion: Final = Struct(">40xi24x").unpack
 
 
 def _delete(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> int:
@@ -179,7 +181,7 @@ def _delete(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]
     parent = state.get(parent_path)
     node = state.get(path)
     if parent is not None:
-        if node is None or node is parent:
+        if node is None or node is parent or num_children(node.stat):
             state.raise_pzxid(parent_path, parent, txn.zxid, effects)
         else:
             state.delete(path, node, parent_path, parent, txn.zxid, effects)

@@ -33,6 +33,7 @@ from zkd.tree.stat import (
     OWNER,
     PZXID,
     data_length,
+    num_children,
     of_new,
     owner,
     with_children,
@@ -193,7 +194,7 @@ class MutableTree(NodeStore):
         zxid: int,
         effects: list[Effect],
     ) -> None:
-        """Remove a node that exists and has no children."""
+        """Remove a node that exists. If it has children, `create` and `keep_children` follow."""
         prefix = self._delete(path, node, parent_path, parent, zxid, effects)
         if prefix is not None:
             self.book.publish(prefix, zxid, effects)
@@ -245,22 +246,20 @@ class MutableTree(NodeStore):
         return None
 
     def raise_pzxid(self, path: str, node: PNode, zxid: int, effects: list[Effect]) -> None:
-        """Replay of a delete that had already happened: only the parent's pzxid may move."""
+        """Replay of a delete that removes nothing: only the parent's pzxid may move."""
         if zxid > read_i64_be(node.stat, PZXID):
             stat = node.stat[:PZXID] + long(zxid)
             self.set_stat(path, node, stat, zxid)
             effects.append((fx.STAT, path, stat))
 
-    def raise_cversion(
-        self, path: str, node: PNode, cversion: int, zxid: int, effects: list[Effect]
-    ) -> None:
-        """Replay of a create that had already happened: the parent's counter may move."""
-        old = node.stat
-        count: int = read_i32_be(old, CVERSION)
-        if 0 < (cversion - count & 0xFFFFFFFF) < 0x80000000:
-            stat = with_children(old, cversion, read_i32_be(old, NUM_CHILDREN), zxid)
-            self.set_stat(path, node, stat, zxid)
-            effects.append((fx.STAT, path, stat))
+    def keep_children(self, path: str, children: int, zxid: int, effects: list[Effect]) -> None:
+        """Replay of a create that has replaced a node: the new one gets its number of children."""
+        node = self.own[path]
+        node.born = 0  # base may have these children
+        node.top = None
+        stat = with_children(node.stat, 0, children, zxid)
+        self.set_stat(path, node, stat, zxid)
+        effects.append((fx.STAT, path, stat))
 
     def create_session(self, session: int, timeout_ms: int, effects: list[Effect]) -> None:
         """A session begins."""
@@ -272,8 +271,9 @@ class MutableTree(NodeStore):
     ) -> None:
         """A session ends: `paths` go first, in that order, then all others that it owns.
 
-        A path that is gone still moves its parent's pzxid. QUOTA comes last, once a subtree. An
-        ephemeral whose row on disk is damaged stays: nothing says what to do with its parent.
+        A path that is gone still moves its parent's pzxid, and so does one that has children in a
+        fuzzy snapshot, which stays. QUOTA comes last, once a subtree. An ephemeral whose row on
+        disk is damaged stays: nothing says what to do with its parent.
         """
         usage: dict[str, None] = {}
         for path in [*paths, *sorted(self.ephemerals(session).difference(paths))]:
@@ -286,7 +286,7 @@ class MutableTree(NodeStore):
                 continue
             if slash < 0 or parent is None:
                 continue
-            if node is None:
+            if node is None or num_children(node.stat):
                 self.raise_pzxid(parent_path, parent, zxid, effects)
                 continue
             prefix = self._delete(path, node, parent_path, parent, zxid, effects)

@@ -209,6 +209,15 @@ def test_a_fuzzy_snapshot_with_a_parent_that_was_created_again(
     assert zkd("check")[0] == 0
 
 
+def test_a_log_that_ends_before_the_parent_is_created_again(zkd: RunZkd) -> None:
+    parent = stat.with_children(stat.of_new(3, 1000, 0, 1), 1, 1, 4)
+    made("snapshot.1", [("/a", b"x", parent, None), ("/a/c", b"", stat.of_new(4, 0, 0, 0), None)])
+    write_log("log.1", [create(1, "/a", 1), body(2, Op.DELETE, rec.DeleteTxn("/a"))])
+    report(zkd, "import", "old", "--accept-log-end")
+    found = tree()
+    assert (found["/a"].stat, found["/a/c"].data) == (parent, b"")
+
+
 def test_the_usage_of_a_quota_is_counted_again(zkd: RunZkd) -> None:
     usage = "/zookeeper/quota/q/zookeeper_stats"
     data = {"/q": b"ab", "/q/a": b"c", "/q0": b"d", "/zookeeper/quota/q": b"", usage: b"count=9"}

@@ -6,6 +6,7 @@ import io
 import json
 import struct
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ from zkd.storage.generation import GenerationWriter
 from zkd.storage.reader import TreeReader, open_tree
 from zkd.storage.replay import replayer
 from zkd.storage.snap_stream import StreamEnd, read_stream, write_stream
+from zkd.tree import acl
 
 SIGNED = bytes.fromhex("0000000a42656e57617348657265")
 
@@ -152,7 +154,6 @@ def node(path: bytes, data: bytes = b"\0\0\0\0", acl: int = -1) -> bytes:
         (bytes(8) + ROOT + b"\0\0\0\1/" + b"\0\0\0\1/", "signature"),
         (bytes(8) + node(b"a"), "not a path"),
         (bytes(8) + node(b"/a/"), "not a path"),
-        (bytes(8) + node(b"/a", acl=3), "ACL 3"),
         (bytes(8) + node(b"/a", data=b"\x7f\xff\xff\xff"), "impossible length"),
         (bytes(8) + b"\x7f\xff\xff\xff", "impossible length"),
         (bytes(8) + b"\xff\xff\xff\xff", "string is missing"),
@@ -164,6 +165,13 @@ def test_a_stream_that_makes_no_sense_is_refused(
 ) -> None:
     with pytest.raises(OperatorError, match=why):
         read_stream(io.BytesIO(stream), writer)
+
+
+def test_an_acl_that_is_not_listed_grants_nothing(writer: GenerationWriter) -> None:
+    read_stream(io.BytesIO(bytes(8) + ROOT + node(b"/a", acl=3) + b"\0\0\0\1/" + SIGNED), writer)
+    writer.finish(1)
+    with closing(TreeReader(writer.path)) as reader:
+        assert reader.node("/a")[2] == acl.encode([(0, "digest", "unknown:unknown")])
 
 
 def test_a_node_without_its_parent_is_found_at_the_end(writer: GenerationWriter) -> None:

@@ -302,21 +302,29 @@ def test_the_parents_counter_and_pzxid_move_together_and_only_forward() -> None:
     assert stat_of(node.stat)["pzxid"] == 42
 
 
-def test_a_create_that_the_snapshot_already_holds_gives_its_acl_alone() -> None:
-    nodes = dict(EMPTY) | {"/a": (b"now", raw_stat(czxid=9, data_length=3), None)}
+def test_a_create_replaces_what_the_snapshot_already_holds_and_keeps_its_children() -> None:
+    nodes = dict(EMPTY) | {
+        "/a": (b"now", raw_stat(czxid=9, data_length=3, cversion=1, children=1), None),
+        "/a/b": (b"", raw_stat(czxid=10), None),
+    }
     state = TreeState(MemoryBase(nodes), cache_bytes=1 << 20, settings=TreeSettings())
-    acl = (entry(1, "world", "anyone"),)
     effects = state.apply(
-        txn.encode(header(Op.CREATE, 5), rec.CreateTxn("/a", b"then", acl, False, 1))
+        txn.encode(header(Op.CREATE2, 5), rec.CreateTxn("/a", b"then", OPEN, False, 1))
     )
-    assert [effect[:2] for effect in effects] == [(fx.ACL, "/a"), (fx.STAT, "/")]
-    effects = state.apply(
-        txn.encode(header(Op.CREATE2, 6), rec.CreateTxn("/a", b"then", acl, False, 2))
-    )
-    assert [effect[:2] for effect in effects] == [(fx.ACL, "/a")]
+    changes = [effect[:2] for effect in effects if effect[0] != fx.STAT]
+    assert changes == [(fx.DELETED, "/a"), (fx.CREATED, "/a")]
+    effects = state.apply(txn.encode(header(Op.DELETE, 6), rec.DeleteTxn("/a")))
+    assert [effect[:2] for effect in effects] == [(fx.STAT, "/")]
     node = state.get("/a")
     assert node is not None
-    assert stat_of(node.stat) == stat_of(nodes["/a"][1])
+    found = stat_of(node.stat)
+    assert [found[name] for name in ("czxid", "data_length", "cversion", "children")] == [
+        5,
+        4,
+        0,
+        1,
+    ]
+    assert state.exists_below(node, "/a", "/a/b")
 
 
 def test_a_delete_of_what_is_gone_moves_the_parents_pzxid() -> None:
