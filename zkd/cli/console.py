@@ -12,6 +12,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+from zmq import ZMQError
+
 from zkd.bus.bus import Bus
 from zkd.bus.messages import decode
 from zkd.bus.places import place
@@ -36,6 +38,19 @@ def living(runtime_dir: Path) -> dict[str, int]:
 def ask(config: Config, kinds: tuple[str, ...], what: dict[str, Any]) -> dict[str, dict[str, Any]]:
     """The answers of the processes of these kinds, by name. OperatorError unless all answer."""
     return ask_at(folder_of_server(config), kinds, what)
+
+
+def committed_of(config: Config) -> int | None:
+    """Up to where a member's log is committed; None unless it serves and answers. A server that is
+    known to run alone is not asked."""
+    may_be_member = config.source is None and (config.data_dir / "myid").exists()  # by --data
+    if config.standalone and not may_be_member:
+        return None
+    try:
+        answers = ask(config, ("frontend",), {"parts": []}).values()
+    except (OperatorError, OSError, ZMQError):
+        return None
+    return max((int(one["applied"]) for one in answers if one.get("serving")), default=None)
 
 
 def folder_of_server(config: Config) -> Path:

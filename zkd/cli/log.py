@@ -26,13 +26,13 @@ from zkd.cli.logged import (
     session_id,
 )
 from zkd.cli.shell_text import code_name, data_object
-from zkd.cli.transactions import is_below
 from zkd.escape import printable
 from zkd.jute.protocol import Op
 from zkd.logs.format import stamp
 from zkd.server.frontend.replies import OP_LABELS
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.log_scan import Fault, ScannedLog, Tell
+from zkd.tree.paths import is_below
 
 OK: Final = "ok"
 TOP: Final = 10

@@ -17,7 +17,7 @@ import click
 
 from zkd import config as configuration
 from zkd.cli.files import folders_of
-from zkd.cli.transactions import error_of, is_below, parts, record_of
+from zkd.cli.transactions import error_of, parts, record_of
 from zkd.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.jute.protocol import Op
@@ -29,6 +29,7 @@ from zkd.storage.files import LOG_NAME, find_log
 from zkd.storage.log import ALL_ZXIDS, MAX_ZXID
 from zkd.storage.log_scan import ApacheLog, Row, ScannedLog, Tell, ZkdLog
 from zkd.storage.recognition import SQLITE_MAGIC
+from zkd.tree.paths import is_below
 
 LABELS: Final = OP_LABELS | {Op.ERROR: "ERRO"}
 """What `zkd log` calls the operations. The log does not say which one a server has refused."""

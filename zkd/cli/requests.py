@@ -20,10 +20,11 @@ import click
 from zkd.cli.console import ask_at
 from zkd.cli.servers import sockets_of, which_running_server
 from zkd.cli.shell_text import code_name
-from zkd.cli.transactions import Transaction, is_below, newest
+from zkd.cli.transactions import Transaction, newest
 from zkd.jute.protocol import Op
 from zkd.logs.format import stamp
 from zkd.server.frontend.replies import OP_LABELS
+from zkd.tree.paths import is_below
 
 OK = "ok"
 WRITES = frozenset(

@@ -12,14 +12,12 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 import apsw
 import click
 
 from zkd import config as configuration
-from zkd.cli.files import folders_of
-from zkd.cli.transactions import is_below
+from zkd.cli.files import folders_of, is_configuration
 from zkd.cli.znodes import (
     Counts,
     difference_line,
@@ -35,8 +33,7 @@ from zkd.plugins.current import data_missing, open_current
 from zkd.storage.check import scan_all
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.snapshot import opened
-
-HEAD_BYTES: Final = 64 << 10
+from zkd.tree.paths import is_below
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +49,7 @@ def opened_tree(given: Path) -> Iterator[Tree]:
     """The tree in a snapshot or a tree-N.db, or that of the server of a CONFIG or a dataDir, as the
     last write left it. Raises OperatorError."""
     try:
-        if given.is_dir() or _is_configuration(given):
+        if given.is_dir() or is_configuration(given):
             with _current(given) as tree:
                 yield tree
         else:
@@ -65,12 +62,6 @@ def opened_tree(given: Path) -> Iterator[Tree]:
         raise OperatorError(
             f"this tree cannot be read: {error}", str(given), "for a server's files see `zkd check`"
         ) from error
-
-
-def _is_configuration(path: Path) -> bool:
-    with path.open("rb") as file:
-        head = file.read(HEAD_BYTES)
-    return b"\0" not in head and b"dataDir" in head
 
 
 @contextmanager

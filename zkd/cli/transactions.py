@@ -16,7 +16,6 @@ from zkd.jute.protocol import Err, Op
 from zkd.jute.txn import HEADER_BYTES, TxnHeader, decode, decode_record
 from zkd.server.frontend.replies import OP_LABELS
 from zkd.storage.log import LOG_NAME, LogReader
-from zkd.tree.paths import is_below as is_below
 
 Operation = tuple[str, str]
 """Its label, as `requests` and `cons` show it, and its path."""

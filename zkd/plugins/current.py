@@ -55,9 +55,10 @@ class CurrentTree(SnapshotSource):
         settings: TreeSettings,
         progress: Progress = quiet,
     ) -> None:
-        self._reader = reader
+        self.reader = reader
         self._progress = progress
-        self._changed: dict[str, Node | None] = {}
+        self.changed: dict[str, Node | None] = {}
+        """The znodes that differ from those of `reader`; None for a deleted one."""
         state = TreeState(reader, cache_bytes=CACHE_BYTES, settings=settings)
         for _, body in rows:
             for effect in state.apply(body):
@@ -73,11 +74,11 @@ class CurrentTree(SnapshotSource):
             return
         path = effect[1]
         if kind == fx.DELETED:
-            self._changed[path] = None
+            self.changed[path] = None
             return
         stat: bytes = effect[2]
         if kind == fx.CREATED:
-            self._changed[path] = (effect[3], stat, effect[4])
+            self.changed[path] = (effect[3], stat, effect[4])
             return
         old = self.node(path)
         assert old is not None, f"{path} is changed, but does not exist"
@@ -86,22 +87,22 @@ class CurrentTree(SnapshotSource):
             data = effect[3]
         elif kind == fx.ACL:
             acl = effect[3]
-        self._changed[path] = (data, stat, acl)
+        self.changed[path] = (data, stat, acl)
 
     def node(self, path: str) -> Node | None:
         """Data, raw stat and ACL of a znode; None if there is none."""
-        return self._changed[path] if path in self._changed else self._reader.node(path)
+        return self.changed[path] if path in self.changed else self.reader.node(path)
 
     def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
         """As `TreeReader.scan`; the number of rows may differ from `limit`, but is 0 only at the
         end."""
         while True:
-            rows = self._reader.scan(after, limit)
+            rows = self.reader.scan(after, limit)
             begin = bisect_right(self._keys, after)
             end = bisect_right(self._keys, rows[-1][:2]) if len(rows) == limit else None
-            found = [row for row in rows if join(row[0], row[1]) not in self._changed]
+            found = [row for row in rows if join(row[0], row[1]) not in self.changed]
             for key in self._keys[begin:end]:
-                if (node := self._changed[join(*key)]) is not None:
+                if (node := self.changed[join(*key)]) is not None:
                     found.append((*key, *node))
             if found or end is None:
                 return sorted(found, key=lambda row: row[:2])
@@ -110,7 +111,7 @@ class CurrentTree(SnapshotSource):
     @cached_property
     def _keys(self) -> list[tuple[str, str]]:
         """Parent and name of each changed znode, sorted."""
-        return sorted(map(_key, self._changed))
+        return sorted(map(_key, self.changed))
 
     def sessions(self) -> Mapping[int, int]:
         return self._sessions
@@ -124,8 +125,8 @@ class CurrentTree(SnapshotSource):
 
     def _nodes(self) -> Iterator[SnapshotNode]:
         """In the order of the tree's file: by parent, then by name."""
-        waiting = sorted(self._changed, key=_key, reverse=True)
-        for node in TreeSource(self._reader).nodes():
+        waiting = sorted(self.changed, key=_key, reverse=True)
+        for node in TreeSource(self.reader).nodes():
             while waiting and _key(waiting[-1]) < _key(node.path):
                 yield from self._now(waiting.pop())
             if waiting and waiting[-1] == node.path:
@@ -137,17 +138,17 @@ class CurrentTree(SnapshotSource):
 
     def _now(self, path: str) -> Iterator[SnapshotNode]:
         """A changed znode, if it still exists."""
-        now = self._changed[path]
+        now = self.changed[path]
         if now is not None:
             yield SnapshotNode(path, *now)
 
     def acls(self) -> set[bytes | None]:
-        changed = {node[2] for node in self._changed.values() if node is not None}
-        return {None, *self._reader.acl_lists(), *changed}
+        changed = {node[2] for node in self.changed.values() if node is not None}
+        return {None, *self.reader.acl_lists(), *changed}
 
     def close(self) -> None:
         """End the read transaction."""
-        self._reader.close()
+        self.reader.close()
 
 
 def _key(path: str) -> tuple[str, str]:

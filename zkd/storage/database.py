@@ -80,9 +80,10 @@ def open_writer(
 def leaving_no_trace() -> Iterator[None]:
     """Readers that are opened meanwhile make, change and lock no file of a stopped server. SQLite
     would leave a `-wal` and a `-shm` there. For a command that only looks, in a process of its own:
-    finding out whether a database is in use drops the locks that this process has on it."""
+    finding out whether a database is in use drops the locks that this process has on it, so an
+    inner use keeps what the outer one has found."""
     global _in_use
-    before, _in_use = _in_use, {}
+    before, _in_use = _in_use, {} if _in_use is None else _in_use
     try:
         yield
     finally:

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
-from zmq import ZMQError
 
 from zkd import config as configuration
 from zkd import rights
@@ -17,9 +16,8 @@ from zkd.archive.store import Store
 from zkd.archive.timeline import Timeline, timelines
 from zkd.backup.command_store import CommandStore
 from zkd.backup.destination import Destination, destination_of, is_configured
-from zkd.cli.console import ask
+from zkd.cli.console import committed_of
 from zkd.cli.files import Command, folders_of
-from zkd.cli.init import MYID
 from zkd.config import Config
 from zkd.errors import OperatorError
 
@@ -50,15 +48,7 @@ class Target:
 
     def committed(self) -> int | None:
         """Up to where a member's log is committed; None unless it serves and answers."""
-        config = self.config
-        may_be_member = config.source is None and (config.data_dir / MYID).exists()  # by --data
-        if config.standalone and not may_be_member:
-            return None
-        try:
-            answers = ask(config, ("frontend",), {"parts": []}).values()
-        except (OperatorError, OSError, ZMQError):
-            return None
-        return max((int(one["applied"]) for one in answers if one.get("serving")), default=None)
+        return committed_of(self.config)
 
     def timelines(self) -> list[Timeline]:
         """The timelines at the destination. OperatorError if none has a tree or a segment."""

@@ -12,12 +12,12 @@ from typing import Any
 import click
 
 from zkd.archive.history import Moment
-from zkd.cli.console import folder_of_server
+from zkd.cli.console import committed_of, folder_of_server
 from zkd.cli.files import arguments_for, bar
 from zkd.cli.history import rewriting
 from zkd.cli.history.past import PastTree, require_same_ensemble
 from zkd.cli.history.rewriting import CHANGE, CREATE, DELETE, Plan
-from zkd.cli.history.source import committed_of, server_history
+from zkd.cli.history.source import server_history
 from zkd.cli.history.trees import no_such_znode
 from zkd.config import Config
 from zkd.errors import OperatorError

@@ -7,15 +7,13 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
-from zmq import ZMQError
-
 from zkd import config as configuration
 from zkd.archive.history import History
 from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import timelines
 from zkd.cli.backup.destination import configured_store
-from zkd.cli.console import ask
+from zkd.cli.console import committed_of
 from zkd.cli.files import folders_of
 from zkd.config import Config
 from zkd.errors import OperatorError
@@ -89,15 +87,3 @@ def present_timeline(config: Config) -> ServerTimeline:
     """All that a server has acknowledged; of a member that cannot be asked up to 2 s less. Raises
     OperatorError."""
     return ServerTimeline(config.data_dir, config.data_log_dir, committed_of(config))
-
-
-def committed_of(config: Config) -> int | None:
-    """Up to where a member's log is committed; None if it is not running, does not answer, or is
-    known to run alone."""
-    if config.standalone and config.source is not None:
-        return None
-    try:
-        answers = ask(config, ("frontend",), {"parts": []})
-    except (OperatorError, OSError, ZMQError):
-        return None
-    return max(int(answer.get("applied", 0)) for answer in answers.values())

@@ -13,8 +13,8 @@ import click
 from zmq import ZMQError
 
 from zkd.archive.callers import read_journal
-from zkd.cli.console import ask
-from zkd.cli.history.source import committed_of, history_store, opened_history
+from zkd.cli.console import ask, committed_of
+from zkd.cli.history.source import history_store, opened_history
 from zkd.cli.sql import history, sessions, znodes
 from zkd.cli.sql.tables import Rows
 from zkd.cli.sql.tree import TreeIndex

@@ -31,8 +31,8 @@ class TreeIndex:
     left out. The methods raise RowDamaged and apsw errors for a damaged file."""
 
     def __init__(self, tree: CurrentTree) -> None:
-        self._reader = tree._reader
-        self._changed = tree._changed
+        self._reader = tree.reader
+        self._changed = tree.changed
         self._keys = sorted(map(split, self._changed))
         self.sessions = tree.sessions()
 
