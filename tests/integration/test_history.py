@@ -202,7 +202,7 @@ def test_a_history_that_begins_later_has_a_tree_and_stays_within_its_size(run_zk
         port = free_port()
         more = exporting(port, **{"history.retain": "300KB", "dataDir": first.data_dir})
         with zkd.testing.server(settings | more) as server:
-            oldest = until(lambda: names(first, "*-tree-*"))[0]
+            oldest = until(lambda: names(first, "*-tree-*.zst"))[0]
             client = server.client()
             client.delete("/old")
             deleted = client.last_zxid

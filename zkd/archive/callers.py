@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -47,6 +47,10 @@ class Callers:
 
     def add(self, caller: Caller) -> None:
         self._sessions.setdefault(caller.session, {})[caller.first] = caller
+
+    def sessions(self) -> Collection[int]:
+        """The sessions that have a caller."""
+        return self._sessions.keys()
 
     def find(self, session: int, zxid: int) -> Caller | None:
         """The sender of a transaction; None if that is not known."""

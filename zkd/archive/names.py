@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 _TREE: Final = re.compile(r"([0-9a-f]{8})-tree-([0-9a-f]{16})-(-?\d{1,19})\.zst")
@@ -58,6 +59,7 @@ class ManifestFile:
         return f"{self.timeline}.json"
 
 
+@lru_cache(maxsize=1 << 14)  # a server lists its history each time that it adds to it
 def parse(name: str) -> TreeFile | SegmentFile | ManifestFile | None:
     """The file that has this name; None for a name that belongs to no archive."""
     if match := _SEGMENT.fullmatch(name):

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from zkd.archive.manifest import Manifest, Origin
-from zkd.archive.names import TreeFile
+from zkd.archive.names import SegmentFile, TreeFile
 from zkd.archive.retention import Limits, superfluous, tree_is_due
 from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore
@@ -55,27 +55,23 @@ def begin(timeline: ServerTimeline, origin: Origin) -> None:
         timeline.has_manifest = True
 
 
-def record(
-    timeline: ServerTimeline, origin: Origin, upto: int, done: Callable[[int], bool]
-) -> None:
-    """Write what the log has above the last segment, up to `upto`. `done` is called with the last
-    zxid of each new segment, and returns whether to continue. Raises OperatorError, OSError."""
-    store = timeline.store
+def record(timeline: ServerTimeline, origin: Origin, upto: int) -> Iterator[SegmentFile]:
+    """Write what the log has above the last segment, up to `upto`; each new file. Raises
+    OperatorError, OSError."""
     after = recorded(timeline)
     while (segment := timeline.from_log(after, min(upto, timeline.committed))) is not None:
         begin(timeline, origin)
-        put_segment(store, timeline.name, segment)
+        timeline.files.append(put_segment(timeline.store, timeline.name, segment))
         after = segment.last
-        if not done(after):
-            break
-    timeline.list_again(store.names())
+        yield timeline.files[-1]
 
 
 def seal(timeline: ServerTimeline, origin: Origin) -> None:
     """Write all the rest of a stopped server's log, and that nothing has followed it until now.
     Raises OperatorError, OSError."""
     make_folder(timeline.store.path)
-    record(timeline, origin, timeline.committed, lambda _: True)
+    for _ in record(timeline, origin, timeline.committed):
+        pass
     put_manifest(timeline.store, timeline.name, Manifest(origin, *timeline.quiet_until()))
 
 

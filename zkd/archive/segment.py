@@ -24,7 +24,7 @@ from zkd.archive.names import SegmentFile
 from zkd.archive.packing import Damaged
 from zkd.jute.txn import HEADER_BYTES
 
-SEGMENT_BYTES: Final = 4 << 20
+SEGMENT_BYTES: Final = 8 << 20
 """A segment ends when its transactions have so many bytes."""
 
 _ZXID_AND_TIME: Final = struct.Struct(">12xqq")
@@ -39,11 +39,6 @@ def zxid_of(body: bytes) -> int:
 def time_of(body: bytes) -> int:
     """The time of a transaction in ms since 1970."""
     return int(_ZXID_AND_TIME.unpack_from(body)[1])
-
-
-def sessions_of(bodies: Iterable[bytes]) -> list[int]:
-    """The sessions that these transactions belong to, each once."""
-    return [int.from_bytes(raw, "big", signed=True) for raw in set(map(_session, bodies))]
 
 
 class Segment(Sequence[bytes]):
@@ -99,6 +94,10 @@ class Segment(Sequence[bytes]):
         content = self.content[self._offsets[begin] : self._offsets[end]]
         before = zxid_of(self[begin - 1]) if begin else self.after
         return Segment(before, content, self.lengths[begin:end], self.callers)
+
+    def sessions(self) -> set[int]:
+        """The sessions that its transactions belong to."""
+        return {int.from_bytes(raw, "big", signed=True) for raw in set(map(_session, self))}
 
     def containing(self, needles: Iterable[bytes]) -> Iterator[bytes]:
         """The transactions in which one of the needles begins, in their order."""

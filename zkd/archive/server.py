@@ -20,7 +20,7 @@ import apsw
 from zkd.archive.callers import Callers, read_journal
 from zkd.archive.names import TreeFile
 from zkd.archive.packing import PIECE_BYTES, packed
-from zkd.archive.segment import SEGMENT_BYTES, Segment, sessions_of, time_of
+from zkd.archive.segment import SEGMENT_BYTES, Segment, time_of
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import Span, Timeline
 from zkd.errors import OperatorError
@@ -34,6 +34,9 @@ from zkd.storage.snapshot import list_snapshots
 from zkd.storage.stored_settings import is_member
 
 CACHE_BYTES: Final = 1 << 20
+FEW_CALLERS: Final = 32
+"""With at most one caller for so many transactions it is cheaper to put all into a segment than to
+look which have written."""
 
 
 class TreeUnavailable(OperatorError):
@@ -54,7 +57,7 @@ class ServerTimeline(Timeline):
             mend = "give the configuration of the server, or its dataDir"
             raise OperatorError("there is no data of a zkd server", str(log_dir), mend)
         with self._explained():
-            self.log = LogReader(path)
+            self.log = LogReader(path, cache_bytes=0)
             try:
                 self._open(committed)
             except BaseException:
@@ -147,11 +150,14 @@ class ServerTimeline(Timeline):
         """The next transactions in the log above `after` up to `upto`, with their callers; None if
         there are none. They begin later than `after` if rows have been purged."""
         with self._explained():
-            begin, bodies = self.log.bodies(after, upto, SEGMENT_BYTES)
-        if not bodies:
+            begin, content, lengths = self.log.joined(after, upto, SEGMENT_BYTES)
+        if not lengths:
             return None
-        segment = Segment.of(begin, bodies)
-        segment.callers = self.callers.within(sessions_of(bodies), begin, segment.last)
+        segment = Segment(begin, content, lengths)
+        sessions = self.callers.sessions()
+        if len(sessions) * FEW_CALLERS > len(segment):
+            sessions = segment.sessions()
+        segment.callers = self.callers.within(sessions, begin, segment.last)
         return segment
 
     # -- trees ---------------------------------------------------------------------------------

@@ -58,7 +58,7 @@ class FolderStore(Store):
     def names(self) -> list[str]:
         with self._explained("read", self.path):
             try:
-                return [path.name for path in self.path.iterdir()]
+                return os.listdir(self.path)  # noqa: PTH208  a path for each takes long
             except FileNotFoundError:
                 return []
 

@@ -48,10 +48,10 @@ class Timeline:
 
     def list_again(self, names: Iterable[str]) -> None:
         """Take the present names of the files in the store."""
-        found = [parse(name) for name in names if name.startswith(self.name)]
-        self.trees = sorted(one for one in found if isinstance(one, TreeFile))
-        self.files = sorted(one for one in found if isinstance(one, SegmentFile))
-        self.has_manifest = ManifestFile(self.name) in found
+        found = [parse(name) for name in sorted(names) if name.startswith(self.name)]  # by zxids
+        self.trees = [one for one in found if isinstance(one, TreeFile)]
+        self.files = [one for one in found if isinstance(one, SegmentFile)]
+        self.has_manifest = any(isinstance(one, ManifestFile) for one in found)
 
     @cached_property
     def manifest(self) -> Manifest | None:

@@ -12,6 +12,7 @@ as the rows that it belongs to.
 
 from __future__ import annotations
 
+import json
 import os
 import secrets
 import zlib
@@ -46,9 +47,16 @@ FIRST = "SELECT zxid FROM txn ORDER BY zxid LIMIT 1"
 LAST = "SELECT zxid, crc FROM txn ORDER BY zxid DESC LIMIT 1"
 CRC_UP_TO = "SELECT zxid, crc FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT 1"
 NTH = "SELECT zxid, crc FROM txn WHERE zxid <= ? ORDER BY zxid LIMIT 1 OFFSET ?"
-BULK_SLICE = 2048
-BODIES = "SELECT body FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid LIMIT ?"
-NTH_ABOVE = "SELECT zxid, crc FROM txn WHERE zxid > ? ORDER BY zxid LIMIT 1 OFFSET ?"
+NEXT = "SELECT zxid FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid LIMIT 1"
+JOINED = (
+    "SELECT CAST(group_concat(body, '') AS BLOB), json_group_array(length(body)) FROM txn"
+    " WHERE zxid > ? AND zxid <= ?"
+)
+"""SQLite does not promise the order of the rows here; the chain of checksums shows it."""
+JOINED_ROWS_FIRST = 64
+JOINED_BYTES = 96 << 10
+JOINED_BYTES_MAX = 4 << 20
+"""The bytes that one such query should give, and that it may give for more than one row."""
 BACKWARDS = "SELECT zxid, body FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
 UNCHECKED = "SELECT zxid, body FROM txn WHERE zxid > ? ORDER BY zxid LIMIT ?"
 SIZES = "SELECT length(body) FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid {} LIMIT ?"
@@ -468,49 +476,57 @@ class LogReader:
         row: Any = self.db.execute("SELECT body FROM txn WHERE zxid = ?", (zxid,)).fetchone()
         return None if row is None else bytes(row[0])
 
-    def bodies(self, after: int, upto: int, size: int) -> tuple[int, list[bytes]]:
-        """The first transactions in (after, upto], about `size` bytes of them, and the zxid before
-        the first one: that is above `after` if rows have been purged. LogCorrupt if one is damaged.
+    def joined(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
+        """The first transactions in (after, upto], about `size` bytes of them: the zxid before the
+        first one, which is above `after` if rows have been purged; their bodies, one behind the
+        other; and the length of each. LogCorrupt if one is damaged.
 
-        It takes a third of the time of `read`: the chain is checked for many rows at once."""
-        found: list[bytes] = []
-        begin = after
+        SQLite joins the rows, and the chain is checked for many at once: no object is made for a
+        row, which would take three times as long."""
+        pieces: list[bytes] = []
+        lengths: list[int] = []
+        begin, rows = after, JOINED_ROWS_FIRST
         while size > 0:
             with self.db:
-                before, some, taken = self._bodies(after, upto, size)
-            if not found:
+                before, last, piece, some = self._joined(after, upto, rows)
+            if not pieces:
                 begin = before
-            elif before != after:
+            if not some or (pieces and before != after):
                 break
-            if not some:
-                break
-            found += some
-            size -= taken
-            after = int.from_bytes(some[-1][12:20], "big", signed=True)
-        return begin, found
+            pieces.append(piece)
+            lengths += some
+            size -= len(piece)
+            after, rows = last, max(1, JOINED_BYTES * len(some) // len(piece))
+        return begin, b"".join(pieces), lengths
 
-    def _bodies(self, after: int, upto: int, size: int) -> tuple[int, list[bytes], int]:
-        """One slice of `bodies` within a read transaction, and its bytes."""
+    def _joined(self, after: int, upto: int, rows: int) -> tuple[int, int, bytes, list[int]]:
+        """At most so many rows of `joined`, within a read transaction: the zxid before them, the
+        last one, the bodies and their lengths."""
         row: Any = self.db.execute(CRC_UP_TO, (after,)).fetchone()
         if row is None:
             meta = self.meta()
             row = (meta.purged_to, meta.chain_base)
         before: int = row[0]
-        some: list[bytes] = []
-        taken = 0
-        with closing(self.db.execute(BODIES, (before, upto, BULK_SLICE))) as cursor:
-            for row_of_body in cursor:
-                body: bytes = row_of_body[0]
-                some.append(body)
-                taken += len(body)
-                if taken >= size:
-                    break
-        if some:
-            last: Any = self.db.execute(NTH_ABOVE, (before, len(some) - 1)).fetchone()
-            if zlib.crc32(b"".join(some), row[1]) != last[1]:
-                for _ in _checked(self.db, self.path, before, last[0], row[1]):
-                    pass  # raises at the damaged row
-        return before, some, taken
+        first: Any = self.db.execute(NEXT, (before, upto)).fetchone()
+        if first is None:
+            return before, before, b"", []
+        found: Any = None
+        while found is None:
+            end = min(upto, first[0] + rows - 1)
+            longest = self.db.limit(apsw.SQLITE_LIMIT_LENGTH, JOINED_BYTES_MAX if rows > 1 else -1)
+            try:
+                found = self.db.execute(JOINED, (before, end)).fetchone()
+            except apsw.TooBigError:
+                if rows == 1:
+                    raise
+                rows = max(1, rows // 16)
+            finally:
+                self.db.limit(apsw.SQLITE_LIMIT_LENGTH, longest)
+        last: Any = self.db.execute(CRC_UP_TO, (end,)).fetchone()
+        if zlib.crc32(found[0], row[1]) != last[1]:
+            bodies = [body for _, body in _checked(self.db, self.path, before, end, row[1])]
+            return before, last[0], b"".join(bodies), list(map(len, bodies))
+        return before, last[0], found[0], json.loads(found[1])
 
     def backwards(self) -> Iterator[tuple[int, bytes]]:
         """(zxid, body) of every row, the newest first, for looking and not for recovery: they are

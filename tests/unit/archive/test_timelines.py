@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,8 @@ from zkd.errors import OperatorError
 from zkd.jute import records as rec
 from zkd.jute import txn
 from zkd.jute.protocol import Op
+from zkd.storage.errors import LogCorrupt
+from zkd.storage.log import LogReader, LogWriter
 
 ANN = Caller(1, 1, OPEN, "10.0.0.1:5", "digest:ann", 1)
 
@@ -121,3 +124,19 @@ def test_a_cut_line_of_the_journal_costs_no_other(tmp_path: Path) -> None:
     other = ANN._replace(session=2)
     (tmp_path / JOURNAL).write_bytes(journal_lines([ANN])[:-9] + journal_lines([other]))
     assert list(read_journal(tmp_path)) == [other]
+
+
+def test_the_log_is_read_in_bulk_over_large_rows_epochs_and_purges(tmp_path: Path) -> None:
+    zxids = [*range(1, 3001), *range(2 << 32 | 1, 2 << 32 | 9)]
+    rows = [(zxid, body(zxid) + bytes(900_000 * (2000 < zxid < 2008))) for zxid in zxids]
+    with closing(LogWriter(tmp_path / "log", cache_bytes=0)) as log:
+        log.append(rows)
+        log.purge(10, 10)
+        with closing(LogReader(log.path)) as reader:
+            after, content, lengths = reader.joined(0, zxids[-2], 1 << 30)
+            assert after == 10
+            assert list(Segment(after, content, lengths)) == [one for _, one in rows[10:-1]]
+            assert len(reader.joined(10, zxids[-1], 1000)[2]) < 100
+            log.db.execute("UPDATE txn SET body = ? WHERE zxid = 500", (body(500, "/b"),))
+            with pytest.raises(LogCorrupt, match="0x1f4"):
+                reader.joined(10, zxids[-1], 1 << 30)

@@ -47,8 +47,8 @@ def stored_subtree(files: Path, top: str) -> Iterator[tuple[int, Iterator[Snapsh
     `/zookeeper` is no part of `/`. Raises OperatorError, also if `top` does not exist.
     """
     from zkd.cli.snapshot_contents import opened_tree
-    from zkd.cli.transactions import is_below
     from zkd.storage.database import leaving_no_trace
+    from zkd.tree.paths import is_below
 
     with leaving_no_trace(), opened_tree(files) as tree:
 

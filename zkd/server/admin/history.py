@@ -7,6 +7,7 @@ may be seconds behind. It opens the files for each piece of work, because restor
 from __future__ import annotations
 
 import math
+import sys
 import threading
 import time
 from collections.abc import Iterable
@@ -39,7 +40,9 @@ LOOK_EVERY_S: Final = 0.5
 SEGMENT_S: Final = 120.0
 """A transaction is put into a segment at the latest after this time."""
 UPKEEP_S: Final = 60.0
-"""How often the files are compared with their limits while nothing is written."""
+UPKEEP_SHARE: Final = 32
+"""The files are compared with their limits after this time, or when this part of the room has been
+written."""
 RETRY_S: Final = 5.0
 TREE_PAUSE: Final = 50
 """Between two trees lies at least so many times the time that the first one took."""
@@ -73,6 +76,8 @@ class Recorder:
         """Id, generation and losses of the log when the last work was done."""
         self._lives_seen: Iterable[int] | None = None
         self._recorded = 0
+        self._allowance = sys.maxsize
+        """The bytes that may be written before the next upkeep."""
         self._segment_at = self._upkeep_at = self._tree_at = 0.0
         """When these are due, by the monotonic clock. The first segment is due at once: a member
         that has been away may lose its log to a snapshot of the leader."""
@@ -120,47 +125,55 @@ class Recorder:
         """Whether what is not recorded fills a segment, or would keep the log from its purge."""
         rows = count_between(self._recorded, settled)
         size = rows * log.row_bytes(self._recorded, settled)
-        return rows > self._config.log_retain // 2 or size >= SEGMENT_BYTES
+        return rows > self._config.log_retain // 2 or size >= SEGMENT_BYTES // 2
 
     def _work(self, settled: int) -> None:
-        """Record what is due, take a tree if one is needed, and remove old files."""
+        """Record what is due. Now and then take a tree if one is needed, and remove old files."""
         config, lives = self._config, self.lives
         with closing(ServerTimeline(config.data_dir, config.data_log_dir, settled)) as timeline:
             if lives is not self._lives_seen:
                 self.callers.end_orphans(lives, timeline.log.last())
             self._lives_seen = lives
             meta = timeline.meta
+            if self._log_identity != (meta.id, meta.generation, meta.losses):
+                self._upkeep_at = 0.0
             self._log_identity = (meta.id, meta.generation, meta.losses)
-            self._upkeep_at = time.monotonic() + min(UPKEEP_S, self._period_s())
-            self._took(recording.recorded(timeline))
-            retain = config.history_retain
-            limits = recording.limits_of(self._store, retain.time_ms, retain.size)
-            if time.monotonic() >= self._tree_at:
-                self._take_tree(timeline, limits)
-            if time.monotonic() >= self._segment_at or self._is_much(timeline.log, settled):
-                self._record(timeline, settled, limits)
-            recording.trim(self._store, timeline.name, limits)
-            self._measure(timeline)
+            self._recorded = self.needed_above = recording.recorded(timeline)
+            try:
+                if time.monotonic() >= self._segment_at or self._is_much(timeline.log, settled):
+                    self._record(timeline, settled)
+            finally:  # on a full disk the upkeep makes room
+                if time.monotonic() >= self._upkeep_at or self._allowance <= 0:
+                    self._upkeep(timeline)
 
     def _period_s(self) -> float:
         return self._config.history_retain.time_ms / 1000 / PERIODS
 
-    def _record(self, timeline: ServerTimeline, settled: int, limits: Limits) -> None:
+    def _record(self, timeline: ServerTimeline, settled: int) -> None:
         if 0 < self._recorded < timeline.meta.purged_to:
             fields = {"after": hex(self._recorded), "upto": hex(timeline.meta.purged_to)}
             self._log.warning("history.gap", **fields)
-        try:
-            recording.record(timeline, origin_of(self._config), settled, self._took)
-        except OperatorError:
-            recording.trim(self._store, timeline.name, limits)  # the disk may be full
-            raise
         self._segment_at = math.inf
+        for file in recording.record(timeline, origin_of(self._config), settled):
+            self._recorded = self.needed_above = file.last
+            self._allowance -= (self._store.path / file.name).stat().st_size
+            if self._ending.is_set() or self._allowance <= 0:
+                self._segment_at = 0.0  # the rest is due after the upkeep
+                break
         self.callers.forget(self._recorded)
 
-    def _took(self, zxid: int) -> bool:
-        """Note that all up to this zxid is recorded; whether to continue."""
-        self._recorded = self.needed_above = zxid
-        return not self._ending.is_set()
+    def _upkeep(self, timeline: ServerTimeline) -> None:
+        """Do what takes longer with the number of files: trees, limits and metrics."""
+        retain = self._config.history_retain
+        limits = recording.limits_of(self._store, retain.time_ms, retain.size)
+        self._upkeep_at = time.monotonic() + min(UPKEEP_S, self._period_s())
+        self._allowance = limits.room // UPKEEP_SHARE
+        if time.monotonic() >= self._tree_at:
+            self._take_tree(timeline, limits)
+        else:
+            self._upkeep_at = min(self._upkeep_at, self._tree_at)
+        recording.trim(self._store, timeline.name, limits)
+        self._measure(timeline)
 
     def _take_tree(self, timeline: ServerTimeline, limits: Limits) -> None:
         """Take a tree at once if there is none, otherwise in this member's slot when one is due."""
