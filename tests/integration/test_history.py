@@ -258,3 +258,15 @@ def test_in_an_ensemble_the_member_that_took_the_write_knows_its_client(
         assert status == 0, printed
         client.sync("/")
         assert client.get("/shop/a")[0] == b"1"
+
+
+@pytest.mark.zookeeper({"log.retain": 2})
+def test_the_folder_may_be_removed_under_a_running_server(zookeeper: Server, run_zkd) -> None:
+    client = zookeeper.client()
+    client.create("/a")
+    until(lambda: names(zookeeper, "*-txns-*.zst"))
+    (zookeeper.data_dir / "history").rename(zookeeper.folder / "removed")
+    for _ in range(3):
+        client.set("/a", b"")
+    with_callers(run_zkd, zookeeper, "/a", 1, "--last", 1)
+    until(lambda: run_zkd("show", "/a", zookeeper.data_dir)[0] == 0)

@@ -21,6 +21,10 @@ _PARTIAL: Final = re.compile(r"\..+\.(\d+)\.part")
 """The name of a file that the process with this id is writing."""
 
 
+class Missing(OperatorError):
+    """A file or the folder of a store does not exist."""
+
+
 class Store(ABC):
     """A flat set of named files. All methods raise OperatorError."""
 
@@ -115,7 +119,8 @@ class FolderStore(Store):
             if isinstance(error, PermissionError):
                 mend = "run this as the user of the server, or as root"
             what = f"this cannot be {verb}: {error.strerror or error}"
-            raise OperatorError(what, str(path), mend) from error
+            kind = Missing if isinstance(error, FileNotFoundError) else OperatorError
+            raise kind(what, str(path), mend) from error
 
 
 def _write(path: Path, chunks: Iterable[bytes]) -> None:

@@ -16,7 +16,7 @@ from zkd.archive.manifest import Manifest
 from zkd.archive.names import ManifestFile, SegmentFile, TreeFile, parse
 from zkd.archive.packing import Damaged, packed, unpacked
 from zkd.archive.segment import Segment, time_of, zxid_of
-from zkd.archive.store import Store
+from zkd.archive.store import Missing, Store
 from zkd.storage.log import MAX_ZXID
 
 MANIFEST_BYTES_MAX: Final = 1 << 20
@@ -139,7 +139,11 @@ class Timeline:
         for file in sorted(self.files, key=lambda one: (one.after, -one.last)):
             if file.after >= upto or after >= upto:
                 return
-            if file.last > after and (segment := self.read(file).part(after, upto)) is not None:
+            try:
+                segment = self.read(file).part(after, upto) if file.last > after else None
+            except Missing:  # it was old, and has been removed since it was listed
+                continue
+            if segment is not None:
                 after = segment.last
                 yield segment
 

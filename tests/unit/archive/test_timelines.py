@@ -140,3 +140,9 @@ def test_the_log_is_read_in_bulk_over_large_rows_epochs_and_purges(tmp_path: Pat
             log.db.execute("UPDATE txn SET body = ? WHERE zxid = 500", (body(500, "/b"),))
             with pytest.raises(LogCorrupt, match="0x1f4"):
                 reader.joined(10, zxids[-1], 1 << 30)
+
+
+def test_a_file_that_is_removed_while_others_are_read_is_a_gap(tmp_path: Path) -> None:
+    (timeline,) = timelines(archive(tmp_path, (0, 3), (3, 5)))
+    timeline.store.remove(timeline.files[0].name)
+    assert [one.after for one in timeline.segments()] == [3]

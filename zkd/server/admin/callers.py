@@ -27,9 +27,10 @@ class CallerJournal:
         self._callers: dict[tuple[int, int], tuple[Caller, int]] = {}
         """By session and first zxid: each with the life of the front-end that has reported it."""
         self._lines = 0
-        self._is_whole = True
-        """Whether the file has all of `_callers`."""
+        self._bytes = 0
+        """The size of the file while it has all of `_callers`."""
         with suppress(OSError):  # the recorder reports what is wrong with the folder
+            self._bytes = self._size()
             for caller in read_journal(store.path):
                 self._callers[caller[:2]] = caller, NO_LIFE
                 self._lines += 1
@@ -45,13 +46,13 @@ class CallerJournal:
         if len(self._callers) > CALLERS_MAX:
             self._callers = dict(list(self._callers.items())[-CALLERS_MAX // 2 :])
         self._lines += len(callers)
-        try:
+        lines = journal_lines(caller for caller, _ in callers)
+        self._bytes += len(lines)
+        with suppress(OSError):  # `repair` writes the file again, or reports why it cannot
             self._store.path.mkdir(mode=0o700, exist_ok=True)
             flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
             with os.fdopen(os.open(self._store.path / JOURNAL, flags, 0o600), "wb") as file:
-                file.write(journal_lines(caller for caller, _ in callers))
-        except OSError:  # `forget` writes the file again, or reports why it cannot
-            self._is_whole = False
+                file.write(lines)
 
     def end_orphans(self, lives: Iterable[int], zxid: int) -> None:
         """End at `zxid` the callers of all front-ends but those with these lives."""
@@ -72,8 +73,24 @@ class CallerJournal:
             self._callers = {
                 key: known for key, known in self._callers.items() if known[0].last > recorded
             }
-            if self._is_whole and self._lines <= 2 * len(self._callers):
-                return
-            lines = journal_lines(caller for caller, _ in self._callers.values())
-            self._store.put(JOURNAL, [lines])
-            self._lines, self._is_whole = len(self._callers), True
+            if self._lines > 2 * len(self._callers):
+                self._write()
+
+    def repair(self) -> None:
+        """Write the file again if it was removed, or if a write to it has failed. Raises
+        OperatorError, OSError."""
+        with self._lock:
+            if self._callers and self._size() != self._bytes:
+                self._store.path.mkdir(mode=0o700, exist_ok=True)
+                self._write()
+
+    def _size(self) -> int:
+        try:
+            return (self._store.path / JOURNAL).stat().st_size
+        except FileNotFoundError:
+            return 0
+
+    def _write(self) -> None:
+        lines = journal_lines(caller for caller, _ in self._callers.values())
+        self._store.put(JOURNAL, [lines])
+        self._lines, self._bytes = len(self._callers), len(lines)

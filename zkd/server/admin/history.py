@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Final
 
 import apsw
@@ -130,6 +130,8 @@ class Recorder:
     def _work(self, settled: int) -> None:
         """Record what is due. Now and then take a tree if one is needed, and remove old files."""
         config, lives = self._config, self.lives
+        with suppress(OperatorError, OSError):  # on a full disk the upkeep makes room
+            self.callers.repair()
         with closing(ServerTimeline(config.data_dir, config.data_log_dir, settled)) as timeline:
             if lives is not self._lives_seen:
                 self.callers.end_orphans(lives, timeline.log.last())
@@ -138,7 +140,10 @@ class Recorder:
             if self._log_identity != (meta.id, meta.generation, meta.losses):
                 self._upkeep_at = 0.0
             self._log_identity = (meta.id, meta.generation, meta.losses)
-            self._recorded = self.needed_above = recording.recorded(timeline)
+            before, self._recorded = self._recorded, recording.recorded(timeline)
+            self.needed_above = self._recorded
+            if self._recorded < before:  # the folder was removed
+                self._upkeep_at = 0.0
             try:
                 if time.monotonic() >= self._segment_at or self._is_much(timeline.log, settled):
                     self._record(timeline, settled)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.bus.messages import CALLERS
@@ -68,9 +69,16 @@ class CallerReports:
         for report in (*self._ended, *self._open.values()):
             self._send(report)
 
+    def configure(self, clients: Iterable[Client]) -> None:
+        """Report these clients at their next write: the history may have been switched on."""
+        for client in clients:
+            client.reported = False
+
     def wrote(self, client: Client, txn: tuple[Any, ...]) -> None:
         """A transaction is applied of a client that is not reported with its present identities."""
-        if _changes_znodes(txn) and self._config.history_retain:
+        if not self._config.history_retain:
+            client.reported = client.identities  # until `configure`
+        elif _changes_znodes(txn):
             self._end(client.number, txn[ZXID] - 1)
             client.reported = client.identities
             self._open[client.number] = report = self._report(client, txn[ZXID])

@@ -47,7 +47,8 @@ class Client(asyncio.Protocol):
         """It would."""
         self.identities: tuple[Identity, ...] = ()
         self.reported: object = None
-        """The very tuple `identities` with which the history knows its writes (callers.py)."""
+        """The very tuple `identities` with which the history knows its writes (callers.py); None
+        if it has never been reported."""
         self.login: AuthExchange | None = None
         """A login by SASL that has begun."""
         self.buffer: list[bytes] = []

@@ -229,6 +229,7 @@ class FrontEnd:
         self.admission.configure(config)
         self.to_peer.configure(config)
         self.rates.configure(config)
+        self.callers.configure(self.connections.values())
         self.replica.watches.connection_limit = config.watch_limit_connection
         self.replica.watches.path_limit = config.watch_limit_path
         self.shared.slow_ms = config.slow_request if config.slow_request >= 0 else float("inf")
