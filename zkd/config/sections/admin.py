@@ -152,6 +152,13 @@ class AdminSettings:
         "no certificate; otherwise none",
         reloadable=True,
     )
+    console_enabled: bool = own(
+        "console.enabled",
+        FLAG,
+        True,
+        "The console and its JSON API on the admin server's port.",
+        reloadable=True,
+    )
     metrics_provider: str = setting(
         "metricsProvider.className",
         choice(

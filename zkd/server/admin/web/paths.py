@@ -12,6 +12,7 @@ from tornado.web import Application, RequestHandler
 
 from zkd.http import guard
 from zkd.http.host_names import add_machine_names
+from zkd.server.admin.console import paths as console
 from zkd.server.admin.web import actions, handlers, transfers
 from zkd.server.admin.web.actions import Limiter
 from zkd.server.admin.web.commands import BY_NAME
@@ -81,7 +82,7 @@ def application(site: Site) -> Application:
     rules.append((rf"{url}/([^/]+)", handlers.CommandHandler, one))
     return GuardedApplication(
         site,
-        rules,
+        rules + console.rules(site),
         default_handler_class=PageHandler,
         default_handler_args=one | {"threads": threads},
         log_function=_log_request,
