@@ -48,8 +48,8 @@ class Spec:
 
     `merge`: how the values of several processes become one (counters and summaries: always their
     sum). `default`: what a gauge shows if no process has it, None: it is left out. `source`: of
-    DERIVED: (metric, field). `label`: of a set. `hidden`: feeds a DERIVED one, shown by itself
-    nowhere.
+    DERIVED: (metric, field). `label`: of a set. `hidden`: feeds a DERIVED one or a top list,
+    shown by itself nowhere.
     """
 
     name: str
@@ -83,6 +83,10 @@ _HIDDEN: Final = (
     Spec("latency", Kind.BASIC, "f", "of all requests, in ms", hidden=True),
     Spec("client_response_size", Kind.SIZES, "f", "of replies, in bytes", default=-1, hidden=True),
     Spec("proposal_size", Kind.SIZES, "p", "of proposals, in bytes (leader only)", hidden=True),
+    Spec("zkd_top_path_reads_rate", Kind.GAUGE_SET, "f", "a second, now", hidden=True),
+    Spec("zkd_top_path_writes_rate", Kind.GAUGE_SET, "s", "a second, now", hidden=True),
+    Spec("zkd_top_session_requests_rate", Kind.GAUGE_SET, "f", "a second, now", hidden=True),
+    Spec("zkd_top_user_requests_rate", Kind.GAUGE_SET, "f", "a second, now", hidden=True),
 )
 
 _OWN: Final = (

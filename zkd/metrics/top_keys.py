@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 KEYS_MAX: Final = 2000
 KEPT_MAX: Final = 100
+RECENT_S: Final = 3
+"""Rates are the mean of this many whole seconds before the present one."""
 
 
 class TopKeys:
@@ -33,11 +35,18 @@ class TopKeys:
         self._slots: deque[dict[str, int]] = deque(maxlen=config.path_stats_slot_capacity)
         """Those that are over."""
         self._ends = 0.0
+        self._seconds: deque[tuple[int, Counter[str]]] = deque(maxlen=RECENT_S + 1)
+        """The counts of the last seconds in which anything was counted."""
 
     def add(self, key: str, count: int, now: float) -> None:
         """`now` of the monotonic clock."""
         if now >= self._ends:
             self._next_slot(now)
+        if not self._seconds or self._seconds[-1][0] != int(now):
+            self._seconds.append((int(now), Counter()))
+        second = self._seconds[-1][1]
+        if len(second) < KEYS_MAX or key in second:
+            second[key] += count
         counts = self._counts
         counts[key] += count
         if len(counts) > KEYS_MAX:
@@ -60,6 +69,14 @@ class TopKeys:
         for slot in self._slots:
             total.update(slot)
         return dict(total.most_common(self._shown))
+
+    def rates(self, now: float) -> dict[str, float]:
+        """The keys that were busiest in the last `RECENT_S` seconds, with their counts a second."""
+        total: Counter[str] = Counter()
+        for second, counts in self._seconds:
+            if 0 < int(now) - second <= RECENT_S:
+                total.update(counts)
+        return {key: count / RECENT_S for key, count in total.most_common(self._shown)}
 
 
 class TopKeysLog:

@@ -146,6 +146,11 @@ class RequestMetrics:
         registry.gauge_set("zkd_top_path_reads", lambda: self.paths.top(time.monotonic()))
         registry.gauge_set("zkd_top_session_requests", lambda: self.sessions.top(time.monotonic()))
         registry.gauge_set("zkd_top_user_requests", lambda: self.users.top(time.monotonic()))
+        registry.gauge_set("zkd_top_path_reads_rate", lambda: self.paths.rates(time.monotonic()))
+        registry.gauge_set("zkd_top_user_requests_rate", lambda: self.users.rates(time.monotonic()))
+        registry.gauge_set(
+            "zkd_top_session_requests_rate", lambda: self.sessions.rates(time.monotonic())
+        )
         registry.gauge_set(
             "zkd_top_path_watches",
             lambda: replica.watches.busiest(config.path_stats_top_path_max),

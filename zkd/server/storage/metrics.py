@@ -71,6 +71,7 @@ class StorageMetrics(Metrics):
         self._look_at = 0.0 if config.metrics_sampling else math.inf
         """when another one is."""
         self.gauge_set("zkd_top_path_writes", lambda: self._paths.top(time.monotonic()))
+        self.gauge_set("zkd_top_path_writes_rate", lambda: self._paths.rates(time.monotonic()))
         self.gauge("zkd_log_bytes", lambda: size_of(self._log, f"{LOG_NAME}*"))
         self.gauge("zkd_tree_bytes", lambda: size_of(self._data, f"{TREES}*"))
         self.gauge("zkd_log_backlog_txns", lambda: engine.tree.pinned_txns)

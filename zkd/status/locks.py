@@ -1,0 +1,171 @@
+"""Who holds a lock and who waits for it, found from the names and owners of znodes.
+
+| recipe | contenders |
+|---|---|
+| Curator's mutex and leader selector | `_c_UUID-lock-N` |
+| Curator's read-write lock | `_c_UUID-__READ__N`, `_c_UUID-__WRIT__N` |
+| Curator's leader latch | `_c_UUID-latch-N` |
+| Curator's semaphore | `leases/_c_UUID-lease-N`, and a mutex in `locks` for those that wait |
+| kazoo's Lock, WriteLock, Election; ReadLock | `HEX__lock__N`; `HEX__rlock__N` |
+| kazoo's Semaphore | `HEX`, and a lock at `PATH-__lock__` for those that wait |
+| the recipes of ZooKeeper's manual | any ephemeral `NAME-N`; `read-N` and `write-N` |
+| one ephemeral znode (Patroni, HBase) | the znode itself |
+
+N is the sequence number that the server appends. Nothing here reads from a server.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+_SEQUENCE: Final = re.compile(r"(.*)([0-9]{10})", re.DOTALL)
+_KAZOO_LEASE: Final = re.compile(r"[0-9a-f]{32}")
+_KAZOO_QUEUE: Final = "-__lock__"
+_ENDINGS: Final = (
+    ("__rlock__", "kazoo read-write lock", "read"),
+    ("__READ__", "Curator read-write lock", "read"),
+    ("__WRIT__", "Curator read-write lock", "write"),
+    ("read-", "read-write lock", "read"),
+    ("write-", "read-write lock", "write"),
+    ("__lock__", "kazoo lock or election", "exclusive"),
+    ("-latch-", "Curator leader latch", "exclusive"),
+    ("-lease-", "Curator semaphore", "lease"),
+)
+"""How a name ends before its number, with recipe and mode. The first that occurs names the lock."""
+
+
+@dataclass(frozen=True, slots=True)
+class Znode:
+    """What a lock needs to know of one znode."""
+
+    name: str
+    owner: int
+    """The session that owns an ephemeral znode; 0 for every other znode, also a container."""
+    created_ms: int
+    """Its ctime."""
+
+
+@dataclass(frozen=True, slots=True)
+class Contender:
+    """A client that holds a lock or waits for it."""
+
+    path: str
+    """The whole path of its znode."""
+    session: int
+    """0 if its znode is not ephemeral."""
+    since_ms: int
+    """Unix time at which it asked for the lock. The server does not know when it got it."""
+    mode: str
+    """exclusive, read, write or lease."""
+
+
+@dataclass(frozen=True, slots=True)
+class Lock:
+    """A lock with its holders, and its waiters in the order in which they will get it."""
+
+    path: str
+    recipe: str
+    holders: tuple[Contender, ...]
+    waiters: tuple[Contender, ...]
+
+
+def related_paths(path: str, children: Sequence[Znode]) -> list[str]:
+    """The other znodes whose children `lock_of` needs for a semaphore; empty for other recipes."""
+    if {one.name for one in children} in ({"leases"}, {"leases", "locks"}):
+        return [_join(path, "leases"), _join(path, "locks")]
+    if children and all(one.owner and _KAZOO_LEASE.fullmatch(one.name) for one in children):
+        return [path + _KAZOO_QUEUE]
+    return []
+
+
+def lock_of(
+    path: str,
+    znode: Znode,
+    children: Sequence[Znode],
+    related: Mapping[str, Sequence[Znode]] | None = None,
+) -> Lock | None:
+    """The lock at `path`, or None if no client holds one there.
+
+    `znode` is the znode at `path`. `related` has the children of each of `related_paths`; without
+    it a semaphore shows no waiters, and Curator's is found only at its `leases`.
+    """
+    if znode.owner:
+        holder = Contender(path, znode.owner, znode.created_ms, "exclusive")
+        return Lock(path, "ephemeral znode", (holder,), ())
+    others = related_paths(path, children)
+    if not others:
+        return _queue(path, children)
+    queue = _queue(others[-1], (related or {}).get(others[-1], ()))
+    waiting = (*queue.holders, *queue.waiters) if queue else ()
+    waiters = tuple(replace(one, mode="lease") for one in waiting)
+    if len(others) == 1:
+        oldest_first = sorted(children, key=lambda one: one.created_ms)
+        return Lock(path, "kazoo semaphore", _leases(path, oldest_first), waiters)
+    leases = _leases(others[0], _in_order((related or {}).get(others[0], ())))
+    if not leases:
+        return None
+    if waiters and leases[-1].session == waiters[0].session:
+        # The first waiter holds the mutex, and has made its lease before it may use it.
+        is_early = leases[-1].since_ms >= waiters[0].since_ms
+        leases = leases[:-1] if is_early else leases
+    return Lock(path, "Curator semaphore", leases, waiters)
+
+
+def _queue(path: str, children: Iterable[Znode]) -> Lock | None:
+    """The lock that is made of the sequential children of a znode."""
+    queue = _in_order(children)
+    if not queue:
+        return None
+    stems = [one.name[:-10] for one in queue]
+    recipe = next(
+        (name for ending, name, _ in _ENDINGS if any(stem.endswith(ending) for stem in stems)),
+        "Curator mutex" if re.fullmatch("_c_.*-lock-", stems[0]) else "lock or election",
+    )
+    exclusive = "write" if "read-write" in recipe else "exclusive"
+    contenders = [
+        Contender(_join(path, one.name), one.owner, one.created_ms, _mode(stem) or exclusive)
+        for one, stem in zip(queue, stems, strict=True)
+    ]
+    first = contenders[0]
+    held = 1
+    if first.mode in ("read", "lease"):
+        while held < len(contenders) and contenders[held].mode == first.mode:
+            held += 1
+    holders, waiters = contenders[:held], contenders[held:]
+    if recipe == "Curator read-write lock" and first.mode == "write":
+        # A writer that also takes the read lock gives that znode the number of its write lock.
+        own = [one for one in waiters if one.path[-10:] == first.path[-10:]]
+        holders, waiters = holders + own, [one for one in waiters if one not in own]
+    return Lock(path, recipe, tuple(holders), tuple(waiters))
+
+
+def _in_order(children: Iterable[Znode]) -> list[Znode]:
+    """The contenders among the children, by their sequence numbers.
+
+    A persistent znode counts only with the name of a lock: kazoo can make such contenders.
+    """
+    numbered = [
+        (int(match[2]), _mode(match[1]) == "read", one.name, one)
+        for one in children
+        if (match := _SEQUENCE.fullmatch(one.name)) and (one.owner or match[1].endswith("lock__"))
+    ]
+    return [entry[-1] for entry in sorted(numbered, key=lambda entry: entry[:-1])]
+
+
+def _mode(stem: str) -> str:
+    """read, write or lease by the name before the number; empty for an exclusive contender."""
+    mode = next((mode for ending, _, mode in _ENDINGS if stem.endswith(ending)), "")
+    return "" if mode == "exclusive" else mode
+
+
+def _leases(path: str, leases: Iterable[Znode]) -> tuple[Contender, ...]:
+    return tuple(
+        Contender(_join(path, one.name), one.owner, one.created_ms, "lease") for one in leases
+    )
+
+
+def _join(path: str, name: str) -> str:
+    return f"{path.rstrip('/')}/{name}"
