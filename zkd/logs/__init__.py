@@ -7,6 +7,8 @@ everything from info on goes to standard error. `reload` reads the YAML file aga
 Repetition: of one event (and one value of `per`, if it is given) at most `rate` lines in a second
 are written; what is left out is counted in one line with `repeated=N` when the second is over, by
 the next event or by `tick`. Debug lines are never left out.
+
+After `keep_timeline`, events from info on also reach the timeline, whatever the levels and rate.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from typing import Any, Protocol
 from zkd.logs.format import LEVELS, NAMES, Event, trace
 from zkd.logs.settings import LogSettings, open_sink, read_settings
 from zkd.logs.sinks import Sink
+from zkd.logs.timeline_feed import Feed
 
 DEBUG = LEVELS["debug"]
 _WINDOW_S = 1.0
@@ -103,6 +106,7 @@ class _Root:
         self.limiter = RateLimiter(self.settings.rate)
         self.logs: dict[str, Log] = {}
         self.thresholds: dict[tuple[str, str], int] = {}
+        self.timeline: Feed | None = None
         self.wall: Callable[[], float] = time.time
         self.monotonic: Callable[[], float] = time.monotonic
 
@@ -122,7 +126,8 @@ class _Root:
 
     def lowest(self, process: str) -> int:
         levels = self.settings.levels
-        return min([levels.get(process, self.settings.level), *levels.values()])
+        lowest = min([levels.get(process, self.settings.level), *levels.values()])
+        return lowest if self.timeline is None else min(lowest, LEVELS["info"])
 
     def write(self, log: Log, level: int, event: str, fields: dict[str, Any]) -> None:
         record = Event(self.wall(), level, self.server, log.name, os.getpid(), event, fields)
@@ -173,6 +178,8 @@ class Log:
         root = self._root
 
         def write(event: str, /, *, per: object = None, **fields: Any) -> None:
+            if root.timeline is not None and level > DEBUG:
+                root.timeline.see(int(root.wall() * 1000), level, event, fields)
             if level < root.threshold(self.process, event):
                 return
             if level > DEBUG:
@@ -237,6 +244,25 @@ def _use(path: Path | None, server: str) -> None:
         log.bind()
     for sink in old:
         sink.close()
+
+
+def keep_timeline(feed: Feed | None) -> None:
+    """Pass the events of this process to `feed` from now on; None ends that."""
+    _root.timeline = feed
+    for log in _root.logs.values():
+        log.bind()
+
+
+def note(level: str, event: str, /, **fields: Any) -> None:
+    """Add an event to the timeline without a line in the log."""
+    if _root.timeline is not None:
+        _root.timeline.see(int(_root.wall() * 1000), LEVELS[level], event, fields)
+
+
+def tick_timeline(*, ending: bool = False) -> None:
+    """Send the timeline its counted repetitions: once a second, and when the process ends."""
+    if _root.timeline is not None:
+        _root.timeline.tick(None if ending else int(_root.wall() * 1000))
 
 
 def tick() -> None:

@@ -88,7 +88,7 @@ def as_json(event: Event) -> str:
         "event": event.name,
     }
     for key, value in event.fields.items():
-        record[f"{key}_" if key in _RESERVED else key] = _plain(key, value)
+        record[f"{key}_" if key in _RESERVED else key] = plain(key, value)
     return json.dumps(record, ensure_ascii=True, separators=(",", ":"))
 
 
@@ -107,11 +107,12 @@ def as_fields(event: Event) -> dict[str, str]:
     return fields
 
 
-def _plain(key: str, value: Any) -> Any:
+def plain(key: str, value: Any) -> Any:
+    """The value of a field as JSON has it, with secrets hidden."""
     if isinstance(value, Rows):
-        return [{name: _plain(name, one) for name, one in row.items()} for row in value.items]
-    plain = value is None or (isinstance(value, bool | int) and not _is_hexadecimal(key))
-    return value if plain and not _SECRET.search(key) else _text(key, value)
+        return [{name: plain(name, one) for name, one in row.items()} for row in value.items]
+    is_plain = value is None or (isinstance(value, bool | int) and not _is_hexadecimal(key))
+    return value if is_plain and not _SECRET.search(key) else _text(key, value)
 
 
 def _is_hexadecimal(key: str) -> bool:

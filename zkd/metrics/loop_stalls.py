@@ -2,12 +2,14 @@
 
 Apache ZooKeeper has a thread that sleeps and looks how late it wakes (`JvmPauseMonitor.java`); here
 each process looks at its own loop. Every stall is counted, and `jvm.pause.monitor` has long ones
-logged.
+logged. The timeline has the long ones in any case.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
+
+from zkd import logs
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -35,6 +37,10 @@ class Stalls:
         ms = round(seconds * 1000)
         self._ms.add(ms)
         config = self._config
-        if config.pause_monitor and ms > config.pause_info_threshold:
-            warn = ms > config.pause_warn_threshold
+        if ms <= config.pause_info_threshold:
+            return
+        warn = ms > config.pause_warn_threshold
+        if config.pause_monitor:
             (self._log.warning if warn else self._log.info)("loop.stalled", ms=ms)
+        else:
+            logs.note("warning" if warn else "info", "loop.stalled", ms=ms)

@@ -33,6 +33,7 @@ from zkd.server import stacks
 if TYPE_CHECKING:
     from zkd.bus.bus import Bus
     from zkd.config import Config
+    from zkd.logs.timeline_file import Queue
 
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3
 """Parameters of mallopt(3)."""
@@ -114,6 +115,8 @@ class Child:
     """Of the admin server; empty if its port could not be had."""
     direct: socket.socket | None = None
     """The listener for streams of its inbox (bus/sockets.py)."""
+    timeline: Queue | None = None
+    """The entries that the admin process writes to the timeline."""
     index: int = 0
     """Which front-end this is, from 0."""
     lives: dict[str, int] = field(default_factory=dict)
@@ -169,6 +172,7 @@ class Child:
         if now - self._last_alive >= ALIVE_INTERVAL_S:
             self._last_alive = now
             self.stay_reachable()
+            logs.tick_timeline()
             if about is None:
                 self.say(alive=True)
             else:

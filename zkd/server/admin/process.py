@@ -36,6 +36,7 @@ from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import ObserverRunner, pages_of
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
+from zkd.server.admin.timeline import TimelineThread
 
 if TYPE_CHECKING:
     from zkd.bus.sockets import Outbox
@@ -95,6 +96,7 @@ class Admin:
             lambda: child.runtime_dir,
         )
         self.recorder = Recorder(self.config, self.log, self.metrics.registry)
+        self._timeline = TimelineThread(child)
         self._kept: int | None = None
         """What this life of storage was last asked to keep for the history."""
         self.site: Site | None = None
@@ -107,6 +109,7 @@ class Admin:
     def run(self) -> None:
         """Run the main loop until the supervisor says stop."""
         child = self.child
+        self._timeline.start()
         control = child.control.fileno()
         wake = self.questions.wake
         sockets = [(self.inbox.socket, zmq.POLLIN), (control, zmq.POLLIN), (wake, zmq.POLLIN)]
@@ -201,9 +204,10 @@ class Admin:
 
     def _stop(self) -> None:
         """Ask all plugins to end at the same time; what does not is left behind."""
+        runners = (self.observers, self.exporters, self.snapshots, self.recorder, self.web)
         enders = [
             threading.Thread(target=runner.stop, args=(STOP_LIMIT_S,), daemon=True)
-            for runner in (self.observers, self.exporters, self.snapshots, self.recorder, self.web)
+            for runner in (*runners, self._timeline)
             if runner is not None
         ]
         deadline = time.monotonic() + STOP_LIMIT_S + LOG_S

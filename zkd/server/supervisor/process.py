@@ -28,6 +28,8 @@ from zkd import config as configuration
 from zkd import descriptors, failpoints, installation, logs, rights
 from zkd.config.derived import own_line
 from zkd.errors import OperatorError
+from zkd.logs import timeline_file
+from zkd.logs.timeline_feed import Feed
 from zkd.ownership import give_to_owner
 from zkd.server import stacks
 from zkd.server.child import (
@@ -87,6 +89,7 @@ class Supervisor:
         self._wake_r, self._wake_w = socket.socketpair()
         self._signals: list[int] = []
         self._silent_stacks = stacks.SilentStacks()
+        self._timeline = timeline_file.Queue()
 
     # -- starting ------------------------------------------------------------------------------
 
@@ -99,6 +102,7 @@ class Supervisor:
         admin = Worker("admin", admin_listeners=client_ports.listen_for_admin(self.config))
         self.workers += [Worker("storage"), Worker("peer"), admin]
         self._catch_signals()
+        self._feed_timeline("supervisor")
         preload()
         gc.collect()
         gc.freeze()
@@ -115,6 +119,24 @@ class Supervisor:
                     with contextlib.suppress(ChildProcessError):
                         os.waitpid(worker.pid, 0)
             self.sockets.remove()
+            self._end_timeline()
+
+    def _feed_timeline(self, process: str) -> None:
+        """Send the notable events of this process to the timeline."""
+        config = self.config
+        server = config.name if config.standalone else f"server {config.my_id}"
+        logs.keep_timeline(Feed(self._timeline.put, server, process))
+
+    def _end_timeline(self) -> None:
+        """Write the entries that came after the admin process had stopped."""
+        logs.tick_timeline(ending=True)
+        logs.keep_timeline(None)
+        config = self.config
+        writer = timeline_file.Writer(
+            config.data_dir, sync=config.force_sync, started=self.announced
+        )
+        writer.add([line for line in self._timeline.take() if line])
+        self._timeline.close()
 
     def _catch_signals(self) -> None:
         for end in (self._wake_r, self._wake_w):
@@ -181,6 +203,7 @@ class Supervisor:
         title(worker.name, self.config.name)
         failpoints.arm(process=worker.name)
         logs.setup(self.config.log_config, worker.name, server=self.config.name)
+        self._feed_timeline(worker.name)
         child = Child(
             name=worker.name,
             life=worker.life,
@@ -192,6 +215,7 @@ class Supervisor:
             secure_listener=worker.secure_listener,
             admin_listeners=worker.admin_listeners,
             direct=direct,
+            timeline=self._timeline,
             index=worker.index,
             served=self.announced,
         )
@@ -213,6 +237,8 @@ class Supervisor:
         except Exception:
             log.exception("process.failed")
             return 1
+        finally:
+            logs.tick_timeline(ending=True)
         return 0
 
     # -- watching ------------------------------------------------------------------------------
@@ -246,6 +272,7 @@ class Supervisor:
                 self._tell_lives()
             self._kill_silent()
             self._report()
+            logs.tick_timeline()
 
     def _reload(self) -> None:
         """Read the configuration and the logging file again, here and in every child."""
@@ -345,6 +372,8 @@ class Supervisor:
             worker.heard = time.monotonic()
             message = json.loads(packet)
             if message.get("ready"):
+                if self.announced and not worker.ready:
+                    logs.note("info", "process.restarted", name=worker.name)
                 worker.ready = True
                 if worker.name == "storage":
                     self._tell_all(progress="")

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 import apsw
 
+from zkd import logs
 from zkd.config.servers import ServerLine
 from zkd.errors import OperatorError
 from zkd.jute import election as votes
@@ -113,6 +114,7 @@ class Network:
         init_s = config.init_limit * config.tick_time / 1000
         self.retry_delay = RetryDelay(config.tick_time / 1000, refused_s=init_s / 2)
         sync_ms = config.sync_limit * config.tick_time
+        self._joined: set[int] = set()
         self._lagging = lag.LagMonitor(sync_ms // 2, settings.QUORUM_QUEUE_BYTES_MAX // 4)
         self._look_at = 0.0
         tracked = config.message_tracker_enabled
@@ -350,6 +352,21 @@ class Network:
             )
         for sid in caught_up:
             log.info("quorum.learner_keeps_up", learner=sid)
+        self._note_members()
+
+    def _note_members(self) -> None:
+        """Add to the timeline which learners have joined or left this leader."""
+        core = self._driver.core
+        if core is None or not isinstance(core.role, Leader):
+            self._joined = set()
+            return
+        links = core.role.links.values()
+        live = {one.sid for one in links if one.sid is not None and one.phase is LinkPhase.LIVE}
+        for sid in sorted(self._joined - live):
+            logs.note("warning", "member.left", sid=sid)
+        for sid in sorted(live - self._joined):
+            logs.note("info", "member.joined", sid=sid)
+        self._joined = live
 
     # -- roles ---------------------------------------------------------------------------------
 

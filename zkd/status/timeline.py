@@ -1,0 +1,204 @@
+"""Reads the timeline of a server: its notable events, each with one line of plain English.
+
+zkd/logs/timeline_feed.py chooses the events, and zkd/logs/timeline_file.py writes the file.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from zkd.escape import printable
+from zkd.logs.timeline_feed import COUNTED, KINDS
+from zkd.logs.timeline_file import FILE_NAME
+
+STORM_GAP_MS: Final = 5000
+"""Repetitions of an event that are at most this far apart become one counted event."""
+STORM_MS_MAX: Final = 300_000
+"""A storm that lasts longer is shown as several events."""
+TIME_MS_MAX: Final = 253_402_000_000_000
+"""Shortly before the year 10000. A later time marks a damaged entry."""
+
+_TEXTS: Final = {
+    "server.ready": "started on port {port}",
+    "server.stopping": "was asked to stop",
+    "server.stopped": "stopped",
+    "server.begins_anew": "restarts its processes: {reason}",
+    "process.died": "the {name} process ended unexpectedly (status {status})",
+    "process.failed": "error in the {process} process: {error}",
+    "process.killed": "the {name} process was killed: {reason}",
+    "process.not_started": "the {name} process cannot be started: {reason}",
+    "process.refused": "the {process} process cannot start: {what}",
+    "process.restarted": "the {name} process works again",
+    "process.silent": "the {name} process has not answered for {limit_s} s",
+    "election.finished": "{role} in epoch {epoch}, leader is server {leader}, "
+    "after {ms} ms without service (cause: {reason})",
+    "role.ended": "stopped {role}: {reason}",
+    "leader.move": "hands the leadership to server {to}",
+    "leader.move_refused": "keeps the leadership: {reason}",
+    "member.joined": "server {sid} joined this leader",
+    "member.left": "server {sid} left this leader",
+    "member.cannot_follow": "cannot follow the leader: {reason}",
+    "member.diverged": "its tree differs from the ensemble's; details in {kept}",
+    "member.divergence_over": "its tree equals the ensemble's again",
+    "member.halted": "restarts as a member: {reason}",
+    "member.must_synchronise": "needs a snapshot from the leader: {reason}",
+    "member.read_only": "is cut off from the ensemble and serves only reads",
+    "member.slow_sync": "catching up took {seconds} s of the {limit_s} s that initLimit allows",
+    "member.without_vote": "is not in configuration {version} and has no vote",
+    "member.data_replaced": "replaces its data (up to {before}) with the leader's snapshot",
+    "election.duplicate_id": "two servers have the number {sid}",
+    "quorum.learner_lags": "server {learner} lags by {proposals} transactions, {waiting_ms} ms",
+    "quorum.learner_keeps_up": "server {learner} has caught up",
+    "config.activated": "uses configuration {version} of the ensemble",
+    "reconfig.committed": "reconfiguration committed at {zxid}, leader is server {leader}",
+    "reconfig.refused": "reconfiguration refused: {reason}",
+    "reload.done": "read its configuration again; changed keys: [{changed}]",
+    "reload.needs_restart": "changed keys need a restart: {keys}",
+    "reload.refused": "keeps its old configuration: {what}",
+    "session.expired": "session {session} expired",
+    "clients.shed": "closed {closed} connections for zkd shed",
+    "files.low": "the {process} process has {open} of {limit} files open and refuses connections",
+    "files.enough": "the {process} process accepts connections again",
+    "loop.stalled": "the {process} process stalled for {ms} ms",
+    "log.slow_commit": "an fsync of the log took {ms} ms",
+    "request.slow": "{op} {path} from {client} took {ms} ms",
+    "disk.low": "the disk of {folder} is nearly full: {free} bytes are free",
+    "disk.enough": "the disk of {folder} has room again",
+    "log.full": "the disk is full and writes are refused: {reason}",
+    "log.accepting": "the disk has room and writes are accepted again",
+    "storage.away": "the storage process does not restart and writes are refused",
+    "storage.files_lost": "data files were removed or moved: {files}",
+    "storage.files_saved": "the removed data files were written again",
+    "storage.files_not_saved": "the removed data files could not be written again",
+    "storage.migrated": "converted its tree from format {old} to {new}",
+    "tree.damaged": "damaged data: {what}",
+    "restore.begins": "began to restore {snapshot}",
+    "restore.done": "finished the restore at {zxid}",
+    "restore.failed": "the restore failed: {what}",
+    "restore.taken_back": "undid an interrupted restore",
+    "snapshot.received": "received a snapshot at {zxid} from {peer} in {seconds} s",
+    "snapshot.sent": "sent a snapshot at {zxid} to {peer} in {seconds} s",
+    "snapshot.failed": "a snapshot failed: {what}",
+}
+_STORM_TEXTS: Final = {
+    "session.expired": "{count} sessions expired within {span} s, the first was {session}",
+    "loop.stalled": "{count} stalls within {span} s, the longest {ms} ms ({process} process)",
+    "log.slow_commit": "{count} slow fsyncs within {span} s, the slowest {ms} ms",
+    "request.slow": "{count} slow requests within {span} s, the slowest {ms} ms: {op} {path}",
+}
+_UNCLEAN: Final = "; the run before ended without a stop (killed, or the machine went down)"
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """One notable event of a server, or a storm of `count` equal events."""
+
+    time_ms: int
+    """Unix time of the event, or of the first event of a storm."""
+    kind: str
+    """server, process, election, member, lag, config, expiry, clients, stall, fsync, request, disk,
+    restore or snapshot. It is `other` for an event that only a later release knows."""
+    severity: str
+    """info, warning or error."""
+    text: str
+    """One line without unprintable characters."""
+    fields: Mapping[str, Any]
+    """JSON values, not escaped. A storm has those of its slowest event, or else of its first."""
+    event: str = ""
+    """The dotted name, such as `election.finished`."""
+    server: str = ""
+    process: str = ""
+    count: int = 1
+    until_ms: int = 0
+    """Unix time of the last event of a storm; `time_ms` for a single event."""
+
+
+def read_events(data_dir: Path, since_ms: int = 0, until_ms: int | None = None) -> list[Event]:
+    """The events of a running or stopped server between two Unix times, the oldest first.
+
+    A folder without a timeline has no events. Raises OSError if the file cannot be read.
+    """
+    try:
+        content = (data_dir / FILE_NAME).read_bytes()
+    except FileNotFoundError:
+        return []
+    return parse_events(content, since_ms, until_ms)
+
+
+def parse_events(content: bytes, since_ms: int = 0, until_ms: int | None = None) -> list[Event]:
+    """The events in the bytes of a timeline file, the oldest first. Damaged lines are skipped."""
+    entries = _mark_unclean_starts(filter(None, map(_entry, content.splitlines())))
+    wanted = [
+        one
+        for one in entries
+        if one.until_ms >= since_ms and (until_ms is None or one.time_ms <= until_ms)
+    ]
+    wanted.sort(key=lambda one: one.time_ms)
+    return [replace(one, text=_text(one)) for one in _join_storms(wanted)]
+
+
+def _entry(line: bytes) -> Event | None:
+    try:
+        raw = json.loads(line)
+        time_ms, name, fields = int(raw["time_ms"]), str(raw["event"]), dict(raw["fields"])
+        until_ms, count = int(raw.get("until_ms", time_ms)), int(raw.get("count", 1))
+        severity = raw["level"] if raw["level"] in ("info", "warning") else "error"
+        origin = str(raw["server"]), str(raw["process"])
+    except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        return None
+    if not 0 <= time_ms < TIME_MS_MAX or not isinstance(fields.get("ms", 0), int | float):
+        return None
+    kind = KINDS.get(name, "other")
+    return Event(time_ms, kind, severity, "", fields, name, *origin, count, max(time_ms, until_ms))
+
+
+def _mark_unclean_starts(entries: Iterable[Event]) -> Iterator[Event]:
+    """Add the field `unclean` to each start that follows a start without a stop between them."""
+    running = False
+    for one in entries:
+        if one.event == "server.ready" and running:
+            yield replace(one, severity="warning", fields={**one.fields, "unclean": True})
+        else:
+            yield one
+        running = one.event == "server.ready" or (running and one.event != "server.stopped")
+
+
+def _join_storms(entries: Iterable[Event]) -> list[Event]:
+    joined: list[Event] = []
+    places: dict[str, int] = {}
+    for one in entries:
+        storm = joined[places[one.event]] if one.event in places else None
+        if (
+            storm is None
+            or one.time_ms - storm.until_ms > STORM_GAP_MS
+            or one.time_ms - storm.time_ms > STORM_MS_MAX
+        ):
+            if one.event in COUNTED:
+                places[one.event] = len(joined)
+            joined.append(one)
+            continue
+        slowest = max(storm, one, key=lambda event: event.fields.get("ms", 0))
+        joined[places[one.event]] = replace(
+            slowest,
+            time_ms=storm.time_ms,
+            until_ms=max(storm.until_ms, one.until_ms),
+            count=storm.count + one.count,
+        )
+    return joined
+
+
+def _text(one: Event) -> str:
+    span = f"{max(0.1, (one.until_ms - one.time_ms) / 1000):.1f}"
+    values = {"process": one.process, **one.fields, "count": one.count, "span": span}
+    is_storm = one.count > 1 and one.event in _STORM_TEXTS
+    try:
+        text = (_STORM_TEXTS if is_storm else _TEXTS)[one.event].format_map(values)
+    except KeyError:  # an event or a field of another release
+        text = " ".join([one.event, *(f"{key}={value}" for key, value in one.fields.items())])
+    if one.count > 1 and not is_storm:
+        text += f" (and {one.count - 1} more like this)"
+    return printable(text + (_UNCLEAN if one.fields.get("unclean") else ""))
