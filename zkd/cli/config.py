@@ -13,8 +13,9 @@ from rich.console import Console
 from rich.padding import Padding
 from rich.text import Text
 
+from zkd.cgroup import ControlGroup
 from zkd.cli.tables import plain
-from zkd.config import risks
+from zkd.config import memory, risks
 from zkd.config.document import markdown, sample
 from zkd.config.explain import KeyRow, rows
 from zkd.config.findings import Finding, Level
@@ -65,7 +66,7 @@ def check(
 ) -> None:
     """Explain each key of FILE and report its faults. Exit status 1 if there are errors."""
     options = dict(_pair(override) for override in overrides)
-    examined = _with_data(_with_plugins(examine(file, options, strict=strict)))
+    examined = _with_memory(_with_data(_with_plugins(examine(file, options, strict=strict))))
     if measured:
         examined = _with_measurement(examined)
     listed = rows(examined, everything=everything)
@@ -122,6 +123,14 @@ def _with_data(examined: Examination) -> Examination:
     except OSError:  # only the server's user may read its folders
         pass
     return examined
+
+
+def _with_memory(examined: Examination) -> Examination:
+    """Add a warning if the caches do not fit the memory limit of this command's control group."""
+    if examined.config is None:
+        return examined
+    found = memory.findings(examined.config, ControlGroup().memory())
+    return dataclasses.replace(examined, findings=(*examined.findings, *found))
 
 
 def _with_measurement(examined: Examination) -> Examination:

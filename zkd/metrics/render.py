@@ -87,7 +87,7 @@ def _value(spec: Spec, merged: Dump) -> Any:
         return merged[spec.name]
     if spec.kind in SUMMARIES:
         return _EMPTY
-    if spec.kind in (Kind.COUNTER, Kind.TALLY):
+    if spec.kind in (Kind.COUNTER, Kind.TALLY) and not spec.optional:
         return 0
     if spec.kind is Kind.HISTOGRAM:
         return ([0] * (len(SECONDS) + 1), 0.0)

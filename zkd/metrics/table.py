@@ -50,6 +50,8 @@ class Spec:
     sum). `default`: what a gauge shows if no process has it, None: it is left out. `source`: of
     DERIVED: (metric, field). `label`: of a set. `hidden`: feeds a DERIVED one or a top list,
     shown by itself nowhere.
+    DERIVED: (metric, field). `label`: of a set. `hidden`: feeds a DERIVED one, shown by itself
+    nowhere. `optional`: a counter that is left out, instead of 0, if no process has it.
     """
 
     name: str
@@ -61,6 +63,7 @@ class Spec:
     label: str = ""
     source: tuple[str, str] = ("", "")
     hidden: bool = False
+    optional: bool = False
 
     @property
     def flat(self) -> bool:
@@ -134,6 +137,18 @@ _OWN: Final = (
     Spec("zkd_compiled", Kind.GAUGE, "fpsa", "1 if this zkd is compiled, 0 if it is plain Python",
          merge="min"),
     Spec("zkd_process_resident_bytes", Kind.GAUGE_SET, "fpsa", "resident memory", label="process"),
+    Spec("zkd_pressure_some_seconds_total", Kind.COUNTER_SET, "a",
+         "time in which a task of the control group, or else of the machine, waited for cpu,"
+         " memory or io (PSI)", label="resource"),
+    Spec("zkd_pressure_full_seconds_total", Kind.COUNTER_SET, "a",
+         "time in which all tasks that had work waited for the resource", label="resource"),
+    Spec("zkd_memory_limit_bytes", Kind.GAUGE, "a",
+         "memory limit of the control group; absent without one"),
+    Spec("zkd_memory_used_bytes", Kind.GAUGE, "a",
+         "memory that the control group uses, without the page cache"),
+    Spec("zkd_oom_kills_total", Kind.COUNTER, "a",
+         "processes of the control group that the kernel killed for lack of memory", optional=True),
+    Spec("zkd_swap_bytes", Kind.GAUGE, "a", "memory of the server's processes that is in swap"),
     Spec("zkd_process_open_files", Kind.GAUGE_SET, "fpsa", "open files and connections",
          label="process"),
     Spec("zkd_cache_bytes", Kind.GAUGE_SET, "fp", "size of a process's cache", label="process"),

@@ -11,6 +11,7 @@ from pathlib import Path
 from zkd.bus.places import TRANSPORTS, UNIX
 from zkd.config.key import own, pattern
 from zkd.config.kinds import (
+    BOOL,
     BYTES,
     DAY,
     GIB,
@@ -66,6 +67,12 @@ class OwnSettings:
         256 * MIB,
         "Memory for the caches of all processes together.",
         minimum=8 * MIB,
+    )
+    memory_shed: bool = own(
+        "memory.shed",
+        BOOL,
+        True,
+        "Near the memory limit of the control group, empty the caches and refuse new sessions.",
     )
     leader_preferred: tuple[int, ...] = own(
         "leader.preferred",

@@ -23,6 +23,7 @@ from zkd.metrics.registry import Dump, Metrics, families, merge
 from zkd.metrics.table import BY_NAME
 from zkd.plugins.api import MetricFamily
 from zkd.plugins.guard import Faults
+from zkd.server.admin.memory_watch import MemoryWatch
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -54,6 +55,7 @@ class AdminMetrics:
         for metric, read in backup_status.gauges(config.data_dir, configured=configured).items():
             self._metrics.gauge(metric, read)
         self.stalls = Stalls(self._metrics, config, log)
+        self.memory = MemoryWatch(log, os.getppid())
 
     def count_starts(self, lives: dict[str, int]) -> None:
         """Some of these lives are new; the supervisor's is that of the server."""
@@ -74,7 +76,7 @@ class AdminMetrics:
     def dump(self) -> Dump:
         """All values, up to date."""
         self._metrics.counter_set("zkd_process_starts_total").values = dict(self._starts.counts)
-        return merge([self._metrics.dump(), supervisor_dump(os.getppid())])
+        return merge([self._metrics.dump(), supervisor_dump(os.getppid()), self.memory.dump()])
 
 
 def lag(zxid: int, committed: int) -> int:

@@ -132,6 +132,7 @@ class Admin:
                     os.eventfd_read(wake)
             child.alive()
             self.certificates.look(time.monotonic())
+            self.metrics.memory.look(time.monotonic())
             self._take_loaded()
             self._drain()
             self._ask_to_keep()

@@ -38,6 +38,8 @@ class Admission:
         """The counts of the other front-ends, by their names."""
         self._announced: dict[str, int] = {}
         """The counts that the others know of this one."""
+        self.is_memory_full = False
+        """Whether new sessions are refused for lack of memory (memory_guard.py)."""
 
     def configure(self, config: Config) -> None:
         """Take new settings."""

@@ -100,6 +100,9 @@ def _connect(shared: Shared, client: Client, frame: bytes) -> None:
 def _admit(shared: Shared, client: Client, session: int) -> bool:
     """May this connect request go on (throttles)? Closes the connection if not."""
     admission, metrics = shared.admission, shared.metrics
+    if admission.is_memory_full and not session and not client.trusted:
+        client.refuse("memory.full")
+        return False
     metrics.token_deficit.add(admission.throttle.deficit)
     if client.trusted or admission.admits(session):
         metrics.connect_requests.value += 1

@@ -49,6 +49,7 @@ from zkd.bus.messages import (
 from zkd.bus.questions import Questions
 from zkd.bus.sockets import Outbox
 from zkd.bus.txns import CONN, EFFECTS, LIFE, ZXID
+from zkd.cgroup import ControlGroup
 from zkd.descriptors import Reserve
 from zkd.jute.protocol import Err
 from zkd.plugins import loader
@@ -65,6 +66,7 @@ from zkd.server.frontend.from_peer import FromPeer
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.limits import ConnectionCounter
 from zkd.server.frontend.listener import Listener
+from zkd.server.frontend.memory_guard import MemoryGuard
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.rate_limits import RateLimits
@@ -152,6 +154,7 @@ class FrontEnd:
         counter = ConnectionCounter(config)
         self.rates = RateLimits(config, counter, loop, clients.touched)
         self.admission = Admission(config, counter, self.rates, Reserve(log))
+        self.memory = MemoryGuard(config, log, replica, self.admission, ControlGroup().memory)
         self.other_frontends = OtherFrontEnds(
             bus, self.board, self.admission, replica, from_peer, self.take_messages
         )
@@ -506,6 +509,7 @@ class FrontEnd:
             clients.touched.clear()
             to_peer.peer.send((TOUCH, self.child.life, int(now * 1000), touches))
         self.other_frontends.send_counts()
+        self.memory.look(now)
         if now >= self._collect_at:
             self._collect_at = now + COLLECT_EVERY_S
             collect_cycles()

@@ -113,6 +113,7 @@ class TreeView:
         """How many slow readings (listings) need `reader` to stay where it is."""
         self._cache = cache
         self._budget = cache.limit
+        self._cache_max = cache.limit
         self._settings = settings
         self._prepares = prepares
         self._pinned: dict[str, Node] = {}
@@ -391,10 +392,16 @@ class TreeView:
             return Node(b"", data, None, 0)
         return Node(b"", UNKNOWN, UNKNOWN, 0)
 
+    def limit_cache(self, most_bytes: int) -> None:
+        """Keep the cache below this size from now on. An eighth of the budget is always allowed."""
+        self._cache_max = most_bytes
+        self._make_room(0)
+
     def _make_room(self, most: int) -> None:
         """Leave the cache what is not pinned of the budget; let at most `most` entries of it go."""
         cache = self._cache
-        cache.limit = max(self._budget - self.pinned_bytes, self._budget // CACHE_SHARE)
+        free = min(self._budget - self.pinned_bytes, self._cache_max)
+        cache.limit = max(free, self._budget // CACHE_SHARE)
         if cache.bytes > cache.limit:
             cache.shrink(most)
 

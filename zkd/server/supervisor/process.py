@@ -26,6 +26,8 @@ from collections.abc import Callable, Iterable, Iterator
 
 from zkd import config as configuration
 from zkd import descriptors, failpoints, installation, logs, rights
+from zkd.cgroup import ControlGroup
+from zkd.config import memory
 from zkd.config.derived import own_line
 from zkd.errors import OperatorError
 from zkd.logs import timeline_file
@@ -623,7 +625,7 @@ def run(config_path: str | None, overrides: dict[str, str]) -> int:
     config = configuration.load(config_path, overrides)
     logs.setup(config.log_config, "supervisor", server=config.name)
     log = logs.get("supervisor")
-    for finding in config.warnings:
+    for finding in (*config.warnings, *memory.findings(config, ControlGroup().memory())):
         tell = log.warning if finding.level == "warning" else log.info
         tell("config.finding", key=finding.key, what=finding.what, mend=finding.mend)
     title("supervisor", config.name)

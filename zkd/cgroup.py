@@ -1,0 +1,123 @@
+"""What the kernel reports about the control group of a process: memory, OOM kills, pressure.
+
+The files are those of cgroup v2, and of the memory controller of cgroup v1. A value that the kernel
+does not have, or that this process may not read, is None or left out.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+RESOURCES: Final = ("cpu", "memory", "io")
+UNLIMITED: Final = 1 << 62
+"""cgroup v1 shows "no limit" as a number above this."""
+USED_V1: Final = ("total_rss", "total_shmem")
+USED_V2: Final = ("anon", "shmem", "sock", "kernel_stack", "pagetables", "slab_unreclaimable")
+"""The lines of memory.stat that the kernel cannot free without swap."""
+
+
+@dataclass(frozen=True, slots=True)
+class Memory:
+    """The limit of a control group and its use without the page cache, both in bytes."""
+
+    limit: int
+    used: int
+
+    @property
+    def share(self) -> float:
+        """The used part of the limit, from 0 to about 1."""
+        return self.used / self.limit
+
+
+class ControlGroup:
+    """The control group in which this process is when the object is made."""
+
+    def __init__(self, proc: Path = Path("/proc")) -> None:
+        """`proc`: where procfs is mounted."""
+        self._proc = proc
+        groups, mounts = _text(proc / "self/cgroup"), _text(proc / "self/mountinfo")
+        self._unified = _folders(groups, mounts, "")
+        legacy = _folders(groups, mounts, "memory")
+        self._is_v1 = bool(legacy)
+        self._memory = legacy or self._unified
+
+    def memory(self) -> Memory | None:
+        """The fullest of this group and the groups above it that have a limit; None if none has."""
+        found = [
+            Memory(limit, used)
+            for folder in self._memory
+            if (limit := self._limit(folder)) and (used := self._used(folder)) is not None
+        ]
+        return max(found, key=lambda one: one.share, default=None)
+
+    def used(self) -> int | None:
+        """The bytes that this group uses, without the page cache."""
+        return self._used(self._memory[0]) if self._memory else None
+
+    def oom_kills(self) -> int | None:
+        """How many processes of this group the kernel has killed for lack of memory."""
+        name = "memory.oom_control" if self._is_v1 else "memory.events"
+        return _numbers(self._memory[0] / name).get("oom_kill") if self._memory else None
+
+    def pressure(self, kind: str) -> dict[str, float]:
+        """Seconds in which "some" or all ("full") tasks waited, by resource (PSI). They are those
+        of this group, or of the machine if the group has none."""
+        found = {}
+        for resource in RESOURCES:
+            text = _text(self._unified[0] / f"{resource}.pressure") if self._unified else ""
+            text = text or _text(self._proc / "pressure" / resource)
+            if line := re.search(rf"^{kind} .*total=(\d+)", text, re.MULTILINE):
+                found[resource] = int(line[1]) / 1e6
+        return found
+
+    def _limit(self, folder: Path) -> int | None:
+        """Above memory.high the kernel slows the group down so much that it is a limit, too."""
+        names = ("memory.limit_in_bytes",) if self._is_v1 else ("memory.max", "memory.high")
+        texts = [_text(folder / name).strip() for name in names]
+        limits = [int(text) for text in texts if text.isdecimal()]
+        return min((limit for limit in limits if limit < UNLIMITED), default=None)
+
+    def _used(self, folder: Path) -> int | None:
+        stat = _numbers(folder / "memory.stat")
+        names = USED_V1 if self._is_v1 else USED_V2
+        return sum(stat.get(name, 0) for name in names) if names[0] in stat else None
+
+
+def _folders(groups: str, mounts: str, controller: str) -> list[Path]:
+    """The folder of the process's group and those above it, from the texts of /proc/self/cgroup
+    and mountinfo. `controller` is one of cgroup v1, or "" for cgroup v2."""
+    lines = [line.split(":", 2) for line in groups.splitlines() if line.count(":") >= 2]
+    group = next((path for _, names, path in lines if controller in names.split(",")), None)
+    if group is None or ".." in PurePosixPath(group).parts:
+        return []
+    for line in reversed(mounts.splitlines()):  # a later mount hides an earlier one
+        mount, _, filesystem = line.partition(" - ")
+        kind, *_, options = f"{filesystem} ".split(" ", 2)
+        if kind != ("cgroup" if controller else "cgroup2"):
+            continue
+        root, place = map(_unescaped, mount.split(" ")[3:5])
+        is_wanted = not controller or controller in options.strip().split(",")
+        if is_wanted and PurePosixPath(group).is_relative_to(root):
+            inner = PurePosixPath(group).relative_to(root)
+            return [Path(place, part) for part in (inner, *inner.parents)]
+    return []
+
+
+def _unescaped(field: str) -> str:
+    """A path of mountinfo, where spaces and backslashes are octal escapes."""
+    return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field)
+
+
+def _numbers(path: Path) -> dict[str, int]:
+    """The lines "name number" of a file."""
+    return {name: int(n) for name, n in re.findall(r"^(\w+) (\d+)$", _text(path), re.MULTILINE)}
+
+
+def _text(path: Path) -> str:
+    try:
+        return path.read_text(errors="surrogateescape")
+    except OSError:
+        return ""

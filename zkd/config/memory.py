@@ -1,0 +1,41 @@
+"""The shares of a control group's memory limit at which a server acts, and whether its
+configuration fits that limit."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkd.cgroup import Memory
+from zkd.config.findings import Finding, Level
+from zkd.config.kinds import MIB
+from zkd.config.model import Config
+
+ENOUGH: Final = 0.8
+"""Caches grow only while less than this share of the limit is used."""
+LOW: Final = 0.9
+"""From this share on the log warns, and front-ends empty their caches."""
+FULL: Final = 0.95
+"""From this share on new sessions are refused, until the use is below LOW."""
+
+SERVER_BYTES: Final = 60 * MIB
+FRONTEND_BYTES: Final = 20 * MIB
+"""What a server without load needs, and each of its front-ends."""
+CACHE_MIN: Final = 8 * MIB
+
+
+def findings(config: Config, memory: Memory | None) -> list[Finding]:
+    """A warning if the server with full caches needs more than ENOUGH of the limit."""
+    if memory is None:
+        return []
+    base = SERVER_BYTES + FRONTEND_BYTES * config.frontends
+    room = int(memory.limit * ENOUGH) - base
+    if config.cache_bytes <= room:
+        return []
+    what = (
+        f"cache.bytes={config.cache_bytes // MIB}MB does not fit the memory limit of this "
+        f"control group, {memory.limit // MIB}MB"
+    )
+    mend = f"raise the limit to {int((base + config.cache_bytes) / ENOUGH) // MIB + 1}MB"
+    if room >= CACHE_MIN:
+        mend = f"set cache.bytes={room // MIB}MB, or {mend}"
+    return [Finding(Level.WARNING, "cache.bytes", what, "", mend)]
