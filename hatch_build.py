@@ -48,6 +48,7 @@ zkd/jute/txn.py
 zkd/metrics/namespace_writes.py
 zkd/server/frontend/admin_clients.py
 zkd/server/frontend/admission.py
+zkd/server/frontend/backlog.py
 zkd/server/frontend/cache.py
 zkd/server/frontend/client.py
 zkd/server/frontend/clients.py
@@ -65,6 +66,8 @@ zkd/server/frontend/replica.py
 zkd/server/frontend/replies.py
 zkd/server/frontend/shared.py
 zkd/server/frontend/states.py
+zkd/server/frontend/tenant_meter.py
+zkd/server/frontend/tenants.py
 zkd/server/frontend/throttle.py
 zkd/server/frontend/tls.py
 zkd/server/frontend/to_peer.py
@@ -115,6 +118,7 @@ zkd/tree/quotas.py
 zkd/tree/settings.py
 zkd/tree/stat.py
 zkd/tree/state.py
+zkd/tree/tenant_usage.py
 zkd/tree/watches.py
 zkd/zab/catch_up.py
 zkd/zab/disputes.py

@@ -17,7 +17,17 @@ ROOT = Path(__file__).parents[1]
 
 # The order in the navigation. A page of docs/ that is not here is in the group "Look up".
 START = ["getting-started", "migration", "compatibility", "clients", "testing"]
-RUN = ["ensembles", "operations", "backup", "restore", "history", "limits", "security", "tls"]
+RUN = [
+    "ensembles",
+    "operations",
+    "backup",
+    "restore",
+    "history",
+    "limits",
+    "tenants",
+    "security",
+    "tls",
+]
 RUN += ["sasl", "performance", "recovery"]
 
 project = "zkd"

@@ -139,10 +139,12 @@ def test_every_reloadable_key_changes_at_once_and_the_server_goes_on(served: Ser
         "4lw.loopback.whitelist": "ruok",
         "4lw.commands.whitelist": "ruok,stat",
         "autopurge.purgeInterval": "2h",
+        "tenant.*": "/shop",
     }
     wanted = [key for key in keys.TABLE if key.reloadable and not is_pending(key)]
     changes = {key.name: special.get(key.name) or another(key) for key in wanted}
-    served.write(**changes)
+    lines = {name.replace("tenant.*", "tenant.shop.paths"): text for name, text in changes.items()}
+    served.write(**lines)
     line = served.reload()
     assert [key for key in changes if key not in line] == []
     front_end = next(pid for pid in children(served.process.pid) if "frontend 1" in title(pid))

@@ -18,7 +18,7 @@ Who sends what to whom:
     front-end -> admin     CALLERS
     admin     -> storage   JOIN, KEEP
     storage   -> admin     DURABLE with what is committed, ten times a second at most
-    front-end -> front-end COUNTS
+    front-end -> front-end COUNTS, TENANTS
     anyone    -> anyone    QUERY, REPLY (statistics for four-letter words, metrics, the console)
 
 Lives: every start of a process has a number from the supervisor, and its inbox is named after it,
@@ -96,6 +96,9 @@ REPLY: Final = 16
 
 COUNTS: Final = 17
 """(COUNTS, name, {address: connections}): one front-end's clients, to the other front-ends."""
+TENANTS: Final = 40
+"""(TENANTS, name, {tenant: (requests a second, some have waited, watches)}): one front-end's use of
+the tenants' limits, to the other front-ends."""
 
 # In an ensemble.
 COMMITTED: Final = 18

@@ -43,6 +43,7 @@ TABLE = {
     "cp": Entry("zkd.cli.subtree.copy", "cp", "Copy znodes within an ensemble."),
     "du": Entry("zkd.cli.subtree.usage", "du", "Show where the znodes and their bytes are."),
     "sessions": Entry("zkd.cli.sessions", "sessions", "List sessions and their ephemerals."),
+    "tenants": Entry("zkd.cli.tenants", "tenants", "Show each tenant's usage and limits."),
     "requests": Entry("zkd.cli.requests", "requests", "Show a server's last requests."),
     "log": Entry("zkd.cli.log", "log", "Show what is in a transaction log."),
     "history": Entry("zkd.cli.history.changes", "history", "List who changed a znode, and when."),

@@ -20,6 +20,7 @@ from zkd.config.sections.limits import LimitSettings
 from zkd.config.sections.own import OwnSettings
 from zkd.config.sections.quorum import QuorumSettings
 from zkd.config.sections.security import SecuritySettings
+from zkd.config.sections.tenants import TenantSettings
 
 PREFIX = "zookeeper."
 REPLACED = {
@@ -60,6 +61,7 @@ _SECTIONS: tuple[tuple[Any, str], ...] = (
     (QuorumSettings, "Ensemble"),
     (OwnSettings, "Keys of zkd alone"),
     (BackupSettings, "Backups"),
+    (TenantSettings, "Tenants"),
 )
 
 

@@ -21,7 +21,10 @@ from zkd.config.sections.limits import LimitSettings
 from zkd.config.sections.own import OwnSettings
 from zkd.config.sections.quorum import QuorumSettings
 from zkd.config.sections.security import SecuritySettings
+from zkd.config.sections.tenants import TenantSettings
 from zkd.config.servers import Membership, ServerLine
+from zkd.config.tenants import read as read_tenants
+from zkd.tree.tenants import Tenant
 
 FLUSH_BYTES_MAX = 64 * MIB
 LOG_WAL_BYTES_MAX = 32 * MIB
@@ -29,6 +32,7 @@ LOG_WAL_BYTES_MAX = 32 * MIB
 
 @dataclass(frozen=True)
 class Config(
+    TenantSettings,
     BackupSettings,
     OwnSettings,
     AdminSettings,
@@ -69,6 +73,11 @@ class Config(
     def servers(self) -> Mapping[int, ServerLine]:
         """The server lines by id; empty without any."""
         return self.membership.servers
+
+    @property
+    def tenants(self) -> tuple[Tenant, ...]:
+        """The tenants in force, by name. Each call reads their keys again."""
+        return read_tenants(self.tenant_settings)[0]
 
     @property
     def standalone(self) -> bool:

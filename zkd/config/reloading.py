@@ -37,7 +37,7 @@ def differences(old: Config, new: Config) -> tuple[ChangedSettings, tuple[str, .
         if value == read(old):
             continue
         if key.reloadable:
-            changed[key.attribute] = value
+            changed[key.attribute] = dict(value) if key.is_pattern else value
             names.append(key.name)
         else:
             fixed.append(key.name)

@@ -12,7 +12,7 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
-from zkd.config import keys, needs
+from zkd.config import keys, needs, tenants
 from zkd.config.findings import Level
 from zkd.config.key import Action
 from zkd.config.kinds import show_ms
@@ -168,6 +168,8 @@ def check(settings: Settings, distributed: bool, has_client_address: bool) -> No
     _check_sasl(settings)
     _check_providers(settings)
     _check_dangers(settings)
+    for fault in tenants.read(values.get("tenant_settings", {}))[1]:
+        settings.add(Level.ERROR, fault.key, fault.what, fault.mend)
     if distributed:
         for key in ("initLimit", "syncLimit"):
             if key not in settings.raw:

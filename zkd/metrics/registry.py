@@ -109,6 +109,11 @@ class Metrics:
         _spec(name, Kind.GAUGE_SET)
         self._gauges[name] = read
 
+    def read_set(self, name: str, read: Callable[[], Mapping[str, Number]]) -> None:
+        """A set of gauges or counters whose owner keeps the numbers; `read` is called by dump."""
+        _spec(name, Kind.GAUGE_SET, Kind.COUNTER_SET)
+        self._gauges[name] = read
+
     def drop(self, name: str) -> None:
         """Forget a gauge or sizes: what only a leader has."""
         self._gauges.pop(name, None)

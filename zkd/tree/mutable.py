@@ -39,6 +39,7 @@ from zkd.tree.stat import (
     with_children,
     with_data,
 )
+from zkd.tree.tenant_usage import TenantBook
 
 crc32: Final = zlib.crc32
 
@@ -53,6 +54,8 @@ class MutableTree(NodeStore):
         """Timeouts in ms, by session id."""
         self.book = QuotaBook(self)
         self._limits = self.book.limits
+        self.tenants = TenantBook(self)
+        self._tenant_paths = self.tenants.owners
 
     # ---- changing
 
@@ -123,6 +126,8 @@ class MutableTree(NodeStore):
 
         self.node_count += 1
         self.data_bytes += len(path) + size
+        if self._tenant_paths:
+            self.tenants.charge(path, 1, size)
         effects.append((fx.CREATED, path, stat, data, acl))
         effects.append((fx.STAT, parent_path, pstat))
         if raw_owner:
@@ -162,6 +167,8 @@ class MutableTree(NodeStore):
         self._bucket.add(path)
         grown = size - data_length(old)
         self.data_bytes += grown
+        if self._tenant_paths:
+            self.tenants.charge(path, 0, grown)
         effects.append((fx.CHANGED, path, stat, data))
         if self._limits or node.pcrc is None:
             self.book.changed(path, data, grown, zxid, effects)
@@ -234,6 +241,8 @@ class MutableTree(NodeStore):
 
         self.node_count -= 1
         self.data_bytes -= len(path) + size
+        if self._tenant_paths:
+            self.tenants.charge(path, -1, -size)
         effects.append((fx.DELETED, path, raw_owner))
         effects.append((fx.STAT, parent_path, pstat))
         if raw_owner:

@@ -34,6 +34,7 @@ from zkd.tree.stat import (
     owner,
 )
 from zkd.tree.state import TreeState
+from zkd.tree.tenant_usage import TenantRefusal
 
 _REMEMBERED: Final = 1000
 
@@ -91,6 +92,9 @@ class Operations:
         """Requests that would make too large a transaction, the latest last: for the log."""
         self.quota_exceeded: deque[QuotaExceeded] = deque(maxlen=_REMEMBERED)
         """Writes beyond a quota, the latest last: for the log."""
+        self.tenant_refusals: list[tuple[int, str, TenantRefusal]] = []
+        """Session, path and reason of writes that a tenant's key has refused, until they are
+        logged and counted."""
         self._record_max = settings.txn_max_bytes - HEADER_BYTES - DIGEST_BYTES
         self._checks_acl = not settings.skip_acl
         self._enforces = settings.enforce_quota
@@ -157,6 +161,8 @@ class Operations:
             self._check_quota_text(path, data)
         if self._enforces and state.book.limits:
             self._check_quota(path, 1, len(data or b""), ask.session)
+        if state.tenants.owners:
+            self._check_tenant(path, 1, len(data or b""), ask)
         cversion = cversion + 1 if cversion != 0x7FFFFFFF else -0x80000000
 
         head = body[:acl_end]
@@ -239,6 +245,8 @@ class Operations:
             raise ClientRefusal(Err.BAD_VERSION)
         if data_end + 4 > self._record_max:
             self._refuse(op, path, data_end + 4, ask.session)
+        if state.tenants.owners:
+            self._check_tenant(path, 0, data_end - data_start - data_length(node.stat), ask)
         version = next_version(version)
         state.set_data(path, node, data, version, ask.zxid, ask.time_ms, effects)
         return body[:data_end], int_(version)
@@ -400,6 +408,12 @@ class Operations:
             self.quota_exceeded.append(QuotaExceeded(session, path, prefix, hard))
             if hard:
                 raise ClientRefusal(Err.QUOTA_EXCEEDED)
+
+    def _check_tenant(self, path: str, znodes: int, size: int, ask: Ask) -> None:
+        refusal = self.state.tenants.refusal(path, znodes, size, ask.identities)
+        if refusal is not None:
+            self.tenant_refusals.append((ask.session, path, refusal))
+            raise ClientRefusal(refusal.code)
 
     def _deletable(self, raw: bytes) -> tuple[str, str]:
         path = raw.decode("utf-8", "replace")

@@ -82,6 +82,8 @@ class WatchManager(Generic[C]):
         self.count = 0
         """Watches in both tables; a connection counts once per path and table."""
         self.refused = 0
+        self.counted: Callable[[C, str, int], None] | None = None
+        """Called with connection, path and 1 or -1 for each change of `count`."""
         self._data: dict[str, C | _Many[C]] = {}
         self._child: dict[str, C | _Many[C]] = {}
         self._held: dict[C, _Held] = {}
@@ -131,6 +133,8 @@ class WatchManager(Generic[C]):
         held.add(path)
         if len(held) != before:
             self.count += 1
+            if self.counted is not None:
+                self.counted(conn, path, 1)
             if table is self._data:
                 self._data_count += 1
 
@@ -164,6 +168,18 @@ class WatchManager(Generic[C]):
         held_now = len(held.data) + len(held.child) if held is not None else 0
         if self.connection_limit and new and held_now + new > self.connection_limit:
             self._refuse()
+
+    def missing(self, conn: C, path: str, kind: int) -> int:
+        """By how much `count` would grow with this watch: 0, 1 or 2."""
+        held = self._held.get(conn)
+        data = kind != CHILD and (held is None or path not in held.data)
+        child = kind in (CHILD, PERSISTENT) and (held is None or path not in held.child)
+        return int(data) + int(child)
+
+    def paths_of(self, conn: C) -> list[str]:
+        """The paths that a connection watches, once for each table."""
+        held = self._held.get(conn)
+        return [] if held is None else [*held.data, *held.child]
 
     def _refuse(self) -> None:
         self.refused += 1
@@ -233,6 +249,8 @@ class WatchManager(Generic[C]):
         """The connection watches the path no longer in that table."""
         held = self._held[conn]
         self.count -= 1
+        if self.counted is not None:
+            self.counted(conn, path, -1)
         if table is self._data:
             self._data_count -= 1
             held.data.discard(path)
@@ -243,6 +261,9 @@ class WatchManager(Generic[C]):
 
     def remove_connection(self, conn: C) -> None:
         """The connection has ended."""
+        if self.counted is not None:
+            for path in self.paths_of(conn):
+                self.counted(conn, path, -1)
         held = self._held.pop(conn, None)
         if held is None:
             return

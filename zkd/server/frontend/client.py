@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.plugins.api import Origin
 from zkd.server.frontend import states
+from zkd.server.frontend.backlog import Backlog
 
 if TYPE_CHECKING:
     from zkd.plugins.api import AuthExchange, Identity
@@ -23,11 +24,11 @@ class Client(asyncio.Protocol):
     """One client and its connection. Latencies are in ms."""
 
     __slots__ = (
-        "address", "admitted", "buffer", "established", "has_read_only", "heard", "identities",
-        "last_latency", "last_op", "last_xid", "last_zxid", "latency_max", "latency_min",
-        "latency_sum", "line_held", "login", "muted", "number", "out", "password", "pending",
-        "read_only", "received", "reported", "secure", "sent", "session", "state", "timed",
-        "timeout_ms", "transport", "waited_ms", "watching",
+        "address", "admitted", "backlog", "buffer", "established", "has_read_only", "heard",
+        "identities", "last_latency", "last_op", "last_xid", "last_zxid", "latency_max",
+        "latency_min", "latency_sum", "line_held", "login", "muted", "number", "out", "password",
+        "pending", "read_only", "received", "reported", "secure", "sent", "session", "state",
+        "timed", "timeout_ms", "transport", "waited_ms", "watching",
     )  # fmt: skip
     trusted = False
     """It is the server's own admin process (admin_clients.py)."""
@@ -53,6 +54,8 @@ class Client(asyncio.Protocol):
         """A login by SASL that has begun."""
         self.buffer: list[bytes] = []
         """What has come and is not handled yet."""
+        self.backlog: Backlog | None = None
+        """Requests that wait for a tenant's rate. They came before what is in `buffer`."""
         self.out: list[bytes] = []
         """Replies and events for the next `flush`."""
         self.muted = False
@@ -118,6 +121,16 @@ class Client(asyncio.Protocol):
     def resume(self) -> None:
         """Handle what has arrived since `hold`."""
         raise NotImplementedError
+
+    def serve_backlog(self, most: int) -> bool:
+        """Handle up to `most` requests of `backlog`. False if none is left, or if the client has
+        joined a tenant's line again."""
+        raise NotImplementedError
+
+    def read_again(self) -> None:
+        """Read from the socket again, unless too many requests wait for a tenant's rate."""
+        if self.backlog is None or not self.backlog.full:
+            self.transport.resume_reading()
 
     def busy(self, xid: int, op: int, work: Any) -> None:
         """The request at hand takes longer; what comes behind waits until `done`."""

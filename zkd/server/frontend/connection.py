@@ -18,6 +18,7 @@ from zkd.bus.txns import EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.jute.codec import Malformed, Reader
 from zkd.jute.protocol import Err, Op
 from zkd.server.frontend import handshake, login_required, reads, replies, states
+from zkd.server.frontend.backlog import Backlog
 from zkd.server.frontend.client import NO_OP, Client
 from zkd.server.frontend.long_reads import LongRead
 from zkd.server.frontend.request_metrics import path_of
@@ -146,6 +147,8 @@ class Connection(Client):
         ahead = shared.has_others and shared.other_frontends.ahead()
         if self.state != states.OPEN:  # by what the peer has said meanwhile
             self._early(data)
+        elif self.backlog is not None:
+            self._postpone(self.backlog, data)
         elif ahead:
             shared.other_frontends.hold(self, data)
         else:
@@ -161,10 +164,11 @@ class Connection(Client):
         ready: BytesWriter | None = None
         pending = self.pending
         size_max = shared.frame_max
+        metered = shared.tenants.on
         pos = 0
         end = len(data)
         count = slow = last = 0
-        enough = False
+        enough = beyond_rate = False
         room = AT_ONCE_BYTES
         until = 0.0
         while end - pos >= 12:
@@ -174,6 +178,9 @@ class Connection(Client):
             if length > size_max or length < 8 or stop > end:
                 break
             frame = data[pos + 8 : stop]
+            if metered and not shared.tenants.admits(self, frame):
+                beyond_rate = True
+                break
             body: bytes | None = None
             if not pending:
                 body = prepared.get(frame)
@@ -227,7 +234,10 @@ class Connection(Client):
                 shared.request_metrics.sample(self, data, count)
         if self.state == states.CLOSED:
             return
-        if pos < end:
+        if beyond_rate:
+            self.backlog = Backlog(size_max)
+            self._postpone(self.backlog, data[pos:])
+        elif pos < end:
             if self.state == states.OPEN:
                 self._keep(data, pos, end)
             elif self.state == states.HELD:
@@ -298,6 +308,65 @@ class Connection(Client):
             return
         reads.run(self.shared, self, xid, op, frame)
 
+    # -- requests that wait for a tenant's rate ------------------------------------------------
+
+    def _postpone(self, backlog: Backlog, data: bytes) -> None:
+        """Put these bytes behind the requests that wait, and answer the pings among them."""
+        pings = backlog.add(data)
+        if backlog.full:
+            self.transport.pause_reading()
+        if pings:
+            self._received(pings, 12 * pings)
+            for _ in range(pings):
+                reads.run(self.shared, self, -2, Op.PING, b"")
+            self.flush()
+
+    def _received(self, count: int, size: int) -> None:
+        self.took(count, 0)
+        self.shared.counters.packets_received += count
+        self.shared.counters.bytes_received += size
+
+    def serve_backlog(self, most: int) -> bool:
+        shared, backlog = self.shared, self.backlog
+        if backlog is None or (monotonic() > shared.grant.deadline and shared.lapsed()):
+            return False
+        if (shared.has_others and shared.other_frontends.ahead()) or self in shared.to_peer.paused:
+            return True
+        was_full, admitted = backlog.full, True
+        for _ in range(most):
+            if self.state != states.OPEN or self.full or not backlog.requests:
+                break
+            frame = backlog.requests[0][4:]
+            admitted = shared.tenants.admits(self, frame)
+            if not admitted:
+                break
+            xid: int = read_i32_be(backlog.pop(), 0)
+            self._received(1, len(frame) + 8)
+            self._serve_late(xid, frame)
+        self.flush()
+        if self.state >= states.CLOSING:
+            self.backlog = None
+            return False
+        if not backlog.requests:
+            self._end_backlog(backlog.rest())
+        if was_full and self.state != states.CLOSED and self not in shared.to_peer.paused:
+            self.read_again()
+        return admitted and self.backlog is backlog
+
+    def _serve_late(self, xid: int, frame: bytes) -> None:
+        """Handle a request whose latency is counted from now on, without its wait for the rate."""
+        heard, self.heard = self.heard, monotonic()
+        self._frame(xid, frame)
+        self.heard = heard
+
+    def _end_backlog(self, rest: bytes) -> None:
+        """No request waits any longer. `rest`: the beginning of the next one."""
+        self.backlog = None
+        if self.state != states.OPEN:
+            self.buffer.insert(0, rest)
+        elif rest:
+            self._take(rest)
+
     # -- the handshake -------------------------------------------------------------------------
 
     def _early(self, data: bytes) -> None:
@@ -347,7 +416,9 @@ class Connection(Client):
             return
         self.kept = self.needed = 0
         if self not in self.shared.to_peer.paused:
-            self.transport.resume_reading()
+            self.read_again()
+        if self.shared.tenants.on:
+            self.shared.tenants.identify(self)
         if self.shared.login_schemes and not login_required.proven(self.shared, self):
             self.state = states.UNPROVEN
             login_required.look(self.shared, self)
@@ -546,6 +617,7 @@ class Connection(Client):
         self.muted = True
         self.out.clear()
         self.buffer.clear()
+        self.backlog = None
         self._leave(reason)
         self.pending.clear()
         if had:
@@ -565,6 +637,7 @@ class Connection(Client):
         shared.request_metrics.disconnected(self)
         if self.watching:
             shared.replica.watches.remove_connection(self)
+        shared.tenants.remove(self)
         shared.log.debug(
             "client.closed", client=self.peer, session=hex(self.session), reason=reason
         )

@@ -10,12 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from zkd.bus.messages import COUNTS
+from zkd.bus.messages import COUNTS, TENANTS
 from zkd.bus.sockets import Outbox
 from zkd.server.frontend import states
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.from_peer import FromPeer
 from zkd.server.frontend.replica import Replica
+from zkd.server.frontend.tenant_meter import Report
 
 if TYPE_CHECKING:
     from zkd.bus.bus import Bus
@@ -104,6 +105,11 @@ class OtherFrontEnds:
             self._is_new = False
             for outbox in self._outboxes.values():
                 outbox.send((COUNTS, self._bus.name, counts))
+
+    def send_tenants(self, reports: dict[str, Report]) -> None:
+        """Send them what each tenant uses here."""
+        for outbox in self._outboxes.values():
+            outbox.send((TENANTS, self._bus.name, reports))
 
 
 def _resume(client: Client) -> None:

@@ -40,6 +40,7 @@ from zkd.bus.messages import (
     REPLY,
     SESSION_CLOSED,
     SYNCED,
+    TENANTS,
     THROTTLED,
     TOUCH,
     TXNS,
@@ -74,6 +75,7 @@ from zkd.server.frontend.replica import Replica
 from zkd.server.frontend.request_metrics import RequestMetrics
 from zkd.server.frontend.shared import Shared
 from zkd.server.frontend.slow_requests import SlowRequests
+from zkd.server.frontend.tenants import Tenants
 from zkd.server.frontend.to_peer import ToPeer
 from zkd.server.frontend.word_answers import WordAnswers
 from zkd.tree import effects as fx
@@ -159,6 +161,8 @@ class FrontEnd:
             bus, self.board, self.admission, replica, from_peer, self.take_messages
         )
         self.questions = Questions(bus)
+        self.tenants = Tenants(loop, log, replica.watches, clients.touched)
+        self.tenants.register(metrics.registry)
 
         self.shared = shared = Shared()
         shared.child, shared.config, shared.log = child, config, log
@@ -169,6 +173,7 @@ class FrontEnd:
         shared.other_frontends, shared.questions = self.other_frontends, self.questions
         shared.counters, shared.metrics, shared.audit = counters, metrics, self.audit
         shared.callers = self.callers
+        shared.tenants = self.tenants
         shared.request_metrics = self.request_metrics = RequestMetrics(
             config, log, metrics.registry, counters, auth, clients, replica
         )
@@ -217,6 +222,7 @@ class FrontEnd:
             BEGIN: from_peer.begin,
             CONFIGURED: lambda message: replica.configured(*message[1:]),
             COUNTS: lambda message: self.admission.others(message[1], message[2]),
+            TENANTS: lambda message: self.tenants.reported(message[1], message[2]),
             GRANT: self._on_grant,
             CLOSE_CONN: self._on_close_conn,
             REJOIN: lambda message: from_peer.join_again(),
@@ -232,6 +238,7 @@ class FrontEnd:
         self.admission.configure(config)
         self.to_peer.configure(config)
         self.rates.configure(config)
+        self.tenants.configure(config.tenants, list(self.clients.connections.values()))
         self.callers.configure(self.connections.values())
         self.replica.watches.connection_limit = config.watch_limit_connection
         self.replica.watches.path_limit = config.watch_limit_path
@@ -503,6 +510,8 @@ class FrontEnd:
         clients, to_peer = self.clients, self.to_peer
         for client in to_peer.paused:  # they are silent because they are not read from
             client.heard = now
+        if self.tenants.on:
+            self.other_frontends.send_tenants(self.tenants.tick(now))
         clients.touched |= to_peer.paused
         if to_peer.peer is not None:
             touches = [(c.session, int(c.heard * 1000)) for c in clients.touched if c.session]

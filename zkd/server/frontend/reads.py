@@ -103,6 +103,13 @@ def _watch(frame: bytes, pos: int) -> bool:
     return frame[pos] != 0
 
 
+def _set_watch(shared: Shared, client: Client, path: str, kind: int) -> None:
+    """Raises ClientRefusal beyond a limit of watches."""
+    if shared.tenants.on:
+        shared.tenants.check_watch(client, path, kind)
+    shared.replica.add_watch(client, path, kind)
+
+
 def _readable(shared: Shared, client: Client, path: str, perm: int = Perm.READ) -> Node:
     """The node, if it is there and the connection may read it."""
     node = shared.replica.view.get(path or "/")
@@ -144,7 +151,7 @@ def _get_data(shared: Shared, client: Client, xid: int, frame: bytes) -> None:
         if not watch:
             _prepare(shared, client, frame, path, stop, found, body)
     if watch:
-        replica.add_watch(client, path, watches.DATA)
+        _set_watch(shared, client, path, watches.DATA)
     client.reply(xid, 0, body)
 
 
@@ -157,7 +164,7 @@ def _exists(shared: Shared, client: Client, xid: int, frame: bytes) -> None:
     if node is not None and node.acl is not None:
         _check(shared, client, node, Perm.READ)
     if watch:
-        shared.replica.add_watch(client, path, watches.DATA)
+        _set_watch(shared, client, path, watches.DATA)
     if node is None:
         raise ClientRefusal(Err.NO_NODE)
     body = shared.replica.client_stat(node.stat)
@@ -179,7 +186,7 @@ def _list(shared: Shared, client: Client, xid: int, frame: bytes, *, with_stat: 
     watch = _watch(frame, stop)
     node = _readable(shared, client, path)
     if watch:
-        shared.replica.add_watch(client, path, watches.CHILD)
+        _set_watch(shared, client, path, watches.CHILD)
     stat = shared.replica.client_stat(node.stat) if with_stat else b""
     if num_children(node.stat) == 0:
         body = NO_NAMES + stat
@@ -308,7 +315,7 @@ def _add_watch(shared: Shared, client: Client, xid: int, frame: bytes) -> None:
     if mode not in (0, 1):
         raise Malformed("mode")
     if path is not None:  # a null one is accepted, and nothing ever happens there
-        shared.replica.add_watch(client, path, watches.RECURSIVE if mode else watches.PERSISTENT)
+        _set_watch(shared, client, path, watches.RECURSIVE if mode else watches.PERSISTENT)
     client.reply(xid, 0, b"\0\0\0\0")
 
 

@@ -20,6 +20,7 @@ from zkd.server.frontend.rate_limits import RateLimits
 from zkd.server.frontend.replica import Replica
 from zkd.server.frontend.request_metrics import RequestMetrics
 from zkd.server.frontend.slow_requests import SlowRequests
+from zkd.server.frontend.tenants import Tenants
 from zkd.server.frontend.to_peer import ToPeer
 from zkd.server.frontend.word_answers import WordAnswers
 
@@ -43,6 +44,7 @@ class Shared:
     auth: AuthRegistry
     admission: Admission
     rates: RateLimits
+    tenants: Tenants
     clients: Clients
     grant: Grant
     replica: Replica

@@ -254,7 +254,7 @@ class ToPeer:
                 if len(one.pending) < self.in_flight_max and one not in self._kept_writes
             ]:
                 self.paused.discard(client)
-                client.transport.resume_reading()
+                client.read_again()
 
     def _send_kept(self, client: Client) -> None:
         """Send what is kept of a client's writes, up to a large multi that still has to wait."""

@@ -18,6 +18,7 @@ from zkd.config.derived import tree_settings
 from zkd.jute import txn as jute
 from zkd.jute.protocol import Op
 from zkd.server.peer.frontend_link import Conn
+from zkd.server.peer.tenants import PeerTenants
 from zkd.storage.tree import TreeReader, open_tree
 from zkd.tree.containers import ContainerManager, ContainerSettings
 from zkd.tree.prepare import Preparer
@@ -76,6 +77,7 @@ class Validator:
         self._sessions = sessions
         self._metrics = metrics
         self.settings = tree_settings(config)
+        self.tenants = PeerTenants(config, log, metrics)
         self.tree: TreeState | None = None
         """None while it is loaded."""
         self.zxid = 0
@@ -127,6 +129,7 @@ class Validator:
             self.settings,
             int(monotonic() * 1000),
         )
+        self.tenants.use(tree.tenants)
         self._metrics.loaded(base, tree, zxid, took_s)
 
     def drop(self) -> None:
@@ -134,6 +137,7 @@ class Validator:
         if self.tree is not None:
             base = self.tree.base
             self.tree = None
+            self.tenants.use(None)
             assert isinstance(base, TreeReader)
             base.close()
 
@@ -208,8 +212,11 @@ class Validator:
             place -= 1
 
     def log_refusals(self) -> None:
-        """Log the requests that were refused by a quota, or whose transaction would have been too
-        large to be read again."""
+        """Log the requests that were refused by a quota or a tenant's key, or whose transaction
+        would have been too large to be read again."""
+        for session, path, reason in self.preparer.tenant_refusals:
+            self.tenants.refused(session, path, reason)
+        self.preparer.tenant_refusals.clear()
         while self.preparer.refusals:
             refusal = self.preparer.refusals.popleft()
             conn = self._sessions.owners.get(refusal.session)

@@ -1,0 +1,93 @@
+"""The keys `tenant.NAME.*`: what they amount to, and what `zkd config check` says of faults."""
+
+from __future__ import annotations
+
+import pickle
+
+import pytest
+
+from zkd.config import differences, load
+from zkd.config.findings import ConfigError
+from zkd.tree.tenants import Tenant, TenantIdentities
+
+
+def tenants(*lines: str) -> tuple[Tenant, ...]:
+    return load(None, dict(f"tenant.{line}".split("=", 1) for line in lines)).tenants
+
+
+def test_all_keys_of_a_tenant() -> None:
+    found = tenants(
+        "shop.paths= /shop , /apps/cart,",
+        "shop.identities=Digest:alice, x509:CN=shop,O=Example, ip:10.1.0.0/16,ip:::1",
+        "shop.requests=500",
+        "shop.znodes=10",
+        "shop.bytes=2MB",
+        "shop.watches=0",
+    )
+    identities = (
+        ("digest", "alice"),
+        ("x509", "CN=shop,O=Example"),
+        ("ip", "10.1.0.0/16"),
+        ("ip", "::1/128"),
+    )
+    assert found == (Tenant("shop", ("/shop", "/apps/cart"), identities, 500, 10, 2 << 20, 0),)
+
+
+@pytest.mark.parametrize(
+    ("lines", "message"),
+    [
+        (["a.path=/a"], "tenant.a.path is not a key of a tenant"),
+        (["paths=/a"], "tenant.paths is not a key of a tenant"),
+        (["a.b.paths=/a"], "'a.b' cannot be a tenant's name"),
+        (["a.paths=a"], "'a' is not the path of a znode"),
+        (["a.paths=/a/"], "'/a/' is not the path of a znode"),
+        (["a.paths=/"], "cannot belong to a tenant"),
+        (["a.paths=/zookeeper/quota"], "cannot belong to a tenant"),
+        (["a.paths=/a", "a.requests=many"], "tenant.a.requests: 'many' is not a whole number"),
+        (["a.paths=/a", "a.bytes=-1"], "'-1' is negative"),
+        (["a.identities=alice"], "'alice' is not SCHEME:ID"),
+        (["a.identities=sasl:alice,bob"], "each identity needs its own scheme"),
+        (["a.identities=world:anyone"], "does not identify a client"),
+        (["a.identities=ip:10.1.2.3/8"], "has host bits set"),
+        (["a.requests=5"], "nothing belongs to the tenant a"),
+        (["a.identities=sasl:a", "a.znodes=5"], "tenant.a.znodes needs tenant.a.paths"),
+        (["a.paths=/a,/a-b", "b.paths=/a/b"], "tenant.b.paths: /a/b is part of /a in tenant.a"),
+        (["a.identities=sasl:x", "b.identities=sasl:x"], "sasl:x is also in tenant.a.identities"),
+    ],
+)
+def test_a_fault_names_its_key(lines: list[str], message: str) -> None:
+    with pytest.raises(ConfigError) as raised:
+        tenants(*lines)
+    (finding,) = raised.value.findings
+    assert message in finding.what
+    assert finding.mend
+    assert finding.where
+
+
+def test_a_reload_can_send_the_keys_to_other_processes() -> None:
+    config = load(None, {})
+    changed, fixed = differences(config, load(None, {"tenant.a.paths": "/a"}))
+    config.take(pickle.loads(pickle.dumps(changed.values)))
+    assert (config.tenants, fixed) == ((Tenant("a", ("/a",)),), ())
+
+
+@pytest.mark.parametrize(
+    ("identities", "name"),
+    [
+        ([("ip", "10.2.0.1")], "wide"),
+        ([("ip", "10.1.0.1")], "narrow"),
+        ([("ip", "10.1.0.1"), ("digest", "alice:hash")], "alice"),
+        ([("digest", "bob:right"), ("digest", "alice:hash")], "bob"),
+        ([("digest", "bob:wrong")], None),
+        ([("ip", "fe80::1%eth0"), ("ip", "no address"), ("sasl", "alice")], None),
+    ],
+)
+def test_the_tenant_of_a_client(identities: list[tuple[str, str]], name: str | None) -> None:
+    known = tenants(
+        "wide.identities=ip:10.0.0.0/8",
+        "narrow.identities=ip:10.1.0.0/16",
+        "alice.identities=digest:alice",
+        "bob.identities=digest:bob:right",
+    )
+    found = TenantIdentities(known).tenant_of(identities)
+    assert (found and found.name) == name

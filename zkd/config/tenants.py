@@ -1,0 +1,140 @@
+"""From the keys `tenant.NAME.SETTING` to tenants, and all that can be wrong with those keys."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from ipaddress import ip_network
+from typing import Any, NamedTuple
+
+from zkd.config.kinds import BYTES, INT, Kind
+from zkd.tree.paths import ROOT, SYSTEM, is_below, is_valid
+from zkd.tree.tenants import IP, Tenant
+
+TENANTS_MAX = 1000
+"""A set of metrics has no more labels."""
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
+_BEFORE_SCHEME = re.compile(r",\s*(?=[A-Za-z][\w-]*:)")
+"""Only such a comma ends an identity: the names in certificates have commas of their own."""
+_WITHOUT_COMMAS = ("digest", "sasl", IP)
+_NO_CLIENT = ("world", "auth", "super", "ensemble")
+
+
+class TenantFault(NamedTuple):
+    """A fault of the key `key`, and what to do about it."""
+
+    key: str
+    what: str
+    mend: str
+
+
+def _paths(text: str) -> tuple[str, ...]:
+    paths = tuple(word.strip() for word in text.split(",") if word.strip())
+    for path in paths:
+        if not is_valid(path):
+            raise ValueError(f"'{path}' is not the path of a znode")
+        if path == ROOT or is_below(path, SYSTEM):
+            raise ValueError(f"{path} holds the server's own znodes and cannot belong to a tenant")
+    return paths
+
+
+def _identities(text: str) -> tuple[tuple[str, str], ...]:
+    words = _BEFORE_SCHEME.split(text.strip(", ")) if text.strip(", ") else []
+    return tuple(_identity(word.strip()) for word in words)
+
+
+def _identity(word: str) -> tuple[str, str]:
+    scheme, _, id_ = (part.strip() for part in word.partition(":"))
+    scheme = scheme.lower() if scheme.lower() in (*_WITHOUT_COMMAS, "x509") else scheme
+    if not id_ or not re.fullmatch(r"[A-Za-z][\w-]*", scheme):
+        raise ValueError(f"'{word}' is not SCHEME:ID")
+    if scheme in _NO_CLIENT:
+        raise ValueError(f"the scheme {scheme} does not identify a client")
+    if "," in id_ and scheme in _WITHOUT_COMMAS:
+        raise ValueError(f"in '{word}' each identity needs its own scheme")
+    return scheme, str(ip_network(id_)) if scheme == IP else id_
+
+
+def _limit(kind: Kind) -> Callable[[str], int]:
+    def read(text: str) -> int:
+        value: int = kind.read(text).value
+        if not 0 <= value < 1 << 62:
+            raise ValueError(f"'{text}' is {'negative' if value < 0 else 'too large'}")
+        return value
+
+    return read
+
+
+_NUMBER = "a whole number; 0 is no limit"
+_SETTINGS: Mapping[str, tuple[str, Callable[[str], Any], str]] = {
+    "paths": ("paths", _paths, "paths such as /shop,/apps/cart"),
+    "identities": ("identities", _identities, "a list such as sasl:shop,ip:10.1.0.0/16"),
+    "requests": ("requests", _limit(INT), f"requests a second, {_NUMBER}"),
+    "znodes": ("znodes", _limit(INT), _NUMBER),
+    "bytes": ("data_bytes", _limit(BYTES), "a size such as 100MB; 0 is no limit"),
+    "watches": ("watches", _limit(INT), _NUMBER),
+}
+"""The last word of a key: the field of `Tenant`, what reads its text, and what is expected."""
+
+
+def read(texts: Mapping[str, str]) -> tuple[tuple[Tenant, ...], list[TenantFault]]:
+    """The tenants, by name, and the faults. `texts`: by the key's name without `tenant.`."""
+    fields: dict[str, dict[str, Any]] = {}
+    faults = []
+    for rest, text in texts.items():
+        key = f"tenant.{rest}"
+        name, _, setting = rest.rpartition(".")
+        if not name or setting not in _SETTINGS:
+            mend = f"write tenant.NAME. and one of {', '.join(_SETTINGS)}"
+            faults.append(TenantFault(key, f"{key} is not a key of a tenant", mend))
+        elif not _NAME.fullmatch(name):
+            mend = "use up to 64 letters, digits, - and _"
+            faults.append(TenantFault(key, f"{key}: '{name}' cannot be a tenant's name", mend))
+        else:
+            field, value_of, expected = _SETTINGS[setting]
+            try:
+                fields.setdefault(name, {})[field] = value_of(text)
+            except ValueError as error:
+                faults.append(TenantFault(key, f"{key}: {error}", f"expected: {expected}"))
+    tenants = tuple(Tenant(name, **values) for name, values in sorted(fields.items()))
+    if not faults:
+        faults = [*_incomplete(tenants, texts), *_overlapping(tenants), *_shared(tenants)]
+    return tenants, faults
+
+
+def _incomplete(tenants: tuple[Tenant, ...], texts: Mapping[str, str]) -> Iterator[TenantFault]:
+    if len(tenants) > TENANTS_MAX:
+        what = f"there are {len(tenants)} tenants; the limit is {TENANTS_MAX}"
+        yield TenantFault("tenant.*", what, "put several applications into one tenant")
+    for tenant in tenants:
+        paths = tenant.key("paths")
+        if not tenant.paths and not tenant.identities:
+            key = next(f"tenant.{rest}" for rest in texts if rest.startswith(f"{tenant.name}."))
+            what = f"nothing belongs to the tenant {tenant.name}"
+            yield TenantFault(key, what, f"set {paths} or {tenant.key('identities')}")
+        elif not tenant.paths and (tenant.znodes or tenant.data_bytes):
+            key = tenant.key("znodes" if tenant.znodes else "bytes")
+            what = f"{key} needs {paths}: a znode has no owner, so only subtrees can be counted"
+            yield TenantFault(key, what, f"set {paths} to where these clients write")
+
+
+def _overlapping(tenants: tuple[Tenant, ...]) -> Iterator[TenantFault]:
+    subtrees = [(path, tenant.key("paths")) for tenant in tenants for path in tenant.paths]
+    above = None
+    for path, key in sorted(subtrees, key=lambda entry: entry[0].split("/")):
+        if above is not None and is_below(path, above[0]):
+            what = f"{key}: {path} is part of {above[0]} in {above[1]}"
+            yield TenantFault(key, what, "choose subtrees that do not overlap")
+        else:
+            above = (path, key)
+
+
+def _shared(tenants: tuple[Tenant, ...]) -> Iterator[TenantFault]:
+    first: dict[tuple[str, str], Tenant] = {}
+    for tenant in tenants:
+        for identity in tenant.identities:
+            other = first.setdefault(identity, tenant)
+            if other is not tenant:
+                key = tenant.key("identities")
+                what = f"{key}: {':'.join(identity)} is also in {other.key('identities')}"
+                yield TenantFault(key, what, "give each identity to one tenant")

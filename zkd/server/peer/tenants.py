@@ -1,0 +1,100 @@
+"""The peer's part of tenants: it has their subtrees counted, and reports usage and refusals.
+
+A subtree is counted when the tree's state begins and when a reload adds it. That is done by a
+thread with a reader of its own, in SQLite and without Python's lock, so writes do not wait for it.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+
+import apsw
+
+from zkd.errors import OperatorError
+from zkd.storage.tree import TreeReader, open_tree
+from zkd.tree.errors import ClientRefusal
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.logs import Log
+    from zkd.metrics.registry import Metrics
+    from zkd.tree.tenant_usage import SubtreeCount, TenantBook, TenantRefusal
+    from zkd.tree.tenants import Tenant
+
+READER_CACHE_BYTES: Final = 1 << 20
+WAIT_S: Final = 0.02
+"""How long the peer waits for a count: small subtrees are limited from the first write on."""
+
+
+class PeerTenants:
+    """Keeps the book of the tree's present state in line with the configuration."""
+
+    def __init__(self, config: Config, log: Log, metrics: Metrics) -> None:
+        self._config = config
+        self._log = log
+        self._book: TenantBook | None = None
+        self._tenants: tuple[Tenant, ...] = ()
+        self._refused = metrics.counter_set("zkd_tenant_writes_refused_total")
+        metrics.gauge_set("zkd_tenant_znodes", lambda: self._usage(0))
+        metrics.gauge_set("zkd_tenant_bytes", lambda: self._usage(1))
+        metrics.gauge_set("zkd_tenant_znodes_limit", lambda: self._limits(lambda t: t.znodes))
+        metrics.gauge_set("zkd_tenant_bytes_limit", lambda: self._limits(lambda t: t.data_bytes))
+
+    def use(self, book: TenantBook | None) -> None:
+        """The tree has a new state with this book; None while it has no state."""
+        self._book = book
+        self.configure()
+
+    def configure(self) -> None:
+        """Take the tenants of the configuration, and begin to count subtrees that are new."""
+        config = self._config
+        self._tenants = config.tenants
+        for tenant in self._tenants:
+            self._refused.add(tenant.name, 0)
+        counts = self._book.configure(self._tenants) if self._book is not None else []
+        if counts:
+            reader = open_tree(config.data_dir, config.data_log_dir, cache_bytes=READER_CACHE_BYTES)
+            thread = threading.Thread(
+                target=self._count, args=(counts, reader), name="tenants", daemon=True
+            )
+            thread.start()
+            thread.join(WAIT_S)
+
+    def _count(self, counts: list[SubtreeCount], reader: TreeReader) -> None:
+        began = monotonic()
+        try:
+            for count in counts:
+                try:
+                    count.run(reader)
+                except (ClientRefusal, OperatorError, apsw.Error) as error:
+                    self._log.error("tenant.not_counted", path=count.path, error=str(error))
+        finally:
+            reader.close()
+        took_ms = round((monotonic() - began) * 1000)
+        self._log.info("tenant.counted", subtrees=len(counts), ms=took_ms)
+
+    def refused(self, session: int, path: str, refusal: TenantRefusal) -> None:
+        """Log and count a write that a tenant's key has refused."""
+        tenant = refusal.tenant
+        limits = {"znodes": tenant.znodes, "bytes": tenant.data_bytes}
+        self._refused.add(tenant.name)
+        self._log.warning(
+            "tenant.refused",
+            per=tenant.name,
+            tenant=tenant.name,
+            key=tenant.key(refusal.setting),
+            limit=limits.get(refusal.setting, ",".join(tenant.paths)),
+            path=path,
+            session=hex(session & (1 << 64) - 1),
+        )
+
+    def _usage(self, place: int) -> dict[str, int]:
+        book = self._book
+        found = {t.name: book.usage(t) for t in self._tenants if t.paths and book is not None}
+        return {name: usage[place] for name, usage in found.items() if usage is not None}
+
+    def _limits(self, limit_of: Callable[[Tenant], int]) -> dict[str, int]:
+        return {tenant.name: limit_of(tenant) for tenant in self._tenants if limit_of(tenant)}

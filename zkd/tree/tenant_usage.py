@@ -1,0 +1,143 @@
+"""How many znodes and bytes of data each tenant has, and which writes its limits refuse.
+
+    usage of a subtree = its count at one moment + the changes since that moment
+
+The changes are added at each write and undone with a multi that fails. The count may take seconds
+and is made elsewhere (`SubtreeCount`); until it is there, the tenant's usage is unknown and not
+limited. Nothing of this is stored or sent, so transactions and digests do not depend on it.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from zkd.jute.protocol import Err
+from zkd.tree.base import Base
+from zkd.tree.nodes import NodeStore
+from zkd.tree.stat import data_length
+from zkd.tree.tenants import Tenant, TenantIdentities
+
+_ABSENT: Final = -1
+
+
+class TenantRefusal(NamedTuple):
+    """A write that a tenant's key has refused. `setting`: znodes, bytes or paths. `code`: the error
+    for the client."""
+
+    tenant: Tenant
+    setting: str
+    code: int
+
+
+class SubtreeCount:
+    """The znodes and bytes of one subtree at the moment when this object was made."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self.changed: dict[str, int] = {}
+        """Length of the data of each znode that the tree on disk may lack; -1 if it is deleted."""
+        self.result: tuple[int, int] | None = None
+        """Znodes and bytes; None until `run` has ended."""
+
+    def run(self, base: Base) -> None:
+        """Count, in any thread. `base` must have been opened before the tree changed again.
+
+        Raises what `base` raises for damaged data."""
+        znodes, size = base.usage(self.path)
+        for path, length in self.changed.items():
+            stored = base.node(path)
+            if stored is not None:
+                znodes -= 1
+                size -= data_length(stored[1])
+            if length != _ABSENT:
+                znodes += 1
+                size += length
+        self.changed = {}
+        self.result = (znodes, size)
+
+
+class TenantBook:
+    """The usage of the tenants of one tree, which calls `charge` at every change."""
+
+    def __init__(self, nodes: NodeStore) -> None:
+        self._nodes = nodes
+        self.owners: dict[str, Tenant] = {}
+        """The tenant of each subtree. Subtrees do not overlap."""
+        self._lengths: list[int] = []
+        self._counts: dict[str, SubtreeCount] = {}
+        self._changes: dict[str, tuple[int, int]] = {}
+        self._identities: TenantIdentities | None = None
+        """None if no tenant confines its clients."""
+
+    def configure(self, tenants: tuple[Tenant, ...]) -> list[SubtreeCount]:
+        """Take (new) tenants. Returns the counts that the caller has to run: of new subtrees."""
+        self.owners.clear()
+        self.owners.update({path: tenant for tenant in tenants for path in tenant.paths})
+        self._lengths = sorted({len(path) for path in self.owners})
+        confined = any(tenant.confines for tenant in tenants)
+        self._identities = TenantIdentities(tenants) if confined else None
+        new = {path: SubtreeCount(path) for path in self.owners if path not in self._counts}
+        self._counts = {path: new.get(path) or self._counts[path] for path in self.owners}
+        self._changes = {path: self._changes.get(path, (0, 0)) for path in self.owners}
+        if new:
+            for path, node in self._nodes.own.items():
+                count = new.get(self._subtree_of(path))
+                if count is not None:
+                    count.changed[path] = data_length(node.stat) if node.stat else _ABSENT
+        return list(new.values())
+
+    def _subtree_of(self, path: str) -> str:
+        """The tenant's subtree that holds the path; "" if there is none."""
+        size = len(path)
+        for length in self._lengths:
+            if length > size:
+                break
+            if length == size or path[length] == "/":
+                above = path[:length]
+                if above in self.owners:
+                    return above
+        return ""
+
+    def charge(self, path: str, znodes: int, size: int) -> None:
+        """The tree has so many more znodes and bytes at `path`; both may be negative."""
+        subtree = self._subtree_of(path)
+        if subtree:
+            self._nodes.note(self._changes, subtree)
+            before = self._changes[subtree]
+            self._changes[subtree] = (before[0] + znodes, before[1] + size)
+
+    def usage(self, tenant: Tenant) -> tuple[int, int] | None:
+        """Znodes and bytes in the tenant's subtrees; None while one of them is being counted."""
+        znodes = size = 0
+        for path in tenant.paths:
+            counted = self._counts[path].result
+            if counted is None:
+                return None
+            changes = self._changes[path]
+            znodes += counted[0] + changes[0]
+            size += counted[1] + changes[1]
+        return znodes, size
+
+    def refusal(
+        self, path: str, znodes: int, size: int, identities: tuple[tuple[str, str], ...]
+    ) -> TenantRefusal | None:
+        """Why this client may not add so many znodes and bytes at `path`; None if it may."""
+        if znodes <= 0 and size <= 0:
+            return None
+        owner = self.owners.get(self._subtree_of(path))
+        if self._identities is not None:
+            own = self._identities.tenant_of(identities)
+            if own is not None and own is not owner and own.confines:
+                if size or not any(subtree.startswith(path + "/") for subtree in own.paths):
+                    return TenantRefusal(own, "paths", Err.NO_AUTH)
+                return None  # an empty znode above its subtree
+        if owner is None or not (owner.znodes or owner.data_bytes):
+            return None
+        used = self.usage(owner)
+        if used is None:
+            return None
+        if znodes > 0 and 0 < owner.znodes < used[0] + znodes:
+            return TenantRefusal(owner, "znodes", Err.QUOTA_EXCEEDED)
+        if size > 0 and 0 < owner.data_bytes < used[1] + size:
+            return TenantRefusal(owner, "bytes", Err.QUOTA_EXCEEDED)
+        return None

@@ -1,0 +1,88 @@
+"""Tenants: named sets of subtrees and identities with limits, and which one a client belongs to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
+from typing import Final
+
+IP: Final = "ip"
+DIGEST: Final = "digest"
+NO_LIMIT: Final = 0
+_REMEMBERED: Final = 4096
+
+
+@dataclass(frozen=True, slots=True)
+class Tenant:
+    """One tenant of the configuration. A limit of 0 is none; `requests` counts a second."""
+
+    name: str
+    paths: tuple[str, ...] = ()
+    identities: tuple[tuple[str, str], ...] = ()
+    requests: int = NO_LIMIT
+    znodes: int = NO_LIMIT
+    data_bytes: int = NO_LIMIT
+    watches: int = NO_LIMIT
+
+    @property
+    def confines(self) -> bool:
+        """Whether clients with its identities may add znodes and data only in its subtrees."""
+        return bool(self.identities and (self.znodes or self.data_bytes))
+
+    def key(self, setting: str) -> str:
+        """The name of one of its keys in the configuration, such as `tenant.shop.bytes`."""
+        return f"tenant.{self.name}.{setting}"
+
+
+class TenantIdentities:
+    """Finds the tenant of a client by its identities.
+
+    A login counts before an address, an earlier login before a later one, and a smaller network
+    before a larger one. `digest:alice` without a hash stands for that name with any password.
+    """
+
+    def __init__(self, tenants: Iterable[Tenant]) -> None:
+        self._logins: dict[tuple[str, str], Tenant] = {}
+        self._networks: list[tuple[IPv4Network | IPv6Network, Tenant]] = []
+        self._by_address: dict[str, Tenant | None] = {}
+        for tenant in tenants:
+            for scheme, id_ in tenant.identities:
+                if scheme == IP:
+                    self._networks.append((ip_network(id_), tenant))
+                else:
+                    self._logins[scheme, id_] = tenant
+        self._networks.sort(key=lambda entry: -entry[0].prefixlen)
+
+    def tenant_of(self, identities: Iterable[tuple[str, str]]) -> Tenant | None:
+        """The tenant of a client with these identities (scheme, id), or None."""
+        by_address: Tenant | None = None
+        for scheme, id_ in identities:
+            if scheme == IP:
+                by_address = by_address or self._of_address(id_)
+                continue
+            found = self._logins.get((scheme, id_))
+            if found is None and scheme == DIGEST:
+                found = self._logins.get((scheme, id_.partition(":")[0]))
+            if found is not None:
+                return found
+        return by_address
+
+    def _of_address(self, text: str) -> Tenant | None:
+        if not self._networks:
+            return None
+        if text not in self._by_address:
+            if len(self._by_address) >= _REMEMBERED:
+                self._by_address.clear()
+            self._by_address[text] = self._search(text)
+        return self._by_address[text]
+
+    def _search(self, text: str) -> Tenant | None:
+        try:
+            address = ip_address(text.partition("%")[0])
+        except ValueError:
+            return None
+        for network, tenant in self._networks:
+            if address in network:
+                return tenant
+        return None
