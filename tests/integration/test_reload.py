@@ -38,6 +38,7 @@ class Served:
 
     def __init__(self, folder: Path) -> None:
         self.port = free_port()
+        self.collector = f"http://127.0.0.1:{free_port()}"
         self.folder = folder
         self.path = folder / "zoo.cfg"
         self.log = folder / "log"
@@ -52,6 +53,7 @@ class Served:
 
     def write(self, **changes: str) -> None:
         own = {"clientPort": str(self.port), "dataDir": str(self.folder / "data")}
+        own["plugin.traces.otlp.endpoint"] = self.collector
         lines = [f"{key}={value}" for key, value in (own | FIRST | changes).items()]
         self.path.write_text("\n".join(lines) + "\n")
 

@@ -21,7 +21,7 @@ LAYERS = (
     {"zkd.cli"},
     {"zkd.server.supervisor"},
     {"zkd.server.frontend", "zkd.server.peer", "zkd.server.storage", "zkd.server.admin"},
-    {"zkd.status", "zkd.backup"},
+    {"zkd.status", "zkd.traces", "zkd.backup"},
     {"zkd.metrics", "zkd.audit", "zkd.server.child"},
     {"zkd.descriptors"},
     {"zkd.logs", "zkd.plugins", "zkd.tls", "zkd.zab", "zkd.http"},

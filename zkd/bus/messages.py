@@ -15,7 +15,7 @@ Who sends what to whom:
     storage   -> peer      OPENED, DURABLE, FAILED
                            in an ensemble also SAVED, TRUNCATED, INSTALLED
     storage   -> front-end DURABLE
-    front-end -> admin     CALLERS
+    front-end -> admin     CALLERS, TRACES
     admin     -> storage   JOIN, KEEP
     storage   -> admin     DURABLE with what is committed, ten times a second at most
     front-end -> front-end COUNTS, TENANTS
@@ -130,6 +130,10 @@ CALLERS: Final = 26
 """(CALLERS, life, [caller]): who has sent transactions, as in zkd/archive/callers.py."""
 KEEP: Final = 27
 """(KEEP, zxid): the rows of the log above this zxid are not in the history yet."""
+
+# For traces.
+TRACES: Final = 31
+"""(TRACES, [sample]): requests that are traced, as in zkd/traces/sample.py."""
 
 # Codes of items in REQUESTS beside the client's own opcodes; negative, so that none can collide.
 NEW_SESSION: Final = -10

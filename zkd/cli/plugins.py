@@ -24,6 +24,7 @@ _PROCESSES: dict[Role, str] = {
     "peer": "peer",
     "admin": "admin",
     "snapshot": "zkd snapshot",
+    "traces": "admin",
 }
 _STYLES = {"used": "green", "off": "dim", "refused": "bold red"}
 

@@ -21,6 +21,7 @@ from zkd.config.sections.own import OwnSettings
 from zkd.config.sections.quorum import QuorumSettings
 from zkd.config.sections.security import SecuritySettings
 from zkd.config.sections.tenants import TenantSettings
+from zkd.config.sections.traces import TraceSettings
 
 PREFIX = "zookeeper."
 REPLACED = {
@@ -62,6 +63,7 @@ _SECTIONS: tuple[tuple[Any, str], ...] = (
     (OwnSettings, "Keys of zkd alone"),
     (BackupSettings, "Backups"),
     (TenantSettings, "Tenants"),
+    (TraceSettings, "Traces"),
 )
 
 

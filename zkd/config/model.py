@@ -22,6 +22,7 @@ from zkd.config.sections.own import OwnSettings
 from zkd.config.sections.quorum import QuorumSettings
 from zkd.config.sections.security import SecuritySettings
 from zkd.config.sections.tenants import TenantSettings
+from zkd.config.sections.traces import TraceSettings
 from zkd.config.servers import Membership, ServerLine
 from zkd.config.tenants import read as read_tenants
 from zkd.tree.tenants import Tenant
@@ -33,6 +34,7 @@ LOG_WAL_BYTES_MAX = 32 * MIB
 @dataclass(frozen=True)
 class Config(
     TenantSettings,
+    TraceSettings,
     BackupSettings,
     OwnSettings,
     AdminSettings,

@@ -1,7 +1,7 @@
 """When the last transactions were where on their way, by the one monotonic clock of the machine.
 
 Each process keeps that for its part of the way. A front-end asks for it only after a write was slow
-(zkd/server/frontend/slow_requests.py).
+(zkd/server/frontend/slow_requests.py), the admin process for writes that are traced.
 """
 
 from __future__ import annotations
@@ -11,6 +11,11 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 KEPT: Final = 512
+HOPS: Final = (
+    ("queue", "begun"), ("prep", "prepared"), ("log", "append"), ("fsync", "durable"),
+    ("quorum", "committed"),
+)  # fmt: skip
+"""Each hop of a write but the last, and the mark that ends it."""
 
 
 class Marks:
@@ -39,3 +44,17 @@ def known(marks: Mapping[str, Marks], zxids: Iterable[int]) -> dict[int, dict[st
         zxid: {name: at for name, mark in marks.items() if (at := mark.of(zxid)) is not None}
         for zxid in zxids
     }
+
+
+def hops(
+    came: float, answered: float, moments: Mapping[str, float]
+) -> list[tuple[str, float, float]]:
+    """The name, start and end of each hop of a write, without gaps. A hop whose mark is not in
+    `moments` is a part of the next one, and no hop ends before it starts."""
+    found, at = [], came
+    for name, mark in HOPS:
+        if mark in moments:
+            until = min(max(moments[mark], at), answered)
+            found.append((name, at, until))
+            at = until
+    return [*found, ("apply", at, answered)]

@@ -49,9 +49,8 @@ class Spec:
     `merge`: how the values of several processes become one (counters and summaries: always their
     sum). `default`: what a gauge shows if no process has it, None: it is left out. `source`: of
     DERIVED: (metric, field). `label`: of a set. `hidden`: feeds a DERIVED one or a top list,
-    shown by itself nowhere.
-    DERIVED: (metric, field). `label`: of a set. `hidden`: feeds a DERIVED one, shown by itself
-    nowhere. `optional`: a counter that is left out, instead of 0, if no process has it.
+    shown by itself nowhere. `optional`: a counter that is left out, instead of 0, if no process
+    has it.
     """
 
     name: str
@@ -129,6 +128,9 @@ _OWN: Final = (
          "refused connections and requests", label="reason"),
     Spec("zkd_plugin_faults_total", Kind.COUNTER_SET, "fpsa", "faults", label="plugin"),
     Spec("zkd_audit_dropped_total", Kind.COUNTER_SET, "f", "audit events lost", label="sink"),
+    Spec("zkd_traces_exported_total", Kind.COUNTER, "a", "requests whose spans were exported"),
+    Spec("zkd_traces_dropped_total", Kind.COUNTER_SET, "fa", "traced requests that were lost",
+         label="reason"),
     Spec("zkd_process_cpu_seconds_total", Kind.COUNTER_SET, "fpsa",
          "CPU time used", label="process"),
     Spec("zkd_process_starts_total", Kind.COUNTER_SET, "a",

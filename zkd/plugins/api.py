@@ -58,7 +58,9 @@ __all__ = [
     "SnapshotFormat",
     "SnapshotNode",
     "SnapshotSource",
+    "Span",
     "SummaryValue",
+    "TraceExporter",
     "Value",
     "flag",
     "hookimpl",
@@ -88,7 +90,7 @@ SUPER: Final[Identity] = ("super", "")
 
 Number = int | float
 
-KINDS: Final = ("auth", "observer", "snapshot", "metrics", "audit")
+KINDS: Final = ("auth", "observer", "snapshot", "metrics", "audit", "traces")
 """The part of an entry point's name before the first dot."""
 
 
@@ -486,6 +488,38 @@ class PushingExporter(MetricsExporter):
         if self._thread is not None:
             self._thread.stop()
             self._thread = None
+
+
+# --- traces ---------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """A request, or one hop of a write, as OpenTelemetry describes spans.
+
+    `trace_id` has 128 bits, the ids of spans have 64. `parent_id` is 0 for a request. Times are ns
+    since 1970. `failed`: the request has ended with a fault of the server. docs/traces.md lists the
+    names and attributes.
+    """
+
+    name: str
+    trace_id: int
+    span_id: int
+    start_ns: int
+    end_ns: int
+    parent_id: int = 0
+    attributes: Mapping[str, str | int | bool] = field(default_factory=dict)
+    failed: bool = False
+
+
+class TraceExporter(ABC):
+    """Exports the spans of traced requests. Runs in a thread of the admin process and may block."""
+
+    name: str
+
+    @abstractmethod
+    def export(self, spans: Sequence[Span]) -> None:
+        """Send the spans of some requests. If it raises, they are dropped and counted."""
 
 
 # --- audit ----------------------------------------------------------------------------------

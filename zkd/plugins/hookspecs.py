@@ -21,6 +21,7 @@ from zkd.plugins.api import (
     Config,
     MetricsExporter,
     SnapshotFormat,
+    TraceExporter,
 )
 
 hookspec = pluggy.HookspecMarker(PROJECT)
@@ -31,6 +32,7 @@ HOOK_OF_KIND: Final = {
     "snapshot": "zkd_snapshot_formats",
     "metrics": "zkd_metrics_exporters",
     "audit": "zkd_audit_sinks",
+    "traces": "zkd_trace_exporters",
 }
 
 CLASS_OF_KIND: Final[dict[str, type]] = {
@@ -39,6 +41,7 @@ CLASS_OF_KIND: Final[dict[str, type]] = {
     "snapshot": SnapshotFormat,
     "metrics": MetricsExporter,
     "audit": AuditSink,
+    "traces": TraceExporter,
 }
 
 
@@ -110,4 +113,19 @@ def zkd_audit_sinks(config: Config) -> list[AuditSink]:  # type: ignore[empty-bo
     If `write` raises: the fault is logged and counted, and the event is lost to that sink.
 
     Shipped: audit.log (plugins/zkd_audit_log), and others.
+    """
+
+
+@hookspec
+def zkd_trace_exporters(config: Config) -> list[TraceExporter]:  # type: ignore[empty-body]
+    """Exporters of the spans of traced requests.
+
+    Runs in: the admin process, in one thread, from the first traced request on.
+
+    May block: yes, without an effect on clients, but requests that do not fit into the queue are
+    dropped and counted.
+
+    If `export` raises: these spans are dropped and counted, and the first failure is logged.
+
+    Shipped: traces.otlp (plugins/zkd_traces_otlp).
     """

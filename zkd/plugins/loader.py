@@ -16,7 +16,8 @@ What the configuration wants:
 - metrics: those that `metrics.exporters` lists, and `metrics.prometheus` if
   `metricsProvider.className` says so;
 - audit: with `audit.enable`, those that `audit.sinks` lists; without it the one that
-  `audit.impl.class=plugin:NAME` names, else `audit.log`.
+  `audit.impl.class=plugin:NAME` names, else `audit.log`;
+- traces: the one that `trace.exporter` names; by default `traces.otlp`, if `trace.rate` is set.
 """
 
 from __future__ import annotations
@@ -45,11 +46,12 @@ from zkd.plugins.api import (
     Config,
     MetricsExporter,
     SnapshotFormat,
+    TraceExporter,
     flag,
 )
 from zkd.plugins.guard import Faults, Late, Source, described, run_limited
 
-Role = Literal["frontend", "peer", "admin", "web", "snapshot"]
+Role = Literal["frontend", "peer", "admin", "web", "snapshot", "traces"]
 
 KINDS_OF_ROLE: Final[dict[Role, tuple[str, ...]]] = {
     "frontend": ("auth", "audit"),
@@ -57,6 +59,7 @@ KINDS_OF_ROLE: Final[dict[Role, tuple[str, ...]]] = {
     "admin": ("observer", "metrics"),
     "web": ("auth", "audit"),
     "snapshot": ("snapshot",),
+    "traces": ("traces",),
 }
 
 IMPORT_LIMIT_S: Final = 10.0
@@ -125,6 +128,7 @@ class PluginSet:
     snapshots: list[Loaded[SnapshotFormat]] = field(default_factory=list)
     exporters: list[Loaded[MetricsExporter]] = field(default_factory=list)
     sinks: list[Loaded[AuditSink]] = field(default_factory=list)
+    tracers: list[Loaded[TraceExporter]] = field(default_factory=list)
     refused: list[Refusal] = field(default_factory=list)
     faults: Faults = field(default_factory=Faults)
 
@@ -135,6 +139,7 @@ class PluginSet:
             "snapshot": self.snapshots,
             "metrics": self.exporters,
             "audit": self.sinks,
+            "traces": self.tracers,
         }
         return lists[kind]
 
@@ -174,7 +179,7 @@ def _rank(source: Source) -> tuple[bool, str, str, str]:
 def _wanted(name: str, kind: str, config: Config) -> bool:
     if any(fnmatchcase(name, pattern) for pattern in _words(config.get("plugins.disabled", ""))):
         return False
-    return kind not in ("metrics", "audit") or name in named(config)
+    return kind not in ("metrics", "audit", "traces") or name in named(config)
 
 
 def named(config: Config) -> dict[str, str]:
@@ -192,6 +197,9 @@ def named(config: Config) -> dict[str, str]:
             sink, key = config.get("audit.impl.class", "").strip(), "audit.impl.class"
             sinks = [sink.removeprefix("plugin:").strip() if sink.startswith("plugin:") else "log"]
         found |= {"audit." + name.removeprefix("audit."): key for name in sinks}
+    is_tracing = bool(config.get("trace.rate", "").strip("0. "))
+    if tracer := config.get("trace.exporter", "otlp" if is_tracing else "").strip():
+        found["traces." + tracer.removeprefix("traces.")] = "trace.exporter"
     return found
 
 

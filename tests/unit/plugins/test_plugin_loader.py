@@ -226,6 +226,7 @@ def test_the_shipped_plugins_are_found_like_anybodys() -> None:
         "audit.log",
         "audit.json",
         "audit.syslog",
+        "traces.otlp",
     }
 
 

@@ -23,7 +23,7 @@ import zmq
 
 from zkd import logs
 from zkd.archive.callers import Caller
-from zkd.bus.messages import CALLERS, DURABLE, JOIN, KEEP, QUERY, REPLY, decode
+from zkd.bus.messages import CALLERS, DURABLE, JOIN, KEEP, QUERY, REPLY, TRACES, decode
 from zkd.bus.questions import What
 from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
@@ -37,6 +37,7 @@ from zkd.server.admin.observers import ObserverRunner, pages_of
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.timeline import TimelineThread
+from zkd.server.admin.traces import TraceRunner
 
 if TYPE_CHECKING:
     from zkd.bus.sockets import Outbox
@@ -97,6 +98,9 @@ class Admin:
         )
         self.recorder = Recorder(self.config, self.log, self.metrics.registry)
         self._timeline = TimelineThread(child)
+        self.traces = TraceRunner(
+            self.config, self.log, self.metrics.registry, self.questions.ask_named
+        )
         self._kept: int | None = None
         """What this life of storage was last asked to keep for the history."""
         self.site: Site | None = None
@@ -173,6 +177,8 @@ class Admin:
                 self._heard(message[3])
             elif message[0] == CALLERS:
                 self.recorder.callers.add(message[1], map(Caller._make, message[2]))
+            elif message[0] == TRACES:
+                self.traces.take(message[1])
             elif message[0] == REPLY:
                 self.questions.take_reply(message)
             elif message[0] == QUERY:
@@ -205,7 +211,14 @@ class Admin:
 
     def _stop(self) -> None:
         """Ask all plugins to end at the same time; what does not is left behind."""
-        runners = (self.observers, self.exporters, self.snapshots, self.recorder, self.web)
+        runners = (
+            self.observers,
+            self.exporters,
+            self.snapshots,
+            self.recorder,
+            self.traces,
+            self.web,
+        )
         enders = [
             threading.Thread(target=runner.stop, args=(STOP_LIMIT_S,), daemon=True)
             for runner in (*runners, self._timeline)

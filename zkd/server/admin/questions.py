@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
@@ -69,6 +69,10 @@ class ThreadQuestions:
         return answers
 
     # -- the main thread -----------------------------------------------------------------------
+
+    def ask_named(self, what: What, names: Sequence[str], then: Callable[[Question], None]) -> None:
+        """Ask only these processes. `then` gets what they have answered in time."""
+        self._questions.ask(what, [name for name in names if name in self._bus.lives], then)
 
     def timeout_s(self, most: float) -> float:
         """How long the main loop may sleep."""

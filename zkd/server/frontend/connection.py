@@ -232,6 +232,8 @@ class Connection(Client):
             counters.fast_reads += count - slow
             if counters.samples:
                 shared.request_metrics.sample(self, data, count)
+            if counters.traces:
+                shared.traces.choose(self, data)
         if self.state == states.CLOSED:
             return
         if beyond_rate:
@@ -489,6 +491,8 @@ class Connection(Client):
             path = txn[EFFECTS][0][1] if txn[EFFECTS] else ""
             path = path if isinstance(path, str) else ""
             shared.slow_requests.add(self, op, path, took_ms, txn[ZXID], now)
+        if shared.counters.tracing:
+            shared.traces.wrote(self, op, txn, asked, len(reply) - 4)
         if op == Op.CLOSE_SESSION:
             self.flush()
             self.close("closed by the client")

@@ -29,3 +29,7 @@ class Counters:
         """Reads that waited behind a write: opcode of the first, how many, how many ms."""
         self.samples = 0
         """How many buffers of requests are still looked at before the next tick."""
+        self.traces = 0
+        """How many requests may still be chosen for a trace (traces.py)."""
+        self.tracing = False
+        """Whether trace.rate is above 0."""

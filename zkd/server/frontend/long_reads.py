@@ -103,5 +103,8 @@ class LongRead:
         client.sent += 1
         client.note(self.xid, self.zxid, (monotonic() - self.began) * 1000)
         self.shared.counters.reply_sizes.append(16 + len(body))
+        if self.shared.counters.tracing:
+            reply = (self.zxid, err, 16 + len(body))
+            self.shared.traces.answered(client, self.xid, self.op, self.path, self.began, reply)
         client.out[:0] = (replies.header(len(body), self.xid, self.zxid, err), body)
         client.muted = False

@@ -77,6 +77,7 @@ from zkd.server.frontend.shared import Shared
 from zkd.server.frontend.slow_requests import SlowRequests
 from zkd.server.frontend.tenants import Tenants
 from zkd.server.frontend.to_peer import ToPeer
+from zkd.server.frontend.traces import Traces
 from zkd.server.frontend.word_answers import WordAnswers
 from zkd.tree import effects as fx
 
@@ -179,6 +180,9 @@ class FrontEnd:
         )
         shared.slow_requests = SlowRequests(
             log, loop, to_peer, lambda what, then: statistics.gather(shared, what, then)
+        )
+        shared.traces = Traces(
+            config, loop, counters, auth, metrics.registry, lambda: self.callers.admin
         )
         shared.word_answers = WordAnswers()
         shared.serving = False
@@ -532,6 +536,7 @@ class FrontEnd:
         late_s = max(0.0, now - self._tick_due - TIMER_S)
         lag = max(0, max(self.board) - self.replica.applied) & 0xFFFF_FFFF
         self.request_metrics.tick(late_s)
+        self.shared.traces.tick(now)
         self.metrics.tick(late_s, lag)
         self.commit_metrics.tick(self.to_peer.in_flight, self.clients.sessions.values())
 

@@ -22,6 +22,7 @@ from zkd.server.frontend.request_metrics import RequestMetrics
 from zkd.server.frontend.slow_requests import SlowRequests
 from zkd.server.frontend.tenants import Tenants
 from zkd.server.frontend.to_peer import ToPeer
+from zkd.server.frontend.traces import Traces
 from zkd.server.frontend.word_answers import WordAnswers
 
 if TYPE_CHECKING:
@@ -56,6 +57,7 @@ class Shared:
     metrics: FrontEndMetrics
     request_metrics: RequestMetrics
     slow_requests: SlowRequests
+    traces: Traces
     word_answers: WordAnswers
     audit: Audit | None
     callers: CallerReports

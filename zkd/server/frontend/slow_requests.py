@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.bus.questions import What
+from zkd.metrics.moments import hops
 from zkd.server.frontend import replies
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.to_peer import ToPeer
@@ -28,22 +29,12 @@ if TYPE_CHECKING:
 ASK_AFTER_S: Final = 0.1
 """One question for all that have been slow meanwhile."""
 ASKED_MAX: Final = 50
-PARTS: Final = (
-    ("queue_ms", "begun"), ("prep_ms", "prepared"), ("log_ms", "append"), ("fsync_ms", "durable"),
-    ("quorum_ms", "committed"),
-)  # fmt: skip
-"""Each part, and the mark that ends it."""
 
 
 def parts(came: float, answered: float, moments: Mapping[str, float]) -> dict[str, int]:
-    """Milliseconds of each part. What a moment says never goes back behind the one before."""
-    found, at = {}, came
-    for part, mark in PARTS:
-        if mark in moments:
-            until = min(max(moments[mark], at), answered)
-            found[part] = round((until - at) * 1000)
-            at = until
-    return found | {"apply_ms": round((answered - at) * 1000)}
+    """Milliseconds of each part."""
+    found = hops(came, answered, moments)
+    return {f"{name}_ms": round((end - start) * 1000) for name, start, end in found}
 
 
 class SlowRequests:
@@ -76,6 +67,8 @@ class SlowRequests:
             "session": hex(client.session & (1 << 64) - 1),
             "in_flight": self._to_peer.in_flight,
         }
+        if zxid:
+            fields["zxid"] = hex(zxid)
         if not zxid or len(self._waiting) >= ASKED_MAX:
             self._log.warning("request.slow", **fields)
             return

@@ -1,0 +1,104 @@
+"""Spans for an OpenTelemetry collector: OTLP over HTTP, by OpenTelemetry's own exporter.
+
+Needs the extra `otlp`. Settings: `plugin.traces.otlp.endpoint`, `.headers` (`name=value,...`),
+`.certificate` (PEM of who signed the collector's), `.attributes` (`service.name=zk,...`). For what
+is not set there, the SDK reads its OTEL_* variables.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import socket
+import sys
+from collections.abc import Sequence
+from urllib.parse import urlsplit
+
+from zkd.plugins.api import Config, Span, TraceExporter, hookimpl, settings
+
+try:
+    from opentelemetry import trace
+    from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+    from opentelemetry.sdk.resources import OTELResourceDetector, Resource
+    from opentelemetry.sdk.trace import ReadableSpan
+    from opentelemetry.sdk.trace.export import SpanExportResult
+    from opentelemetry.sdk.util.instrumentation import InstrumentationScope
+    from opentelemetry.util.re import parse_env_headers
+except ImportError as error:
+    PACKAGE = "opentelemetry-exporter-otlp-proto-http"
+    raise ImportError(f"{error}: {sys.executable} -m pip install {PACKAGE}") from error
+
+
+class LastMessage(logging.Handler):
+    """Keeps the last message of the SDK, which logs why an export failed instead of raising."""
+
+    text = ""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.text = record.getMessage()
+
+
+class OtlpExporter(TraceExporter):
+    """Sends each batch of spans in one HTTP request."""
+
+    name = "otlp"
+
+    def __init__(self, own: dict[str, str]) -> None:
+        """`own`: the plugin's settings. Raises ValueError for an endpoint that is no HTTP URL."""
+        endpoint = own.get("endpoint", "").strip()
+        self._exporter = OTLPSpanExporter(
+            endpoint=_with_path(endpoint) if endpoint else None,
+            headers=dict(parse_env_headers(own.get("headers", ""), liberal=True)) or None,
+            certificate_file=own.get("certificate"),
+        )
+        self._last = LastMessage()
+        log = logging.getLogger(OTLPSpanExporter.__module__)
+        log.handlers, log.propagate = [self._last], False
+        log.setLevel(logging.WARNING)
+        pairs = (part.partition("=") for part in own.get("attributes", "").split(","))
+        self._resource = (
+            Resource({"service.name": "zkd", "host.name": socket.gethostname()})
+            .merge(OTELResourceDetector().detect())
+            .merge(Resource({key.strip(): value.strip() for key, _, value in pairs if value}))
+        )
+        self._scope = InstrumentationScope("zkd")
+
+    def export(self, spans: Sequence[Span]) -> None:
+        """Send the spans. Raises ConnectionError if the collector has not accepted them."""
+        self._last.text = ""
+        result = self._exporter.export([self._converted(span) for span in spans])
+        if result is not SpanExportResult.SUCCESS:
+            raise ConnectionError(f"the collector did not accept the spans: {self._last.text}")
+
+    def _converted(self, span: Span) -> ReadableSpan:
+        def context(span_id: int) -> trace.SpanContext:
+            sampled = trace.TraceFlags(trace.TraceFlags.SAMPLED)
+            return trace.SpanContext(span.trace_id, span_id, False, sampled)
+
+        return ReadableSpan(
+            span.name,
+            context(span.span_id),
+            context(span.parent_id) if span.parent_id else None,
+            self._resource,
+            span.attributes,
+            kind=trace.SpanKind.INTERNAL if span.parent_id else trace.SpanKind.SERVER,
+            status=trace.Status(trace.StatusCode.ERROR if span.failed else trace.StatusCode.UNSET),
+            start_time=span.start_ns,
+            end_time=span.end_ns,
+            instrumentation_scope=self._scope,
+        )
+
+
+def _with_path(endpoint: str) -> str:
+    """The URL, with OTLP's path for traces if it has none. Raises ValueError."""
+    url = urlsplit(endpoint)
+    if url.scheme not in ("http", "https") or not url.hostname:
+        raise ValueError("plugin.traces.otlp.endpoint is not a URL like http://HOST:4318/v1/traces")
+    return endpoint if url.path.strip("/") else url._replace(path="/v1/traces").geturl()
+
+
+@hookimpl
+def zkd_trace_exporters(config: Config) -> list[TraceExporter]:
+    if os.environ.get("OTEL_SDK_DISABLED", "").strip().lower() == "true":
+        return []
+    return [OtlpExporter(settings(config, "traces.otlp"))]

@@ -1,0 +1,96 @@
+"""Which requests a front-end traces, and what it reports of them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from unittest.mock import Mock
+
+from one_process import InOneProcess
+
+from tests.harness import wire
+from zkd.jute.protocol import Err
+from zkd.server.frontend import replies
+from zkd.server.frontend.traces import SLOW_MAX, find_reply
+from zkd.traces.sample import Sample
+
+Begin = Callable[..., InOneProcess]
+
+
+def tracing(begin: Begin, rate: int, slow_ms: int = -1) -> InOneProcess:
+    """A front-end that may use the traces of one second."""
+    settings = {"trace.rate": str(rate), "slow.request.ms": str(slow_ms), "history.retain": "off"}
+    front = begin(**settings)
+    front.shared.callers.admin = Mock()
+    front.shared.traces.tick(time.monotonic() + 60)
+    return front
+
+
+def samples(front: InOneProcess, count: int) -> list[Sample]:
+    def sent() -> list[Sample]:
+        calls = front.shared.callers.admin.send.call_args_list
+        return [Sample._make(row) for call in calls for row in call.args[0][1]]
+
+    front.until(lambda: len(sent()) >= count)
+    return sent()
+
+
+def test_reads_and_writes_have_path_result_and_sizes(begin: Begin) -> None:
+    front = tracing(begin, 100)
+    client, create = front.client(), wire.create("/a", b"12345", wire.OPEN, 0)
+    client.ask(wire.CREATE, create)
+    client.ask(wire.CREATE, create)
+    client.request(wire.PING)
+    client.replies()
+    for path in ("/a", "/a", "/b"):  # the second one from prepared bytes
+        client.ask(wire.GET_DATA, wire.watched(path))
+    client.ask(wire.MULTI, wire.multi([(wire.DELETE, wire.versioned("/a", -1))]))
+    found = samples(front, 6)
+    assert [(one.operation, one.path, one.error, one.reply_bytes) for one in found] == [
+        ("create", "/a", 0, 22),
+        ("create", "/a", Err.NODE_EXISTS, 16),
+        ("get_data", "/a", 0, 93),
+        ("get_data", "/a", 0, 93),
+        ("get_data", "/b", Err.NO_NODE, 16),
+        ("multi", "/a", 0, 34),
+    ]
+    assert found[0].request_bytes == 8 + len(create)
+    assert [one.is_write for one in found] == [True, True, False, False, False, True]
+
+
+def test_no_more_are_traced_than_the_rate_allows(begin: Begin) -> None:
+    front = tracing(begin, 3)
+    client = front.client()
+    for number in range(10):
+        client.ask(wire.EXISTS, wire.watched(f"/{number}"))
+    assert [one.path for one in samples(front, 3)] == ["/0", "/1", "/2"]
+
+
+def test_a_rate_below_one_adds_up_and_0_ends_tracing(begin: Begin) -> None:
+    shared = begin(**{"trace.rate": "0.25"}).shared
+    now, allowed = time.monotonic(), []
+    for seconds in (1, 2, 5, 100):
+        shared.traces.tick(now + seconds)
+        allowed.append(shared.counters.traces)
+    assert allowed == [0, 0, 1, 1]
+    shared.config.take({"trace_rate": 0.0})
+    shared.traces.tick(now + 101)
+    assert (shared.counters.traces, shared.counters.tracing) == (0, False)
+
+
+def test_slow_writes_are_traced_beyond_the_rate_up_to_a_limit(begin: Begin) -> None:
+    front = tracing(begin, 1, slow_ms=0)
+    client = front.client()
+    bodies = [wire.create(f"/{n}", b"", wire.OPEN, 0) for n in range(SLOW_MAX + 7)]
+    client.send(b"".join(wire.frame(wire.request(n, wire.CREATE, b)) for n, b in enumerate(bodies)))
+    front.peer.work()
+    found = samples(front, SLOW_MAX)
+    dropped = front.shared.metrics.registry.dump()["zkd_traces_dropped_total"]
+    assert len(found) + dropped.get("busy", 0) == len(bodies)
+    assert (found[9].path, found[9].is_slow) == ("/9", True)
+
+
+def test_a_reply_is_found_behind_events_and_replies_in_pieces() -> None:
+    queued = [replies.event(1, "/a", 5), replies.header(3, 7, 5, 0), b"abc"]
+    queued.append(replies.header(0, 8, 6, Err.NO_NODE))
+    assert [find_reply(queued, xid) for xid in (7, 8, 9)] == [(5, 0, 19), (6, -101, 16), None]

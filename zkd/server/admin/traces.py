@@ -1,0 +1,131 @@
+"""Takes the front-ends' samples, adds the moments of writes, and gives spans to the exporter.
+
+    front-end -- TRACES --> main loop -- QUERY --> peer, storage
+                                      -- queue --> thread: the plugin
+
+The plugin is imported at the first sample, so a server without traces does not need its packages.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.bus.questions import Question, What
+from zkd.plugins import loader
+from zkd.plugins.api import TraceExporter
+from zkd.plugins.guard import described
+from zkd.traces.sample import Sample
+from zkd.traces.spans import spans_of
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.logs import Log
+    from zkd.metrics.registry import Metrics
+
+QUEUED_MAX: Final = 5000
+"""Further requests are dropped while this many wait for the exporter."""
+BATCH_MAX: Final = 250
+"""The most requests in one call of the exporter."""
+EXPORT_EVERY_S: Final = 1.0
+
+Ask = Callable[[What, Sequence[str], Callable[[Question], None]], None]
+
+
+class TraceRunner:
+    """The traces of one server. `take` is for the main thread, `stop` for any."""
+
+    def __init__(self, config: Config, log: Log, registry: Metrics, ask: Ask) -> None:
+        """`ask` asks the named processes, and calls a function with their answers."""
+        self._config = config
+        self._log = log
+        self._ask = ask
+        self._exported = registry.counter("zkd_traces_exported_total")
+        self._dropped = registry.counter_set("zkd_traces_dropped_total")
+        self._faults = registry.counter_set("zkd_plugin_faults_total")
+        self._queue: deque[tuple[Sample, Mapping[str, float]]] = deque()
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="traces", daemon=True)
+        self._is_failing = False
+
+    def take(self, rows: Sequence[tuple[Any, ...]]) -> None:
+        """Take the samples of a TRACES message."""
+        if self._thread.ident is None:
+            for reason in ("queue", "export"):  # each thread then changes only its own key
+                self._dropped.add(reason, 0)
+            self._thread.start()
+        samples = [Sample._make(row) for row in rows]
+        for sample in samples:
+            if not sample.is_write:
+                self._put(sample, {})
+        if writes := [sample for sample in samples if sample.is_write]:
+            what = {"parts": ["steps"], "zxids": [sample.zxid for sample in writes]}
+            self._ask(what, ("peer", "storage"), partial(self._put_writes, writes))
+
+    def stop(self, timeout_s: float) -> None:
+        """Export what waits, for at most this long."""
+        self._stopping.set()
+        if self._thread.is_alive():
+            self._thread.join(timeout_s)
+
+    def _put_writes(self, writes: Sequence[Sample], question: Question) -> None:
+        steps = [answer.get("steps", {}) for answer in question.answers.values()]
+        for sample in writes:
+            moments = {name: at for one in steps for name, at in one.get(sample.zxid, {}).items()}
+            self._put(sample, moments)
+
+    def _put(self, sample: Sample, moments: Mapping[str, float]) -> None:
+        if len(self._queue) < QUEUED_MAX:
+            self._queue.append((sample, moments))
+        else:
+            self._dropped.add("queue")
+
+    # -- the thread ----------------------------------------------------------------------------
+
+    def _run(self) -> None:
+        config = {**self._config.raw, "trace.exporter": self._config.trace_exporter}
+        plugins = loader.load(config, "traces")
+        plugins.faults.feed(self._faults.add)
+        exporters = [loaded.item for loaded in plugins.tracers]
+        is_last = False
+        while not is_last:
+            is_last = self._stopping.wait(EXPORT_EVERY_S)
+            self._export(exporters)
+            while len(self._queue) >= (1 if is_last else BATCH_MAX):
+                self._export(exporters)
+
+    def _export(self, exporters: Sequence[TraceExporter]) -> None:
+        """Give one batch to the exporters. It is dropped if one of them raises."""
+        batch = [self._queue.popleft() for _ in range(min(BATCH_MAX, len(self._queue)))]
+        if not batch:
+            return
+        make = partial(
+            spans_of,
+            id_prefix=self._config.trace_id_prefix,
+            server_id=self._config.my_id or 0,
+            clock_ns=time.time_ns() - time.monotonic_ns(),
+        )
+        spans = [span for sample, moments in batch for span in make(sample, moments)]
+        failure = "" if exporters else f"plugin {self._config.trace_exporter} is not in use"
+        for exporter in exporters:
+            try:
+                exporter.export(spans)
+            except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
+                failure = described(error)
+        self._count(len(batch), failure)
+
+    def _count(self, requests: int, failure: str) -> None:
+        """Count a batch; log the first of several failures, and the first success after them."""
+        if failure:
+            self._dropped.add("export", requests)
+            if not self._is_failing:
+                self._log.warning("traces.not_sent", error=failure)
+        else:
+            self._exported.add(requests)
+            if self._is_failing:
+                self._log.info("traces.sent_again")
+        self._is_failing = bool(failure)
