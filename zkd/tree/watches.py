@@ -411,6 +411,18 @@ class WatchManager(Generic[C]):
         sizes = {path: _size(self._data.get(path)) + _size(self._child.get(path)) for path in paths}
         return dict(nlargest(most, sizes.items(), key=lambda one: one[1]))
 
+    def count_of(self, conn: C) -> int:
+        """The number of a connection's watches, over both tables."""
+        held = self._held.get(conn)
+        return 0 if held is None else len(held.data) + len(held.child)
+
+    def some_paths_of(self, conn: C, most: int) -> list[str]:
+        """At most `most` of the paths that a connection watches, sorted."""
+        held = self._held.get(conn)
+        if held is None:
+            return []
+        return sorted(set(islice(held.data, most)) | set(islice(held.child, most)))[:most]
+
     def by_connection(self) -> dict[C, set[str]]:
         """Paths of the data table that each connection watches: the word `wchc`."""
         return {conn: set(held.data) for conn, held in self._held.items() if held.data}

@@ -159,6 +159,21 @@ class AdminSettings:
         "The console and its JSON API on the admin server's port.",
         reloadable=True,
     )
+    console_write: bool = own(
+        "console.write",
+        FLAG,
+        False,
+        "Signed-in users of the console may change znodes and close sessions, as ACLs allow.",
+        reloadable=True,
+    )
+    console_login_timeout: int = own(
+        "console.login.timeout",
+        MS,
+        8 * 3_600_000,
+        "How long a sign-in to the console lasts.",
+        minimum=1000,
+        reloadable=True,
+    )
     metrics_provider: str = setting(
         "metricsProvider.className",
         choice(

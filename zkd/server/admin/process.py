@@ -163,6 +163,7 @@ class Admin:
                 self.metrics.count,
                 self.metrics.took,
                 partial(self.child.say, restart="a restore was asked for"),
+                runtime_dir=lambda: self.child.runtime_dir,
             )
             self.web = WebServer(self.site, self.child.admin_listeners)
             self.web.start()

@@ -54,7 +54,7 @@ class ThreadQuestions:
 
     def ask(self, what: What, then: Callable[[], None]) -> Answers:
         """Ask, without waiting. `then` is called in the main thread when the answers are in what
-        this returns."""
+        this returns. With a list `what["only"]`, only the processes of these names are asked."""
         answers = Answers(what, then)
         self._asked.put(answers)
         os.eventfd_write(self.wake, 1)
@@ -91,7 +91,8 @@ class ThreadQuestions:
             alike.setdefault(key, []).append(asked)
         others = [name for name in self._bus.lives if name != self._bus.name]
         for group in alike.values():
-            self._questions.ask(group[0].what, others, partial(self._hand_over, group))
+            names = [name for name in others if name in group[0].what.get("only", others)]
+            self._questions.ask(group[0].what, names, partial(self._hand_over, group))
         self._questions.end_late()
 
     def _hand_over(self, group: list[Answers], question: Question) -> None:

@@ -136,7 +136,7 @@ class Session:
         self._xid = 0
         self._ended = threading.Event()
         self._sending = threading.Lock()
-        self._socket = _connect(runtime_dir)
+        self._socket = connect_trusted(runtime_dir)
         self._socket.settimeout(ANSWER_WITHIN_S)
         self._read = self._socket.makefile("rb")
         self._send_frame(ConnectRequest(0, 0, SESSION_MS, 0, bytes(16), False).encode())
@@ -234,7 +234,7 @@ def _lost(why: object) -> OperatorError:
     )
 
 
-def _connect(runtime_dir: Path) -> socket.socket:
+def connect_trusted(runtime_dir: Path) -> socket.socket:
     """Connect to the first front-end that answers."""
     for place in trusted_places(runtime_dir):
         found = socket.socket(socket.AF_UNIX)

@@ -116,7 +116,8 @@ class CallerReports:
         return report
 
     def _report(self, client: Client, first: int) -> Report:
-        who = ("", RESTORE) if client.trusted else (client.peer, self._name(client.identities))
+        restores = client.trusted and not client.address[0]  # the console has its user's address
+        who = ("", RESTORE) if restores else (client.peer, self._name(client.identities))
         return (client.session, first, OPEN, *who, self._config.my_id or 0)
 
     def _name(self, identities: tuple[Identity, ...]) -> str:

@@ -13,6 +13,8 @@ that nobody knows any more adds its part to the next one.
 from __future__ import annotations
 
 import asyncio
+import time
+from collections import deque
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
 ASK_AFTER_S: Final = 0.1
 """One question for all that have been slow meanwhile."""
 ASKED_MAX: Final = 50
+KEPT_MAX: Final = 100
 
 
 def parts(came: float, answered: float, moments: Mapping[str, float]) -> dict[str, int]:
@@ -54,6 +57,8 @@ class SlowRequests:
         self._ask = ask
         self._waiting: list[tuple[int, float, float, dict[str, Any]]] = []
         """(zxid, arrival, answer, fields of the line)"""
+        self.last: deque[dict[str, Any]] = deque(maxlen=KEPT_MAX)
+        """For the console: the fields of the last lines, with `time_ms` and `hops`."""
 
     def add(
         self, client: Client, op: int, path: str, took_ms: float, zxid: int = 0, now: float = 0.0
@@ -70,11 +75,15 @@ class SlowRequests:
         if zxid:
             fields["zxid"] = hex(zxid)
         if not zxid or len(self._waiting) >= ASKED_MAX:
-            self._log.warning("request.slow", **fields)
+            self._report(fields, {})
             return
         if not self._waiting:
             self._loop.call_later(ASK_AFTER_S, self._ask_for_moments)
         self._waiting.append((zxid, now - took_ms / 1000, now, fields))
+
+    def _report(self, fields: dict[str, Any], hops: dict[str, int]) -> None:
+        self._log.warning("request.slow", **fields, **hops)
+        self.last.append({**fields, "time_ms": int(time.time() * 1000), "hops": hops})
 
     def _ask_for_moments(self) -> None:
         waiting, self._waiting = self._waiting, []
@@ -85,6 +94,6 @@ class SlowRequests:
             steps += [storage.get("steps", {})] if storage is not None else []
             for zxid, came, answered, fields in waiting:
                 moments = {name: at for one in steps for name, at in one.get(zxid, {}).items()}
-                self._log.warning("request.slow", **fields, **parts(came, answered, moments))
+                self._report(fields, parts(came, answered, moments))
 
         self._ask({"parts": ["steps"], "zxids": [one[0] for one in waiting]}, log)

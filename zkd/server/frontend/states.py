@@ -14,7 +14,7 @@ OPEN: Final = 3
 HELD: Final = 4
 """Further requests are kept unread for now."""
 CLOSING: Final = 5
-"""The client has asked for the end of its session."""
+"""The client, or a user of the console, has asked for the end of its session."""
 CLOSED: Final = 6
 WORD: Final = 7
 """It has sent a four-letter word."""
@@ -24,7 +24,7 @@ TRANSITIONS: Final[dict[int, frozenset[int]]] = {
     STARTING: frozenset({UNPROVEN, OPEN, HELD, CLOSED}),
     UNPROVEN: frozenset({HELD, CLOSED}),
     OPEN: frozenset({HELD, CLOSING, CLOSED}),
-    HELD: frozenset({UNPROVEN, OPEN, CLOSED}),
+    HELD: frozenset({UNPROVEN, OPEN, CLOSING, CLOSED}),
     CLOSING: frozenset({CLOSED}),
     CLOSED: frozenset(),
     WORD: frozenset({CLOSED}),

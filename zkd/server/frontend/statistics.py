@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from zkd.bus.questions import ANSWER_LIMIT_S, Question, What
 from zkd.metrics.registry import merge
-from zkd.server.frontend import replies, states
+from zkd.server.frontend import console, replies, states
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.shared import Shared
 from zkd.status.answers import Gathered
@@ -43,7 +43,11 @@ def gather(shared: Shared, what: What, then: Callable[[Gathered], None]) -> None
 
 def statistics(shared: Shared, what: dict[str, Any]) -> dict[str, Any]:
     """What a front-end answers to a QUERY (answers.FrontEnd), after resetting what is asked for."""
+    if "console" in what:
+        return console.answer(shared, *what["console"])
     wanted = what.get("parts", ())
+    if "sample" in wanted:
+        return _sample(shared)
     reset = what.get("reset")
     if reset == "connections":
         for client in shared.clients.connections.values():
@@ -94,6 +98,21 @@ def statistics(shared: Shared, what: dict[str, Any]) -> dict[str, Any]:
     if "metrics" in wanted:
         answer["metrics"] = _metrics(shared)
     return answer
+
+
+def _sample(shared: Shared) -> dict[str, Any]:
+    """The numbers for the console's charts. Their cost does not depend on the number of clients."""
+    shared.request_metrics.count()
+    seconds = shared.metrics.registry.histogram_set("zkd_request_seconds").values
+    return {
+        "pid": os.getpid(),
+        "reads": [list(one.counts) for name, one in seconds.items() if name in READS],
+        "writes": [list(one.counts) for name, one in seconds.items() if name not in READS],
+        "events": shared.replica.events,
+        "watches": shared.replica.watches.count,
+        "connections": len(shared.clients.connections),
+        "outstanding": shared.to_peer.in_flight,
+    }
 
 
 def _shed(shared: Shared, percent: float) -> int:

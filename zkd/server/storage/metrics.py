@@ -158,6 +158,11 @@ class StorageMetrics(Metrics):
         self._count()
         return super().dump()
 
+    def fsync_counts(self) -> list[int]:
+        """The number of the log's syncs in each bucket of their durations."""
+        self._count()
+        return list(self._fsync_seconds.counts)
+
     def reset(self) -> None:
         """What `srst` does."""
         self._count()

@@ -405,6 +405,8 @@ class Storage:
         }
         if "metrics" in wanted:
             answer["metrics"] = self.metrics.dump()
+        if "sample" in wanted:
+            answer["fsyncs"] = [self.metrics.fsync_counts()]
         if "steps" in wanted:
             answer["steps"] = self.metrics.steps(what["zxids"])
         if "sizes" in wanted:

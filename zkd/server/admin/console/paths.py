@@ -8,6 +8,9 @@ from tornado.httputil import HTTPServerRequest
 from tornado.routing import PathMatches
 
 from zkd.server.admin.console import files
+from zkd.server.admin.console.handler import ApiHandler
+from zkd.server.admin.console.routes import PREFIX
+from zkd.server.admin.console.state import Console
 from zkd.server.admin.web.handlers import Site
 
 
@@ -27,10 +30,12 @@ class ConsolePath(PathMatches):
         return super().match(request)
 
 
-def rules(site: Site) -> list[Any]:
+def rules(console: Console) -> list[Any]:
     """Tornado's rules for the page and the API."""
+    site = console.site
     one = {"site": site}
     return [
         (ConsolePath(site, r"/(?:console)?"), files.EntranceHandler, one),
         (ConsolePath(site, r"/console/(.*)"), files.FileHandler, one),
+        (ConsolePath(site, f"{PREFIX}/.*"), ApiHandler, {"console": console}),
     ]

@@ -84,6 +84,21 @@ class Access:
         with self._lock:  # a registry is for one thread at a time
             return Described.of(registry, identities)
 
+    def names(self, identities: Sequence[Identity]) -> list[tuple[str, str]]:
+        """The scheme and the user's name of each identity, without secrets."""
+        registry = self.registry()
+        with self._lock:
+            return [
+                (scheme, registry.user_name(scheme, id_) or registry.redact(scheme, id_))
+                for scheme, id_ in identities
+            ]
+
+    def of_connection(self, origin: Origin) -> tuple[Identity, ...]:
+        """The identities that a client from this origin has without a login."""
+        registry = self.registry()
+        with self._lock:
+            return registry.on_connect(origin)
+
     def identities(self, header: str | None, origin: Origin) -> tuple[Identity, ...]:
         """Who sends this Authorization header. Raises Denied."""
         if header is None:
@@ -113,6 +128,10 @@ class Access:
         weak = weak_schemes(self._config)
         if self._config.skip_acl or any(scheme not in weak for scheme, _ in identities):
             return self.allows(acl, perms, identities)
+        return self.allows_by_name(acl, perms, identities)
+
+    def allows_by_name(self, acl: bytes | None, perms: int, identities: Sequence[Identity]) -> bool:
+        """Whether an ACL grants all of `perms` without its entries of the scheme `world`."""
         named = [entry for entry in acls.parse(acl) if entry[1] != WORLD]
         return bool(named) and self.allows(acls.encode(named), perms, identities)
 

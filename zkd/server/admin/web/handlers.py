@@ -12,6 +12,7 @@ import html
 import json
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from tornado.web import HTTPError, RequestHandler, stream_request_body
@@ -56,6 +57,8 @@ class Site:
     """The pages of plugins by path; None until the plugins have been loaded."""
     busy: int = 0
     """Requests that pages are answering."""
+    runtime_dir: Callable[[], Path] = Path
+    """Returns the present folder of the server's sockets."""
 
     async def ask(self, what: dict[str, Any]) -> Answers:
         """Ask all processes. Raises TimeoutError if the main loop does not go round."""
@@ -246,8 +249,13 @@ class ReadyHandler(Handler):
 
 
 class DescriptionHandler(Handler):
+    def initialize(self, site: Site, console: dict[str, Any]) -> None:  # type: ignore[override]
+        """`console`: the description of the console's paths."""
+        super().initialize(site)
+        self.console = console if site.config.console_enabled else None
+
     def get(self) -> None:
-        self.reply(200, openapi.description(self.site.config.admin_command_url))
+        self.reply(200, openapi.description(self.site.config.admin_command_url, self.console))
 
     head = get
 

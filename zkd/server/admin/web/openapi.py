@@ -102,8 +102,8 @@ def _health() -> dict[str, Part]:
     }
 
 
-def description(command_url: str) -> Part:
-    """The whole document."""
+def description(command_url: str, more_paths: Part | None = None) -> Part:
+    """The whole document. `more_paths`: those of the console."""
     url = "/" + command_url.strip("/")
     answer = {
         "type": "object",
@@ -116,10 +116,11 @@ def description(command_url: str) -> Part:
         "info": {
             "title": "zkd admin server",
             "version": zkd_version(),
-            "summary": "Apache ZooKeeper's AdminServer commands, and health.",
+            "summary": "Apache ZooKeeper's AdminServer commands, health, and the console's API.",
         },
         "paths": _health()
-        | {f"{url}/{command.names[0]}": _command(command) for command in COMMANDS},
+        | {f"{url}/{command.names[0]}": _command(command) for command in COMMANDS}
+        | (more_paths or {}),
         "components": {
             "schemas": {"Answer": answer},
             "securitySchemes": {

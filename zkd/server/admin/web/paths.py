@@ -12,7 +12,10 @@ from tornado.web import Application, RequestHandler
 
 from zkd.http import guard
 from zkd.http.host_names import add_machine_names
-from zkd.server.admin.console import paths as console
+from zkd.server.admin.console import paths as console_paths
+from zkd.server.admin.console.openapi import described_paths
+from zkd.server.admin.console.routes import PREFIX
+from zkd.server.admin.console.state import Console
 from zkd.server.admin.web import actions, handlers, transfers
 from zkd.server.admin.web.actions import Limiter
 from zkd.server.admin.web.commands import BY_NAME
@@ -44,7 +47,8 @@ class GuardedApplication(Application):
             harmless=path in HARMLESS
             or path.rstrip("/") == self._commands.rstrip("/")
             or (command is not None and command.harmless),
-            changes=command is not None and command.changes,
+            changes=(command is not None and command.changes)
+            or (path.startswith(PREFIX) and request.method not in ("GET", "HEAD")),
         )
         refusal = guard.refusal(asked, self._names, self._site.config.admin_hosts)
         if refusal is None:
@@ -53,14 +57,14 @@ class GuardedApplication(Application):
         return self.get_handler_delegate(request, handlers.RefusalHandler, arguments)
 
 
-def application(site: Site) -> Application:
+def application(site: Site, console: Console) -> Application:
     """All paths."""
     url = re.escape("/" + site.config.admin_command_url.strip("/"))
-    one = {"site": site}
+    one: dict[str, Any] = {"site": site}
     rules: list[Any] = [
         (r"/livez|/healthz", handlers.LiveHandler, one),
         (r"/readyz", handlers.ReadyHandler, one),
-        (r"/openapi\.json", handlers.DescriptionHandler, one),
+        (r"/openapi\.json", handlers.DescriptionHandler, one | {"console": described_paths()}),
         (rf"{url}/?", handlers.IndexHandler, one),
     ]
     threads = ThreadPoolExecutor(PAGES_MAX, thread_name_prefix="page")
@@ -82,7 +86,7 @@ def application(site: Site) -> Application:
     rules.append((rf"{url}/([^/]+)", handlers.CommandHandler, one))
     return GuardedApplication(
         site,
-        rules + console.rules(site),
+        rules + console_paths.rules(console),
         default_handler_class=PageHandler,
         default_handler_args=one | {"threads": threads},
         log_function=_log_request,

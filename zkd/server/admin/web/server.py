@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from zkd.errors import OperatorError
 from zkd.http.listener import listen_on_all
+from zkd.server.admin.console.state import Console
 from zkd.server.admin.web.handlers import Site
 from zkd.server.admin.web.paths import application
 from zkd.server.admin.web.ports import Port
@@ -68,8 +69,9 @@ class WebServer:
         self._ending = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         config = self._config
+        console = Console(self._site)
         port = Port(
-            application(self._site),
+            application(self._site, console),
             log=self._log,
             tls=self._tls(),
             plain=not config.admin_force_https,
@@ -86,7 +88,9 @@ class WebServer:
                 port=sockets[0].getsockname()[1],
                 commands=config.admin_command_url,
             )
+        console.monitor.start()
         await self._ending.wait()
+        console.monitor.stop()
         port.stop()
         self._site.trail.stop()
 

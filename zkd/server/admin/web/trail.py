@@ -39,6 +39,9 @@ class Done:
     identities: tuple[Identity, ...]
     status: int
     succeeded: bool
+    znode: str | None = None
+    session: int | None = None
+    """The znode or the session that a request of the console was about."""
 
 
 class Trail:
@@ -89,7 +92,9 @@ class Trail:
                 "success" if done.succeeded else "failure",
                 time_ms,
                 user,
+                session=done.session,
                 ip=java_form(done.address),
+                znode=done.znode,
                 error=CODES.get(done.status, 0),
                 identities=who.identities if who is not None else (),
             )

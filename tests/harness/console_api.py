@@ -1,0 +1,52 @@
+"""A client of the console's JSON API."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field, replace
+from typing import Any
+from urllib.parse import urlencode
+
+from tests.harness.admin import Answer, ask
+
+
+@dataclass(frozen=True)
+class Api:
+    """The API on a port, with the headers of one caller."""
+
+    port: int
+    headers: dict[str, str] = field(default_factory=dict)
+
+    def with_headers(self, **headers: str) -> Api:
+        """The same caller with more headers; `_` in a name stands for `-`."""
+        more = {name.replace("_", "-"): value for name, value in headers.items()}
+        return replace(self, headers=self.headers | more)
+
+    def user(self, authorization: str) -> Api:
+        return self.with_headers(Authorization=authorization)
+
+    def send(self, method: str, route: str, body: Any = None, **query: object) -> Answer:
+        headers = {"Content-Type": "application/json"} | self.headers
+        content = None if body is None else json.dumps(body).encode()
+        url = f"/api/v1{route}?{urlencode(query)}"
+        return ask(self.port, url, method=method, body=content, headers=headers)
+
+    def get(self, route: str, **query: object) -> Any:
+        """The answer to a GET that must succeed."""
+        answer = self.send("GET", route, **query)
+        assert answer.status == 200, answer.body
+        return answer.json
+
+    def code(self, method: str, route: str, body: Any = None, **query: object) -> str:
+        """The error code of a request; "ok" if it succeeds."""
+        answer = self.send(method, route, body, **query)
+        return "ok" if answer.status < 300 else answer.json.get("code", str(answer.status))
+
+    def pages(self, route: str, name: str, **query: object) -> list[Any]:
+        """The list `name` of all pages of a route."""
+        page = self.get(route, **query)
+        found = page[name]
+        while page["next"] is not None:
+            page = self.get(route, **query, cursor=page["next"])
+            found += page[name]
+        return found

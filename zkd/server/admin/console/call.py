@@ -1,0 +1,127 @@
+"""One request to the console's API, as the function of its route sees it."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.jute.codec import wrap_long
+from zkd.jute.protocol import Perm
+from zkd.plugins.api import Identity, Origin
+from zkd.server.admin.console.caller import Caller
+from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.frontends import Znode
+from zkd.server.admin.console.state import Console
+from zkd.tree.paths import ROOT, is_valid
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+
+DATA_BYTES: Final = 256 << 10
+DATA_BYTES_MAX: Final = 4 << 20
+DEPTH_MAX: Final = 64
+LOOKUPS_MAX: Final = 2000
+"""`visible` leaves out deeper paths, and those that would need more znodes to be looked up."""
+_NUMBER: Final = re.compile(r"-?[0-9]{1,19}")
+_HEXADECIMAL: Final = re.compile(r"0[xX][0-9a-fA-F]{1,16}")
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """`arguments` are those of the query and of the URL's path, `body` is the JSON object of a POST
+    or PUT, and `port` is the caller's. The methods raise ApiError."""
+
+    console: Console
+    caller: Caller
+    origin: Origin
+    port: int
+    arguments: Mapping[str, str]
+    body: Mapping[str, Any]
+
+    @property
+    def config(self) -> Config:
+        return self.console.site.config
+
+    # -- arguments -----------------------------------------------------------------------------
+
+    def text(self, name: str) -> str:
+        """An argument; empty if it is not given."""
+        return self.arguments.get(name, "")
+
+    def path(self, default: str = "") -> str:
+        """The argument `path`, which must be a valid path of a znode."""
+        path = self.text("path") or default
+        if not is_valid(path):
+            raise ApiError("bad_request", "`path` must be the path of a znode, such as /app/a.")
+        return path
+
+    def number(self, name: str, default: int | None, least: int, most: int) -> int:
+        """A whole number within two limits. Without a default it must be given."""
+        text = self.text(name)
+        if not text and default is not None:
+            return default
+        if not _NUMBER.fullmatch(text) or not least <= int(text) <= most:
+            raise ApiError("bad_request", f"`{name}` must be a number from {least} to {most}.")
+        return int(text)
+
+    def hexadecimal(self, name: str) -> int:
+        """A zxid or a session, as a signed number."""
+        if not _HEXADECIMAL.fullmatch(self.text(name)):
+            raise ApiError("bad_request", f"`{name}` must be hexadecimal, such as 0x1a2b.")
+        return wrap_long(int(self.text(name), 16))
+
+    def data_limit(self) -> int:
+        """The argument `limit` of a route that returns data, in bytes."""
+        return self.number("limit", DATA_BYTES, 0, DATA_BYTES_MAX)
+
+    def data(self) -> bytes | None:
+        """The field `data` of the body, decoded; None for null data."""
+        try:
+            text = self.body["data"]
+            return None if text is None else base64.b64decode(text, validate=True)
+        except (KeyError, TypeError, ValueError):
+            raise ApiError("bad_request", "`data` must be base64, or null.") from None
+
+    # -- permissions ---------------------------------------------------------------------------
+
+    def znode(self, path: str, perms: int = Perm.READ, data_bytes: int = 0) -> Znode:
+        """The znode at a path, on which the caller must have all of `perms`."""
+        found = self.console.frontends.znode(path, data_bytes)
+        self.caller.demand(found.acl, perms, path)
+        return found
+
+    def may_on_root(self, perms: int) -> bool:
+        """Whether the caller has all of `perms` on the root."""
+        return self.caller.may(self.console.frontends.znode(ROOT).acl, perms)
+
+    def visible(self, paths: Iterable[str]) -> set[str]:
+        """Those of the paths that the caller could find by listing from the root. If a znode above
+        a path does not exist, its ACL is not known: then the caller needs ADMIN on the root."""
+        above = {
+            path: [path[:at] or ROOT for at, letter in enumerate(path) if letter == "/"]
+            for path in paths
+            if is_valid(path) and path.count("/") <= DEPTH_MAX
+        }
+        wanted = sorted({one for parents in above.values() for one in parents}, key=len)
+        found = self.console.frontends.znodes(wanted[:LOOKUPS_MAX]) if wanted else {}
+        unasked = set(wanted[LOOKUPS_MAX:])
+
+        def may_list(path: str) -> bool:
+            if path in found:
+                return self.caller.may(found[path].acl, Perm.READ)
+            return path not in unasked and self.caller.may(found[ROOT].acl, Perm.ADMIN)
+
+        return {path for path, parents in above.items() if all(map(may_list, parents))}
+
+    def described(self, identities: Iterable[Identity]) -> dict[str, Any]:
+        """The fields `user` and `identities`, without secrets. `user` is None if the identities
+        are only addresses."""
+        names = self.console.site.access.names(tuple(identities))
+        users = [name for scheme, name in names if scheme not in ("ip", "super")]
+        return {
+            "user": ",".join(users) or None,
+            "identities": [{"scheme": scheme, "id": name} for scheme, name in names],
+        }

@@ -1,0 +1,191 @@
+"""The routes that show the ensemble: overview, timeline, runbooks."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membership
+from zkd.jute.protocol import Perm
+from zkd.server.admin.console import values
+from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.members import WILDCARDS, client_endpoint
+from zkd.server.admin.console.problems import problems
+from zkd.server.admin.console.runbooks import runbooks
+from zkd.server.admin.console.values import Json
+from zkd.server.admin.metrics import lag
+from zkd.status.answers import Gathered
+from zkd.status.environment import full_version
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+
+UNKNOWN: Final = dict.fromkeys(
+    ("role", "serving", "zxid", "lag", "latency_ms", "version", "connections", "uptime_ms",
+     "disk_free_bytes", "disk_total_bytes")
+)  # fmt: skip
+DAY_MS: Final = 86_400_000
+TIME_MAX: Final = 1 << 62
+EVENTS_EVERY_S: Final = 2.0
+PROBLEM_EVENTS_EVERY_S: Final = 10.0
+WITH_PATHS: Final = {
+    "request.slow": "slow requests",
+    "tree.damaged": "damaged data",
+}
+"""Events whose text names a znode, with the text for callers who have no ADMIN on the root."""
+
+
+def overview(call: Call) -> Json:
+    """The members, the size of the tree, and what is wrong."""
+    console, now_ms = call.console, int(time.time() * 1000)
+    state, metrics = console.monitor.state(), console.monitor.metrics()
+    peer: Mapping[str, Any] = state.peer or {}
+    members = _members(call, state, metrics)
+    samples = [one for one in console.monitor.samples() if one["time_ms"] > now_ms - 60_000]
+    events = [
+        (one.event, (now_ms - one.until_ms) / 1000, one.count)
+        for one in console.events.get(PROBLEM_EVENTS_EVERY_S)
+    ]
+    return {
+        "time_ms": now_ms,
+        "server_id": call.config.my_id or 0,
+        "standalone": not call.config.distributed,
+        "leader_id": peer.get("leader_id"),
+        "zxid": values.hexadecimal(peer["zxid"]) if peer else None,
+        "znodes": peer.get("node_count"),
+        "data_bytes": peer.get("data_bytes"),
+        "sessions": peer.get("session_count"),
+        "ephemerals": metrics.get("ephemerals_count"),
+        "members": members,
+        "problems": [asdict(one) for one in problems(state, members, metrics, samples, events)],
+    }
+
+
+def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> list[Json]:
+    config = call.config
+    peer: Mapping[str, Any] = state.peer or {}
+    own_id = config.my_id or 0
+    lines: Mapping[int, ServerLine] = {}
+    if config.distributed:
+        text = peer.get("membership")
+        lines = (parse_membership(text) if text else config.membership).servers
+    facts = call.console.members.facts([one for one in lines.values() if one.id != own_id])
+    facts[own_id] = _own_facts(config, state, metrics)
+    members = [
+        {
+            "id": sid,
+            "self": sid == own_id,
+            "address": _address(config, lines.get(sid), is_own=sid == own_id),
+            "voter": lines[sid].role == PARTICIPANT if sid in lines else not config.distributed,
+        }
+        | UNKNOWN
+        | facts[sid]
+        for sid in sorted(facts)
+    ]
+    if peer.get("mode") == "leader":
+        _add_what_the_leader_knows(members, metrics.get("zkd_follower_lag_txns", {}))
+    elif peer.get("serving") and "leader_id" in peer:
+        _add_what_a_learner_knows(members, peer["leader_id"])
+    return members
+
+
+def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> Json:
+    frontends: list[Any] = state.answered
+    found: Json = {
+        "version": full_version().partition(",")[0],
+        "connections": sum(one["connections"] for one in frontends) if frontends else None,
+    }
+    if (peer := state.peer) is not None:
+        found |= {"role": peer["mode"], "serving": peer["serving"], "uptime_ms": peer["uptime_ms"]}
+        found["zxid"] = values.hexadecimal(peer["zxid"])
+    if latency := metrics.get("latency"):
+        found["latency_ms"] = round(latency[1] / latency[0], 4)
+    with suppress(OSError):
+        disks = map(shutil.disk_usage, (config.data_dir, config.data_log_dir))
+        disk = min(disks, key=lambda one: one.free)
+        found |= {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
+    return found
+
+
+def _address(config: Config, line: ServerLine | None, *, is_own: bool) -> str:
+    """The client port of a member, or only its host if the port is not known."""
+    if line is not None and (endpoint := client_endpoint(line)):
+        return str(endpoint)
+    host = line.addresses[0].host if line is not None else config.listen_address
+    host = socket.gethostname() if not host or host in WILDCARDS else host
+    return str(Endpoint(host, config.listen_port)) if is_own and config.listen_port > 0 else host
+
+
+def _add_what_the_leader_knows(members: list[Json], lags: Mapping[str, int]) -> None:
+    """Add the lag of each learner, and the role of those whose client ports gave none."""
+    for one in members:
+        if one["self"]:
+            one["lag"] = 0
+        elif str(one["id"]) in lags:
+            one["lag"] = lags[str(one["id"])] if one["voter"] else None
+            if one["role"] in (None, "down"):
+                one |= {"role": "follower" if one["voter"] else "observer", "serving": None}
+        elif one["role"] is None and one["voter"]:
+            one |= {"role": "down", "serving": False}
+
+
+def _add_what_a_learner_knows(members: list[Json], leader_id: int) -> None:
+    """Add who leads, and the lag of each member by the difference of the zxids."""
+    leader = next((one for one in members if one["id"] == leader_id), None)
+    if leader is None:
+        return
+    leader |= {"role": "leader", "serving": True, "lag": 0}
+    for one in members:
+        if one["zxid"] and leader["zxid"]:
+            one["lag"] = lag(int(one["zxid"], 16), int(leader["zxid"], 16))
+
+
+def timeline(call: Call) -> Json:
+    """The notable events of this server, the oldest first."""
+    since_ms = call.number("since_ms", int(time.time() * 1000) - DAY_MS, 0, TIME_MAX)
+    until_ms = call.number("until_ms", TIME_MAX, 0, TIME_MAX)
+    limit = call.number("limit", 500, 1, 10_000)
+    events = [
+        one
+        for one in call.console.events.get(EVENTS_EVERY_S)
+        if one.until_ms >= since_ms and one.time_ms <= until_ms
+    ]
+    hidden = WITH_PATHS
+    with suppress(ApiError):  # the timeline is needed most while the tree cannot be read
+        if any(one.event in hidden for one in events) and call.may_on_root(Perm.ADMIN):
+            hidden = {}
+    return {
+        "events": [
+            {
+                "time_ms": one.time_ms,
+                "until_ms": one.until_ms,
+                "count": one.count,
+                "kind": one.kind,
+                "event": one.event,
+                "severity": one.severity,
+                "text": hidden.get(one.event, one.text),
+            }
+            for one in events[-limit:]
+        ],
+        "truncated": len(events) > limit,
+    }
+
+
+def runbook_list(call: Call) -> Json:
+    """The names and the titles of all runbooks."""
+    pages = [one for one in runbooks().values() if one["name"] != "README"]
+    return {"runbooks": [{"name": one["name"], "title": one["title"]} for one in pages]}
+
+
+def runbook(call: Call) -> Json:
+    """One runbook."""
+    found = runbooks().get(call.text("name"))
+    if found is None:
+        raise ApiError("not_found", "There is no such runbook.")
+    return found

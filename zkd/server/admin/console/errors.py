@@ -1,0 +1,37 @@
+"""The errors of the console's API."""
+
+from __future__ import annotations
+
+from typing import Final
+
+STATUSES: Final = {
+    "bad_request": 400,
+    "login_required": 401,
+    "login_failed": 401,
+    "no_auth": 403,
+    "read_only": 403,
+    "no_node": 404,
+    "no_session": 404,
+    "no_history": 404,
+    "not_found": 404,
+    "bad_method": 405,
+    "bad_version": 409,
+    "node_exists": 409,
+    "not_empty": 409,
+    "refused": 409,
+    "too_large": 413,
+    "not_json": 415,
+    "slow_down": 429,
+    "unavailable": 503,
+    "timeout": 504,
+}
+"""The HTTP status of each code."""
+
+
+class ApiError(Exception):
+    """A request that is not carried out. `code` is a key of STATUSES, the text is for people."""
+
+    def __init__(self, code: str, text: str) -> None:
+        super().__init__(text)
+        self.code = code
+        self.status = STATUSES[code]

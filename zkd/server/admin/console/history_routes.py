@@ -1,0 +1,123 @@
+"""The routes that read the history of a znode.
+
+The ACL that a znode has now says nothing about an earlier znode of the same path, or about the time
+before the ACL was set. So those times need ADMIN.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from zkd.archive.changes import Change
+from zkd.jute.protocol import Perm
+from zkd.jute.records import Stat
+from zkd.server.admin.console import past, values
+from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.frontends import Znode
+from zkd.server.admin.console.values import Json
+from zkd.storage.log import MAX_ZXID
+from zkd.tree.paths import ROOT
+
+LIST_WITHIN_S: Final = 2.0
+FIND_WITHIN_S: Final = 5.0
+
+
+def changes(call: Call) -> Json:
+    """A page of the changes of a znode, the newest first."""
+    path, limit = call.path(), call.number("limit", 50, 1, 500)
+    upto = call.hexadecimal("cursor") if call.text("cursor") else MAX_ZXID
+    _, after = _allowed(call, path)
+    shows_callers = call.may_on_root(Perm.READ)
+    deadline = time.monotonic() + LIST_WITHIN_S
+    found: list[Change] = []
+    cursor = None
+    with past.opened(call.config, _committed(call)) as timeline:
+        for step, low in past.backwards(timeline, path, after, upto):
+            found += step
+            if len(found) > limit:  # a page does not end within a multi
+                last = found[limit - 1].zxid
+                found, cursor = [one for one in found if one.zxid >= last], last - 1
+                break
+            if low > after and time.monotonic() > deadline:
+                cursor = low
+                break
+    return {
+        "path": path,
+        "next": None if cursor is None else values.hexadecimal(cursor),
+        "changes": [_change(one, shows_callers=shows_callers) for one in found],
+    }
+
+
+def _change(change: Change, *, shows_callers: bool) -> Json:
+    caller = change.caller if shows_callers else None
+    return {
+        "zxid": values.hexadecimal(change.zxid),
+        "time_ms": change.time_ms,
+        "op": change.op,
+        "cause": change.cause,
+        "version": change.version,
+        "size": change.size,
+        "session": values.hexadecimal(change.session) if change.session else None,
+        "user": caller.identity or None if caller else None,
+        "address": caller.address or None if caller else None,
+    }
+
+
+def znode_at(call: Call) -> Json:
+    """The data of a znode just after a transaction."""
+    path, zxid, limit = call.path(), call.hexadecimal("zxid"), call.data_limit()
+    node, after = _allowed(call, path, data_bytes=1 << 31)
+    committed = _committed(call)
+    if not 0 <= zxid <= committed:
+        raise ApiError("no_history", "This server has not committed this zxid.")
+    head = {"path": path, "zxid": values.hexadecimal(zxid)}
+    if node is not None:
+        stat = Stat.from_bytes(node.stat)
+        if stat.mzxid <= zxid:
+            return head | _state(True, stat.version, stat.mtime, node.data, limit)
+        if zxid < stat.czxid:
+            call.znode(ROOT, Perm.ADMIN)
+        elif stat.aversion and not call.may_on_root(Perm.ADMIN):
+            call.caller.demand(node.acl, Perm.ADMIN, path)
+    deadline = time.monotonic() + FIND_WITHIN_S
+    searched = zxid
+    with past.opened(call.config, committed) as timeline:
+        for step, searched in past.backwards(timeline, path, after, zxid):
+            if one := next((one for one in step if one.op != "setAcl"), None):
+                return head | _state(one.op != "delete", one.version, one.time_ms, one.data, limit)
+            if searched and time.monotonic() > deadline:
+                text = "The last change before this zxid was not found in time. Give its own zxid."
+                raise ApiError("timeout", text)
+    if searched or (node is not None and not Stat.from_bytes(node.stat).czxid):
+        raise ApiError("no_history", "The history does not reach back to these data.")
+    return head | _state(False, None, None, None, limit)
+
+
+def _state(
+    exists: bool, version: int | None, time_ms: int | None, data: bytes | None, limit: int
+) -> Json:
+    return {
+        "exists": exists,
+        "version": version,
+        "time_ms": time_ms,
+        "data_length": len(data or b""),
+        **values.data_fields(data, limit),
+    }
+
+
+def _allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[Znode | None, int]:
+    """The znode as it is now, and the zxid above which the caller may see its changes."""
+    node = call.console.frontends.znodes([path], data_bytes).get(path)
+    if node is None:
+        call.znode(ROOT, Perm.ADMIN)
+        return None, 0
+    call.caller.demand(node.acl, Perm.READ, path)
+    created = Stat.from_bytes(node.stat).czxid
+    return node, 0 if call.may_on_root(Perm.ADMIN) else max(0, created - 1)
+
+
+def _committed(call: Call) -> int:
+    """The last zxid that clients of this server can see."""
+    return int(max(call.console.frontends.ask_all("applied")))

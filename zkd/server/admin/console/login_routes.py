@@ -1,0 +1,41 @@
+"""The route that says who the caller is. `handler.py` signs in and out before it runs."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from zkd import __version__
+from zkd.jute.protocol import Perm
+from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.caller import login_required
+from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.logins import BY_CONNECTION
+from zkd.server.admin.console.values import Json
+
+
+def me(call: Call) -> Json:
+    """The caller, the schemes for a sign-in, and whether changes are allowed."""
+    config, caller = call.config, call.caller
+    unusable = {"ensemble"} if call.origin.certificate else {"ensemble", "x509"}
+    schemes = set(call.console.site.access.registry().schemes) - unusable
+    who = call.described(caller.signed)
+    if caller.signed and who["user"] is None:
+        who["user"] = who["identities"][0]["id"]
+    may_write, may_close = config.console_write and bool(caller.signed), False
+    with suppress(ApiError):  # signing in has to work while no front-end answers
+        may_close = may_write and call.may_on_root(Perm.ALL)
+    return {
+        "signed_in": bool(caller.signed),
+        **who,
+        "expires_ms": caller.expires_ms,
+        "login_required": login_required(config),
+        "schemes": [
+            {"name": name, "password": name not in BY_CONNECTION}
+            for name in sorted(schemes, key=lambda one: (one in BY_CONNECTION, one != "sasl", one))
+        ],
+        "write_enabled": config.console_write,
+        "may_write": may_write,
+        "may_close_sessions": may_close,
+        "server_id": config.my_id or 0,
+        "version": __version__,
+    }

@@ -1,0 +1,96 @@
+"""The measurements that all viewers of the console share: samples for charts, and metrics."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import threading
+import time
+from collections import deque
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, Final
+
+from zkd.metrics.registry import Dump, merge
+from zkd.server.admin.console import series
+from zkd.server.admin.console.cached import Cached
+from zkd.server.admin.web.handlers import Site
+from zkd.status.answers import Gathered
+
+KEPT_S: Final = 600
+WATCHED_EVERY_S: Final = 0.8
+"""The least time between two samples: a page that polls each second gets a new one each time."""
+UNWATCHED_EVERY_S: Final = 5.0
+METRICS_EVERY_S: Final = 2.5
+
+
+class Monitor:
+    """Samples the server in a thread of its own, and more often on request. Its methods block, and
+    raise TimeoutError if the admin process is busy."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._samples: deque[dict[str, Any]] = deque()
+        self._before: tuple[float, series.ByProcess] | None = None
+        self._series = Cached(self._take_sample)
+        self._metrics = Cached(self._gather_metrics)
+        self._state = Cached(self._gather_state)
+        self._ending = threading.Event()
+
+    def start(self) -> None:
+        """Begin to sample, so that charts have a past when somebody opens them."""
+        threading.Thread(target=self._run, name="console", daemon=True).start()
+
+    def stop(self) -> None:
+        """End the thread."""
+        self._ending.set()
+
+    def samples(self) -> list[dict[str, Any]]:
+        """The samples of the last KEPT_S seconds, the oldest first."""
+        return self._series.get(WATCHED_EVERY_S)
+
+    def metrics(self) -> Dump:
+        """The metrics of the whole server, at most METRICS_EVERY_S old."""
+        return self._metrics.get(METRICS_EVERY_S)
+
+    def state(self) -> Gathered:
+        """The answers of peer and storage, less than a second old. Those of the front-ends have
+        only the part "sample"."""
+        return self._state.get(WATCHED_EVERY_S)
+
+    def _run(self) -> None:
+        pause_s = 1.0
+        while not self._ending.wait(pause_s):
+            pause_s = UNWATCHED_EVERY_S
+            if self._site.config.console_enabled:
+                with contextlib.suppress(TimeoutError):
+                    self._series.get(UNWATCHED_EVERY_S / 2)
+
+    def _gather_state(self) -> Gathered:
+        answers = self._site.questions.wait({"parts": ["sample", "ensemble"]})
+        return Gathered.of(answers.by_name, self._site.config.frontends)
+
+    def _gather_metrics(self) -> Dump:
+        answers = self._site.questions.wait({"parts": ["metrics"]})
+        return merge(answer.get("metrics", {}) for answer in answers.by_name.values())
+
+    def _take_sample(self) -> list[dict[str, Any]]:
+        answers = self._site.questions.wait({"parts": ["sample"]}).by_name
+        now, time_ms = time.monotonic(), int(time.time() * 1000)
+        if self._before is not None:
+            sample = series.sample(self._before[1], answers, now - self._before[0])
+            memory = _resident_bytes([os.getppid(), *(one["pid"] for one in answers.values())])
+            self._samples.append({"time_ms": time_ms, **sample, "memory_bytes": memory})
+        self._before = now, answers
+        while self._samples and self._samples[0]["time_ms"] < time_ms - KEPT_S * 1000:
+            self._samples.popleft()
+        return list(self._samples)
+
+
+def _resident_bytes(pids: Iterable[int]) -> int:
+    pages = 0
+    for pid in pids:
+        with contextlib.suppress(OSError):
+            pages += int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+    return pages * resource.getpagesize()

@@ -1,0 +1,81 @@
+"""The paths of the console's API for /openapi.json, made from the table of routes."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from zkd.server.admin.console.routes import PREFIX, ROUTES, Needs, Route
+from zkd.server.admin.console.values import Json
+
+FIELDS: Final = {
+    "path": ("string", "The path of a znode."),
+    "prefix": ("string", "Only names that begin with this."),
+    "q": ("string", "The text to look for; letter case is ignored."),
+    "cursor": ("string", "The field `next` of the answer before."),
+    "limit": ("integer", "The most entries of a list, or the most bytes of data."),
+    "since_ms": ("integer", "The beginning, in ms since 1970."),
+    "until_ms": ("integer", "The end, in ms since 1970."),
+    "zxid": ("string", "A zxid, such as 0x1a2b."),
+    "version": ("integer", "The version that the znode must have."),
+    "data": (["string", "null"], "The data in base64."),
+    "id": ("string", "A session, such as 0x100000a."),
+    "name": ("string", "The name of a runbook."),
+    "scheme": ("string", "One of the schemes that /me lists."),
+    "user": ("string", "The name of the user."),
+    "password": ("string", "The password of the user."),
+}
+"""The type and the meaning of each parameter and each field of a body."""
+ERROR: Final[Json] = {
+    "type": "object",
+    "properties": {"error": {"type": "string"}, "code": {"type": "string"}},
+    "required": ["error"],
+}
+
+
+def described_paths() -> Json:
+    """The path items of all routes, by their paths."""
+    paths: Json = {}
+    for route in ROUTES:
+        paths.setdefault(PREFIX + route.path, {})[route.method.lower()] = _operation(route)
+    return paths
+
+
+def _operation(route: Route) -> Json:
+    named = [(f"{name}!", "path") for name in re.findall(r"\{(\w+)\}", route.path)]
+    named += [(name, "query") for name in route.query.split()]
+    operation: Json = {
+        "operationId": f"console_{route.name}",
+        "summary": route.summary or route.function.__doc__ or route.name,
+        "tags": ["console"],
+        "parameters": [
+            {"name": name.rstrip("!"), "in": place, "required": name.endswith("!")}
+            | {"schema": _schema(name)}
+            for name, place in named
+        ],
+        "responses": {
+            str(route.status): {"description": "See docs/api.md.", **_json({"type": "object"})},
+            "default": {"description": "An error.", **_json(ERROR)},
+        },
+    }
+    if route.method in ("POST", "PUT"):
+        fields = route.body.split()
+        schema = {
+            "type": "object",
+            "properties": {name.rstrip("!"): _schema(name) for name in fields},
+            "required": [name[:-1] for name in fields if name.endswith("!")],
+        }
+        operation["requestBody"] = {"required": True, **_json(schema)}
+    if route.needs is not Needs.NOTHING:
+        anonymous: list[Json] = [] if route.needs is Needs.WRITE else [{}]
+        operation["security"] = [{"authorization": []}, *anonymous]
+    return operation
+
+
+def _schema(name: str) -> Json:
+    kind, meaning = FIELDS[name.rstrip("!")]
+    return {"type": kind, "description": meaning}
+
+
+def _json(schema: Json) -> Json:
+    return {"content": {"application/json": {"schema": schema}}}

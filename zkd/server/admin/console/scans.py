@@ -1,0 +1,93 @@
+"""The console's long reads of the tree's file, which cost the front-ends nothing.
+
+The file is at most `flush.interval` behind the tree that clients see. Deadlines are instants of the
+monotonic clock.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING, Any, Final
+
+import apsw
+
+from zkd.errors import OperatorError
+from zkd.server.admin.console.errors import ApiError
+from zkd.storage.reader import TreeReader, open_tree
+from zkd.tree.errors import ClientRefusal
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+
+Place = tuple[str, str]
+"""The parent ("" for the root) and the name of a znode: the order of the file's index."""
+
+CACHE_BYTES: Final = 2 << 20
+SLICE_ROWS: Final = 5000
+RANGE: Final = "FROM node WHERE (parent, name) > (?, ?) AND parent < ? ORDER BY parent, name"
+
+
+@contextmanager
+def tree_file(config: Config) -> Iterator[TreeReader]:
+    """A reader of the server's tree. Errors of the file are raised as ApiError."""
+    try:
+        reader = open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES)
+        with closing(reader):
+            yield reader
+    except (apsw.Error, OperatorError, ClientRefusal, OSError) as error:
+        text = "The tree's file cannot be read now. If that lasts, run `zkd check`."
+        raise ApiError("unavailable", text) from error
+
+
+def slices(
+    reader: TreeReader, path: str, columns: str = "", after: Place | None = None
+) -> Iterator[list[Any]]:
+    """The rows of all znodes below `path` that follow `after`, in lists. A row has parent, name
+    and `columns`, which is SQL that begins with a comma."""
+    top = path.rstrip("/")
+    sql = f"SELECT parent, name{columns} {RANGE} LIMIT {SLICE_ROWS}"
+    for begin, end in (((top, ""), top + "\0"), ((top + "/", ""), top + "0")):
+        place = max(begin, after or begin)
+        while rows := list(reader.db.execute(sql, (*place, end))):
+            yield rows
+            place = rows[-1][0], rows[-1][1]
+
+
+def size_below(reader: TreeReader, path: str, deadline: float) -> tuple[int, int, bool]:
+    """The number of znodes below `path`, the bytes of their data, and whether all were counted."""
+    count = size = 0
+    for rows in slices(reader, path, ", coalesce(length(data), 0)"):
+        count += len(rows)
+        size += sum(row[2] for row in rows)
+        if len(rows) == SLICE_ROWS and time.monotonic() > deadline:
+            return count, size, False
+    return count, size, True
+
+
+def ephemeral_counts(reader: TreeReader, sessions: Iterable[int]) -> dict[int, int]:
+    """The number of ephemeral znodes of each of these sessions."""
+    sql = "SELECT count(*) FROM ephemeral WHERE owner = ?"
+    return {one: reader.db.execute(sql, (one,)).get for one in sessions}
+
+
+def ephemeral_paths(reader: TreeReader, limit: int) -> list[str]:
+    """The paths of at most `limit` ephemeral znodes."""
+    rows: Any = reader.db.execute("SELECT path FROM ephemeral LIMIT ?", (limit,))
+    return [path for (path,) in rows]
+
+
+def child_stats(reader: TreeReader, path: str, limit: int) -> list[tuple[str, bytes]]:
+    """The name and the raw stat of at most `limit` children."""
+    sql = "SELECT name, stat FROM node WHERE parent = ? AND name > '' LIMIT ?"
+    rows: list[Any] = reader.db.execute(sql, (path.rstrip("/"), limit)).fetchall()
+    return rows
+
+
+def session_timeout(reader: TreeReader, session: int) -> int | None:
+    """The timeout of a session in ms; None if there is no such session."""
+    found: int | None = reader.db.execute(
+        "SELECT timeout FROM session WHERE id = ?", (session,)
+    ).get
+    return found

@@ -1,0 +1,109 @@
+"""The routes that list, show and close sessions."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Mapping
+from typing import Any, Final
+
+from zkd.jute.protocol import Perm
+from zkd.server.admin.console import scans, values
+from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.values import Json
+from zkd.tree.paths import ROOT
+
+PAGE_MAX: Final = 1000
+PATHS_MAX: Final = 1000
+FILTER_WITHIN_S: Final = 0.5
+CLOSED_WITHIN_S: Final = 10.0
+LOOK_EVERY_S: Final = 0.02
+CONNECTION_FIELDS: Final = (
+    "address", "secure", "timeout_ms", "established_ms", "idle_ms", "received", "sent", "queued",
+    "last_op", "latency_ms", "watches",
+)  # fmt: skip
+_CURSOR: Final = re.compile(r"([0-9]{1,4})-([0-9]{1,18})")
+"""The index of a front-end, and the number of its last connection that was looked at."""
+
+
+def sessions(call: Call) -> Json:
+    """A page of the sessions that are connected to this server."""
+    frontends, wanted = call.console.frontends, call.text("q").casefold()
+    limit = call.number("limit", 100, 1, PAGE_MAX)
+    cursor = _CURSOR.fullmatch(call.text("cursor") or "0-0")
+    if cursor is None:
+        raise ApiError("bad_request", "`cursor` must be the `next` of an earlier answer.")
+    index, after = int(cursor[1]), int(cursor[2])
+    deadline = time.monotonic() + FILTER_WITHIN_S
+    found: dict[int, Json] = {}
+    while index < len(frontends.names) and len(found) < limit and time.monotonic() < deadline:
+        name = frontends.names[index]
+        ((rows, after),) = frontends.ask([name], "session_page", after, limit - len(found))
+        index += not after
+        for row in rows:
+            one = _session(call, row["session"], row)
+            if wanted in f"{one['id']} {one['address']} {one['user'] or ''}".casefold():
+                found[row["session"]] = one
+    with scans.tree_file(call.config) as reader:
+        counts = scans.ephemeral_counts(reader, found)
+    return {
+        "total": sum(frontends.ask_all("session_count")),
+        "next": f"{index}-{after}" if index < len(frontends.names) else None,
+        "sessions": [found[one] | {"ephemerals": counts[one]} for one in sorted(found)],
+    }
+
+
+def _session(call: Call, session: int, row: Mapping[str, Any]) -> Json:
+    """The fields of a session. `row` is what its front-end has said, or empty."""
+    return {
+        "id": values.hexadecimal(session),
+        "connected": bool(row),
+        **call.described(row.get("identities", ())),
+        **{name: row.get(name) for name in CONNECTION_FIELDS},
+    }
+
+
+def session(call: Call) -> Json:
+    """One session with the paths of its ephemeral znodes and of its watches."""
+    frontends, wanted = call.console.frontends, call.hexadecimal("id")
+    row = frontends.sessions([wanted]).get(wanted, {})
+    count, owned = frontends.ask_one("ephemerals", wanted, PATHS_MAX)
+    found = _session(call, wanted, row)
+    if not row:
+        found["timeout_ms"] = _stored_timeout(call, wanted, must_exist=not count)
+    watched = [one for part in frontends.ask_all("watch_paths", wanted, PATHS_MAX) for one in part]
+    visible = call.visible([*owned, *watched])
+    return found | {
+        "ephemerals": count,
+        "ephemeral_paths": [path for path in owned if path in visible],
+        "watch_paths": [path for path in watched if path in visible],
+    }
+
+
+def _stored_timeout(call: Call, session: int, *, must_exist: bool) -> int | None:
+    """The timeout of a session in the tree's file. Raises ApiError if it must be there."""
+    with scans.tree_file(call.config) as reader:
+        timeout_ms = scans.session_timeout(reader, session)
+    if timeout_ms is None and must_exist:
+        raise ApiError("no_session", f"There is no session {values.hexadecimal(session)}.")
+    return timeout_ms
+
+
+def close(call: Call) -> Json:
+    """End a session that is connected to this server, and wait until it has ended."""
+    frontends, wanted = call.console.frontends, call.hexadecimal("id")
+    call.znode(ROOT, Perm.ALL)
+    reasons = [one for one in frontends.ask_all("close_session", wanted) if one is not None]
+    if not reasons:
+        _stored_timeout(call, wanted, must_exist=not frontends.ask_one("ephemerals", wanted, 0)[0])
+        text = "This session is not connected to this server. Close it in the console of the "
+        raise ApiError("refused", text + "server that has its client, or wait until it expires.")
+    if all(reasons):
+        raise ApiError("refused", f"The session cannot be closed now: {reasons[0]}.")
+    deadline = time.monotonic() + CLOSED_WITHIN_S
+    while frontends.sessions([wanted]) or frontends.ask_one("ephemerals", wanted, 0)[0]:
+        if time.monotonic() > deadline:
+            raise ApiError("timeout", "The session has not ended yet. Look at it again.")
+        time.sleep(LOOK_EVERY_S)
+    return {"id": values.hexadecimal(wanted)}

@@ -1,0 +1,101 @@
+"""Znodes, zxids and data as the console's API shows them. Pure."""
+
+from __future__ import annotations
+
+import base64
+import sys
+import zlib
+from typing import Any, Final
+
+from zkd.jute.records import Stat
+from zkd.tree import ephemeral
+from zkd.tree import stat as stats
+from zkd.tree.settings import TreeSettings
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
+
+Json = dict[str, Any]
+
+KINDS: Final = {
+    ephemeral.VOID: "persistent",
+    ephemeral.NORMAL: "ephemeral",
+    ephemeral.CONTAINER: "container",
+    ephemeral.TTL: "ttl",
+}
+GZIP_MAGIC: Final = b"\x1f\x8b"
+ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
+ZLIB_HEADERS: Final = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")
+ZSTD_OPTIONS: Final[dict[int, int]] = {zstd.DecompressionParameter.window_log_max: 24}
+"""A frame that needs more than 16 MiB of memory is not decompressed."""
+
+
+def hexadecimal(number: int) -> str:
+    """A zxid or a session, signed or not, as 0x followed by its unsigned digits."""
+    return hex(number & (1 << 64) - 1)
+
+
+def kind_of(stat: bytes, settings: TreeSettings) -> str:
+    """A value of KINDS for a raw stat."""
+    return KINDS[ephemeral.kind(stats.owner(stat), settings)]
+
+
+def stat_fields(stat: Stat) -> Json:
+    """The fields of a stat as clients see it."""
+    return {
+        "czxid": hexadecimal(stat.czxid),
+        "mzxid": hexadecimal(stat.mzxid),
+        "pzxid": hexadecimal(stat.pzxid),
+        "ctime": stat.ctime,
+        "mtime": stat.mtime,
+        "version": stat.version,
+        "cversion": stat.cversion,
+        "aversion": stat.aversion,
+        "ephemeral_owner": hexadecimal(stat.ephemeralOwner) if stat.ephemeralOwner else None,
+        "data_length": stat.dataLength,
+        "num_children": stat.numChildren,
+    }
+
+
+def summary(stat: bytes, settings: TreeSettings, *, readable: bool) -> Json:
+    """What lists show of a znode beside its name: nothing if the caller may not read it."""
+    return {
+        "children": stats.num_children(stat) if readable else None,
+        "data_length": stats.data_length(stat) if readable else None,
+        "kind": kind_of(stat, settings) if readable else None,
+        "readable": readable,
+    }
+
+
+def data_fields(data: bytes | None, limit: int) -> Json:
+    """The fields `data`, `truncated` and `decompressed`, with at most `limit` bytes in each."""
+    if data is None:
+        return {"data": None, "truncated": False, "decompressed": None}
+    return _cut(data, limit) | {"decompressed": _decompressed(data, limit)}
+
+
+def _cut(data: bytes, limit: int) -> Json:
+    return {"data": base64.b64encode(data[:limit]).decode(), "truncated": len(data) > limit}
+
+
+def _decompressed(data: bytes, limit: int) -> Json | None:
+    """The beginning of the content of compressed data; None for other data and damaged ones."""
+    decompressor: Any
+    if data.startswith(ZSTD_MAGIC):
+        name, decompressor = "zstd", zstd.ZstdDecompressor(options=ZSTD_OPTIONS)
+    elif data.startswith(GZIP_MAGIC):
+        name, decompressor = "gzip", zlib.decompressobj(zlib.MAX_WBITS | 16)
+    elif data.startswith(ZLIB_HEADERS):
+        name, decompressor = "zlib", zlib.decompressobj()
+    else:
+        return None
+    try:
+        content = decompressor.decompress(data, limit + 1)
+    except (zlib.error, zstd.ZstdError):
+        return None
+    if not decompressor.eof and len(content) <= limit:
+        return None
+    is_cut = len(content) > limit or bool(decompressor.unused_data)
+    return {"format": name} | _cut(content, limit) | {"truncated": is_cut}
