@@ -1,0 +1,19 @@
+# Sends zkd's JSON log to OpenSearch, one index a day: docs/logs.md.
+# For Filebeat OSS 7.12.1, the last version that OpenSearch supports. It needs OpenSearch 1 or 2 with
+# compatibility.override_main_response_version: true. Written from their manuals, and not tried.
+
+filebeat.inputs:
+  - type: log
+    paths: [/var/log/zkd/*.log]
+
+# Under zkd, because event, process, client and error mean something else to Filebeat.
+processors:
+  - decode_json_fields: {fields: [message], target: zkd}
+  - timestamp: {field: zkd.time, layouts: ["2006-01-02T15:04:05.999Z"]}
+
+setup.ilm.enabled: false
+setup.template.enabled: false
+
+output.elasticsearch:
+  hosts: ["http://localhost:9200"]
+  index: "zkd-%{+yyyy.MM.dd}"
