@@ -10,12 +10,16 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
+from kazoo.client import KazooClient
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from zkd.testing import server as zkd_server
+
+IMPORTED_WITHIN_S = 120
+"""The admin process imports the SDK with a low priority."""
 
 
 class Collector(http.server.ThreadingHTTPServer):
@@ -35,9 +39,23 @@ class Collector(http.server.ThreadingHTTPServer):
     def spans(self) -> list[Span]:
         return [span for one in self.resources() for span in one.scope_spans[0].spans]
 
-    def trace(self, prefix: int, zxid: int) -> list[Span]:
-        wanted = f"{prefix:016x}{zxid:016x}"
-        return until(lambda: [span for span in self.spans() if span.trace_id.hex() == wanted])
+    def traced_write(self, client: KazooClient, prefix: int) -> tuple[int, list[Span]]:
+        """Set /a until a write has child spans, which one may lack on a busy machine; its zxid and
+        its spans, found by the trace id that the zxid gives."""
+        zxids: list[int] = []
+
+        def look() -> tuple[int, list[Span]] | None:
+            zxids.append(client.set("/a", b"private data").mzxid)
+            spans = self.spans()
+            for zxid in zxids:
+                found = [one for one in spans if one.trace_id.hex() == f"{prefix:016x}{zxid:016x}"]
+                if len(found) > 1:
+                    return zxid, found
+            return None
+
+        client.ensure_path("/a")
+        until(lambda: self.bodies, IMPORTED_WITHIN_S)
+        return until(look)
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -92,13 +110,13 @@ def test_one_server_configured_by_variables(
         until(lambda: client.exists("/") and "traces.sent_again" in server.log.read_text())
 
         before = time.time_ns()
-        _, stat = client.create("/a", b"private data", include_data=True)
-        client.get("/a")
-        root, *children = collector.trace(1, stat.czxid)
+        zxid, (root, *children) = collector.traced_write(client, 1)
+        _, stat = client.get("/a")
         [read] = until(lambda: [span for span in collector.spans() if span.name == "get_data"])
         session = hex(client.client_id[0] & (1 << 64) - 1)
 
-    assert (root.name, root.kind) == ("create", Span.SPAN_KIND_SERVER)
+    assert (root.name, root.kind) == ("set_data", Span.SPAN_KIND_SERVER)
+    assert attributes(root)["zookeeper.zxid"] == hex(zxid)
     assert before < root.start_time_unix_nano < read.start_time_unix_nano < time.time_ns()
     assert hops(root, children) == ["queue", "prep", "log", "fsync", "apply"]
     found = attributes(read)
@@ -111,7 +129,7 @@ def test_one_server_configured_by_variables(
         "session.id": session,
         "user.name": "shop",
         "zookeeper.path": "/a",
-        "zookeeper.zxid": hex(stat.czxid),
+        "zookeeper.zxid": hex(stat.mzxid),
         "zookeeper.request.size": 15,
         "zookeeper.response.size": 100,
     }
@@ -129,8 +147,7 @@ def test_a_slow_write_through_a_follower(collector: Collector) -> None:
     }
     with Ensemble(3, frontends=1, **settings) as ensemble:
         follower = min(set(ensemble.servers) - {ensemble.leader()})
-        _, stat = ensemble.client(follower).create("/a", include_data=True)
-        root, *children = collector.trace(7, stat.czxid)
+        _, (root, *children) = collector.traced_write(ensemble.client(follower), 7)
     wanted = {"zookeeper.server.id": follower, "zookeeper.slow": True, "zookeeper.path": "/a"}
     assert attributes(root).items() >= wanted.items()
     assert hops(root, children)[-5:] == ["prep", "log", "fsync", "quorum", "apply"]

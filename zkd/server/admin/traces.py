@@ -32,6 +32,8 @@ QUEUED_MAX: Final = 5000
 BATCH_MAX: Final = 250
 """The most requests in one call of the exporter."""
 EXPORT_EVERY_S: Final = 1.0
+IMPORT_LIMIT_S: Final = 300.0
+"""Traces are often switched on under overload, when the admin process gets little CPU time."""
 
 Ask = Callable[[What, Sequence[str], Callable[[Question], None]], None]
 
@@ -88,7 +90,7 @@ class TraceRunner:
 
     def _run(self) -> None:
         config = {**self._config.raw, "trace.exporter": self._config.trace_exporter}
-        plugins = loader.load(config, "traces")
+        plugins = loader.load(config, "traces", limit_s=IMPORT_LIMIT_S)
         plugins.faults.feed(self._faults.add)
         exporters = [loaded.item for loaded in plugins.tracers]
         is_last = False
