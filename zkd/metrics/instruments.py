@@ -65,7 +65,7 @@ class Summary:
         self.total = 0
         self.min = _HIGH
         self.max = _LOW
-        self._sample: list[int] = []
+        self._sample = array("q")
 
     def add(self, value: int) -> None:
         """One data point."""
@@ -140,7 +140,7 @@ class Summary:
     def dump(self) -> tuple[Any, ...] | None:
         if not self.count:
             return None
-        sample = (self.count, array("q", self._sample).tobytes())
+        sample = (self.count, self._sample.tobytes())
         return (self.count, self.total, self.min, self.max, (sample,))
 
 

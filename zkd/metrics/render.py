@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import re
 from array import array
+from bisect import bisect_left
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import ROUND_HALF_UP, Decimal
-from itertools import accumulate
+from itertools import accumulate, chain
 from math import floor, inf
 from typing import Any, Final
 
@@ -141,19 +143,19 @@ def quantiles(samples: Sequence[tuple[int, bytes]], wanted: Sequence[float]) -> 
     One sample, or only complete ones: as Apache ZooKeeper's `UniformSnapshot` interpolates.
     Otherwise each value weighs what its sample stands for.
     """
-    parts: list[tuple[int, list[int]]] = []
-    for count, data in samples:
-        values = array("q")
-        values.frombytes(data)
-        if values:
-            parts.append((count, values.tolist()))
+    parts = [(count, array("q", data)) for count, data in samples if data]
     if not parts:
         return [0.0] * len(wanted)
     if len(parts) == 1 or all(count == len(values) for count, values in parts):
-        ordered = sorted(value for _, values in parts for value in values)
+        ordered = sorted(chain.from_iterable(values for _, values in parts))
         return [_interpolated(ordered, q) for q in wanted]
-    pairs = sorted((value, count / len(values)) for count, values in parts for value in values)
-    return [_weighted(pairs, q) for q in wanted]
+    weights: dict[int, float] = {}
+    for count, values in parts:  # a sample of thousands has few different values
+        for value, times in Counter(values).items():
+            weights[value] = weights.get(value, 0.0) + times * count / len(values)
+    ordered = sorted(weights)
+    sums = list(accumulate(weights[value] for value in ordered))
+    return [float(ordered[bisect_left(sums, q * sums[-1])]) for q in wanted]
 
 
 def _interpolated(ordered: Sequence[int], q: float) -> float:
@@ -166,15 +168,6 @@ def _interpolated(ordered: Sequence[int], q: float) -> float:
         return float(ordered[-1])
     low, high = ordered[index - 1], ordered[index]
     return low + (position - index) * (high - low)
-
-
-def _weighted(pairs: Sequence[tuple[int, float]], q: float) -> float:
-    sums = list(accumulate(weight for _, weight in pairs))
-    goal = q * sums[-1]
-    for (value, _), reached in zip(pairs, sums, strict=True):
-        if reached >= goal:
-            return float(value)
-    return float(pairs[-1][0])
 
 
 def java_number(value: Number) -> str:

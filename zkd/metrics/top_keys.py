@@ -34,6 +34,10 @@ class TopKeys:
         self._counts: Counter[str] = Counter()
         self._slots: deque[dict[str, int]] = deque(maxlen=config.path_stats_slot_capacity)
         """Those that are over."""
+        self._past: Counter[str] = Counter()
+        """The sums of the slots that are over, and"""
+        self._past_top: list[str] = []
+        """the busiest keys of these."""
         self._ends = 0.0
         self._seconds: deque[tuple[int, Counter[str]]] = deque(maxlen=RECENT_S + 1)
         """The counts of the last seconds in which anything was counted."""
@@ -59,6 +63,10 @@ class TopKeys:
             self._counts = Counter()
             silent = int((now - self._ends) / self._slot_s)
             self._slots.extend({} for _ in range(min(silent, self._slots.maxlen or 0)))
+            self._past = Counter()
+            for slot in self._slots:
+                self._past.update(slot)
+            self._past_top = [key for key, _ in self._past.most_common(self._shown)]
         self._ends = now + self._slot_s
 
     def top(self, now: float) -> dict[str, int]:
@@ -66,8 +74,7 @@ class TopKeys:
         if self._ends and now >= self._ends:
             self._next_slot(now)
         total = Counter(self._counts)
-        for slot in self._slots:
-            total.update(slot)
+        total.update({key: self._past[key] for key in (*total, *self._past_top)})
         return dict(total.most_common(self._shown))
 
     def rates(self, now: float) -> dict[str, float]:

@@ -311,7 +311,7 @@ class Admin:
 
         For any thread but the main one. Raises TimeoutError if the main loop does not go round.
         """
-        answers = self.questions.wait({"parts": ["metrics"]})
+        answers = self.questions.wait({"parts": ["metrics", "scrape"]})
         if answers.missing:
             self.log.warning("metrics.missing", processes=answers.missing)
         dumps = self.sums.complete(answers.by_name)

@@ -48,6 +48,8 @@ LEFT_MAX: Final = 10_000
 LATENCIES_MAX: Final = 500
 """How many latencies of one kind of write are counted one by one between two ticks."""
 USERS_MAX: Final = 1000
+MANY_WATCHES: Final = 1000
+WATCHED_KEPT_S: Final = 10.0
 RANKS: Final = {"ip": 0, "digest": 1}
 """How little an identity of these schemes says of a client; those of others were proved."""
 CLAIMING: Final = frozenset("=,@/")
@@ -151,9 +153,10 @@ class RequestMetrics:
         registry.gauge_set(
             "zkd_top_session_requests_rate", lambda: self.sessions.rates(time.monotonic())
         )
+        self._watched: tuple[float, dict[str, int]] = (0.0, {})
+        """Until when the list of the most watched paths is used, and that list."""
         registry.gauge_set(
-            "zkd_top_path_watches",
-            lambda: replica.watches.busiest(config.path_stats_top_path_max),
+            "zkd_top_path_watches", lambda: self._most_watched(config.path_stats_top_path_max)
         )
         self._sizes = registry.sizes("client_response_size")
         self._busiest = TopKeysLog(config, log, reads=self.paths)
@@ -210,6 +213,15 @@ class RequestMetrics:
             return 0, 0, 0, 0
         count, total = sum(one.count for one in fed), sum(one.total for one in fed)
         return count, total, min(one.min for one in fed), max(one.max for one in fed)
+
+    def _most_watched(self, most: int) -> dict[str, int]:
+        """The most watched paths. Finding them among many takes milliseconds, so it is done only
+        once in WATCHED_KEPT_S then."""
+        now, watches = time.monotonic(), self._replica.watches
+        is_many = watches.count > MANY_WATCHES
+        if not is_many or now >= self._watched[0]:
+            self._watched = now + WATCHED_KEPT_S * is_many, watches.busiest(most)
+        return self._watched[1]
 
     def word_received(self) -> None:
         """A four-letter word counts as a packet, and as no client's request."""

@@ -48,6 +48,8 @@ def statistics(shared: Shared, what: dict[str, Any]) -> dict[str, Any]:
     wanted = what.get("parts", ())
     if "sample" in wanted:
         return _sample(shared)
+    if "scrape" in wanted:  # the other values cost time for each connection
+        return {"name": shared.child.name, "pid": os.getpid(), "metrics": _metrics(shared)}
     reset = what.get("reset")
     if reset == "connections":
         for client in shared.clients.connections.values():

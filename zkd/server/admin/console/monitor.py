@@ -35,7 +35,6 @@ class Monitor:
         self._before: tuple[float, series.ByProcess] | None = None
         self._series = Cached(self._take_sample)
         self._metrics = Cached(self._gather_metrics)
-        self._state = Cached(self._gather_state)
         self._ending = threading.Event()
 
     def start(self) -> None:
@@ -48,7 +47,7 @@ class Monitor:
 
     def samples(self) -> list[dict[str, Any]]:
         """The samples of the last KEPT_S seconds, the oldest first."""
-        return self._series.get(WATCHED_EVERY_S)
+        return self._series.get(WATCHED_EVERY_S)[0]
 
     def metrics(self) -> Dump:
         """The metrics of the whole server, at most METRICS_EVERY_S old."""
@@ -57,7 +56,7 @@ class Monitor:
     def state(self) -> Gathered:
         """The answers of peer and storage, less than a second old. Those of the front-ends have
         only the part "sample"."""
-        return self._state.get(WATCHED_EVERY_S)
+        return self._series.get(WATCHED_EVERY_S)[1]
 
     def _run(self) -> None:
         pause_s = 1.0
@@ -67,16 +66,12 @@ class Monitor:
                 with contextlib.suppress(TimeoutError):
                     self._series.get(UNWATCHED_EVERY_S / 2)
 
-    def _gather_state(self) -> Gathered:
-        answers = self._site.questions.wait({"parts": ["sample", "ensemble"]})
-        return Gathered.of(answers.by_name, self._site.config.frontends)
-
     def _gather_metrics(self) -> Dump:
-        answers = self._site.questions.wait({"parts": ["metrics"]})
+        answers = self._site.questions.wait({"parts": ["metrics", "scrape"]})
         return merge(answer.get("metrics", {}) for answer in answers.by_name.values())
 
-    def _take_sample(self) -> list[dict[str, Any]]:
-        answers = self._site.questions.wait({"parts": ["sample"]}).by_name
+    def _take_sample(self) -> tuple[list[dict[str, Any]], Gathered]:
+        answers = self._site.questions.wait({"parts": ["sample", "ensemble"]}).by_name
         now, time_ms = time.monotonic(), int(time.time() * 1000)
         if self._before is not None:
             sample = series.sample(self._before[1], answers, now - self._before[0])
@@ -85,7 +80,7 @@ class Monitor:
         self._before = now, answers
         while self._samples and self._samples[0]["time_ms"] < time_ms - KEPT_S * 1000:
             self._samples.popleft()
-        return list(self._samples)
+        return list(self._samples), Gathered.of(answers, self._site.config.frontends)
 
 
 def _resident_bytes(pids: Iterable[int]) -> int:

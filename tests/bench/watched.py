@@ -1,0 +1,113 @@
+"""What an open console and a scrape each second cost: one server, with and without them in turn.
+
+    python -m tests.bench.watched --rounds 9
+
+The watcher asks each second for the console's overview, series, top lists, sessions and slow
+requests, which is more than any one page of the console does, and for all metrics. It runs on the
+same machine, but does not parse the answers. `--watches` adds a client with that many watches.
+"""
+
+from __future__ import annotations
+
+import http.client
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, nullcontext
+
+import click
+from kazoo.client import KazooClient
+
+from tests.bench import compare, servers
+from tests.bench.generator import BenchError, Timing, build, parse_case, run
+from tests.harness.ports import free_port
+
+CASES = ("get@64x1", "get@8x100", "set@64x1", "set@8x100")
+ROUTES = ("overview", "series?since_ms={since_ms}", "top", "sessions", "slow")
+
+
+def get(port: int, path: str) -> None:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=10)) as connection:
+        connection.request("GET", path)
+        answer = connection.getresponse()
+        body = answer.read()
+    if answer.status != 200:
+        raise BenchError(f"{path}: {answer.status} {body[:200]!r}")
+
+
+@contextmanager
+def watching(admin_port: int, metrics_port: int) -> Iterator[None]:
+    """Poll and scrape each second until the context ends. Raises BenchError for a bad answer."""
+    ended = threading.Event()
+
+    def poll() -> None:
+        due = time.monotonic()
+        while not ended.wait(max(0.0, due - time.monotonic())):
+            due += 1
+            get(metrics_port, "/metrics")
+            for route in ROUTES:
+                get(admin_port, "/api/v1/" + route.format(since_ms=int(time.time() - 2) * 1000))
+
+    with ThreadPoolExecutor(1) as thread:
+        work = thread.submit(poll)
+        try:
+            yield
+        finally:
+            ended.set()
+        work.result()
+
+
+@contextmanager
+def idle_watches(hosts: str, count: int) -> Iterator[None]:
+    """A client that watches `count` missing znodes."""
+    client = KazooClient(hosts, timeout=30)
+    client.start()
+    try:
+        for asked in [client.exists_async(f"/idle-{n}", watch=print) for n in range(count)]:
+            asked.get()
+        yield
+    finally:
+        client.stop()
+        client.close()
+
+
+@click.command(help=__doc__.split("\n\n", 1)[0])
+@click.option("--case", "cases", multiple=True, metavar="WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]]")
+@click.option("--rounds", default=7, show_default=True)
+@click.option("--seconds", default=4.0, show_default=True)
+@click.option("--warmup", default=1.0, show_default=True)
+@click.option("--watches", default=10_000, show_default=True)
+def main(cases: tuple[str, ...], rounds: int, seconds: float, warmup: float, watches: int) -> None:
+    build()
+    began, timing = time.time(), Timing(seconds, warmup)
+    ports = free_port(), free_port()
+    settings = {
+        "admin.enableServer": "true",
+        "admin.serverPort": str(ports[0]),
+        "metricsProvider.className": "prometheus",
+        "metricsProvider.httpHost": "127.0.0.1",
+        "metricsProvider.httpPort": str(ports[1]),
+    }
+    rows = []
+    with (
+        servers.running("zkd", servers.zkd_command(), settings) as server,
+        idle_watches(server.servers, watches),
+    ):
+        for case in map(parse_case, cases or CASES):
+            row = compare.Row(case, {"alone": [], "watched": []})
+            for number in range(rounds):
+                for name in ("alone", "watched")[:: -1 if number % 2 else 1]:
+                    with watching(*ports) if name == "watched" else nullcontext():
+                        result = run(server.servers, case, timing, pids=server.pids)
+                    row.runs[name].append(result)
+                    click.echo(f"{case!s:26} {name:8} {result.ops_per_s:10.0f} ops/s", err=True)
+            rows.append(row)
+    click.echo(compare.table(rows, "alone", "watched") + "\n")
+    click.echo(compare.footer(timing, rounds, began))
+    sys.exit(1 if any(row.bad for row in rows) else 0)
+
+
+if __name__ == "__main__":
+    main()
