@@ -171,7 +171,7 @@ class AdminSettings:
         MS,
         8 * 3_600_000,
         "How long a sign-in to the console lasts.",
-        minimum=1000,
+        minimum=1,
         reloadable=True,
     )
     metrics_provider: str = setting(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import time
 from typing import Any, Final
 
@@ -184,7 +185,7 @@ class ApiHandler(ConsoleHandler):
         lasts_ms = self.site.config.console_login_timeout
         self._expires_ms = int(time.time() * 1000) + lasts_ms
         login = Login(self.caller, self._expires_ms, self._origin, scheme in BY_CONNECTION)
-        self._replace_cookie(self._console.tokens.add(login), lasts_ms // 1000)
+        self._replace_cookie(self._console.tokens.add(login), math.ceil(lasts_ms / 1000))
         self._report(LOGIN.name, 200)
 
     def _sign_out(self) -> None:
