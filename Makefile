@@ -84,7 +84,8 @@ apache-folders: $(VENV)/.dev $(VENV)/.compiled system
 # Ensembles of zkd and Apache ZooKeeper in every role, every way back, over broken networks.
 ensembles: $(VENV)/.dev $(VENV)/.compiled system
 	$(BIN)/python -m pytest -m 'slow or not slow' tests/ensembles \
-	    tests/integration/test_ensemble_apache.py tests/integration/test_tenants.py
+	    tests/integration/test_ensemble_apache.py tests/integration/test_tenants.py \
+	    tests/integration/test_diagnosis.py
 
 # Every command of docs/runbooks, typed on servers in the state that the page is about.
 runbooks: $(VENV)/.dev $(VENV)/.compiled system

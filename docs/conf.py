@@ -28,7 +28,7 @@ RUN = [
     "security",
     "tls",
 ]
-RUN += ["sasl", "performance", "recovery"]
+RUN += ["sasl", "performance", "diagnosis", "recovery"]
 
 project = "zkd"
 html_title = "zkd"

@@ -36,6 +36,11 @@ TABLE = {
     ),
     "config": Entry("zkd.cli.config", "config", "Check and explain a configuration file."),
     "status": Entry("zkd.cli.status", "status", "Show the state of running servers."),
+    "top": Entry("zkd.cli.diagnosis.top", "top", "Show a live view of a server."),
+    "timeline": Entry(
+        "zkd.cli.diagnosis.timeline", "timeline", "Show elections, crashes, expiries and stalls."
+    ),
+    "locks": Entry("zkd.cli.diagnosis.locks", "locks", "Show who holds a lock and who waits."),
     "shell": Entry("zkd.cli.shell", "shell", "Read and change znodes, like zkCli."),
     "subtree": Entry(
         "zkd.cli.subtree.transfer", "subtree", "Save a subtree in a file, and create it from one."

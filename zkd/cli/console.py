@@ -84,6 +84,17 @@ def ask_at(folder: Path, kinds: tuple[str, ...], what: dict[str, Any]) -> dict[s
     return answers
 
 
+def answers_at(
+    folder: Path, what: dict[str, Any], within_s: float
+) -> tuple[dict[str, dict[str, Any]], list[str]]:
+    """The answers of all processes that answer in time, by name, and the names of the others."""
+    lives = living(folder)
+    if not lives:
+        raise _not_running(folder)
+    answers = _ask(folder, lives, what, within_s)
+    return answers, sorted({*lives, "peer", "storage", "admin"} - answers.keys())
+
+
 def _ask(
     folder: Path, lives: dict[str, int], what: dict[str, Any], within_s: float = 5.0
 ) -> dict[str, dict[str, Any]]:

@@ -14,6 +14,7 @@ import click
 
 from zkd import config as configuration
 from zkd.cli.addresses import address_of, config_in
+from zkd.cli.diagnosis.bundle import bundle
 from zkd.cli.files import require_folders, server_of, which_server
 from zkd.cli.server_status import ask, tls_context
 from zkd.config import exposures
@@ -86,9 +87,25 @@ def newest_common(found: list[Digests]) -> int | None:
     return max(known, default=None)
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+class Doctor(click.Group):
+    """A group in which the option `--bundle` means the subcommand `bundle`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Replace `--bundle` and `--bundle=FILE` before click reads the arguments."""
+        options = [one for one in args if one.partition("=")[0] == "--bundle"]
+        if options and args[0] not in self.commands:
+            files = filter(None, (one.partition("=")[2] for one in options))
+            args = ["bundle", *files, *(one for one in args if one not in options)]
+        return super().parse_args(ctx, args)
+
+
+@click.group(cls=Doctor, context_settings={"help_option_names": ["-h", "--help"]})
+@click.option("--bundle", is_flag=True, expose_value=False, help="The same as the command bundle.")
 def doctor() -> None:
     """Look for faults of running servers."""
+
+
+doctor.add_command(bundle)
 
 
 @doctor.command()

@@ -107,6 +107,13 @@ def requests(
         _print(rows)
 
 
+def rows_of(answers: Mapping[str, Mapping[str, Any]]) -> list[RequestRow]:
+    """The requests in the answers of front-ends, with the results of writes, the oldest first."""
+    found = [_found(seen) for answer in answers.values() for seen in answer["requests"]]
+    found = _with_log(found, next(iter(answers.values()), {}), None, None, len(found))
+    return [one.row for one in sorted(found, key=lambda one: one.at)]
+
+
 def _found(seen: tuple[Any, ...]) -> SortedRow:
     """The row of a request in a front-end's answer (frontend/request_metrics.py)."""
     at, address, port, session, op, path, size, together, ms, *more = seen

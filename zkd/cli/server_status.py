@@ -48,6 +48,8 @@ class ServerStatus:
     processes: dict[str, dict[str, float]] = field(default_factory=dict)
     certain: bool = True
     """Whether `error` is known, and not only what the server's silence may mean."""
+    mntr: str = ""
+    """The whole answer to `mntr`, if the server allows that word."""
 
     @property
     def usable(self) -> bool:
@@ -121,6 +123,7 @@ def inquire(server: str, timeout_s: float, tls: ssl.SSLContext | None = None) ->
     if srvr:
         status.facts |= parse_srvr(srvr)
     if _REFUSED not in mntr:
+        status.mntr = mntr
         facts, status.processes = parse_mntr(mntr)
         status.facts |= facts
     if _REFUSED not in conf:

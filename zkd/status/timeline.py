@@ -129,8 +129,13 @@ def read_events(data_dir: Path, since_ms: int = 0, until_ms: int | None = None) 
     return parse_events(content, since_ms, until_ms)
 
 
-def parse_events(content: bytes, since_ms: int = 0, until_ms: int | None = None) -> list[Event]:
-    """The events in the bytes of a timeline file, the oldest first. Damaged lines are skipped."""
+def parse_events(
+    content: bytes, since_ms: int = 0, until_ms: int | None = None, *, joined: bool = True
+) -> list[Event]:
+    """The events in the bytes of a timeline file, the oldest first. Damaged lines are skipped.
+
+    Without `joined`, a storm stays as it was written: up to two events for each second.
+    """
     entries = _mark_unclean_starts(filter(None, map(_entry, content.splitlines())))
     wanted = [
         one
@@ -138,7 +143,7 @@ def parse_events(content: bytes, since_ms: int = 0, until_ms: int | None = None)
         if one.until_ms >= since_ms and (until_ms is None or one.time_ms <= until_ms)
     ]
     wanted.sort(key=lambda one: one.time_ms)
-    return [replace(one, text=_text(one)) for one in _join_storms(wanted)]
+    return [replace(one, text=_text(one)) for one in (_join_storms(wanted) if joined else wanted)]
 
 
 def _entry(line: bytes) -> Event | None:

@@ -83,6 +83,18 @@ def look_again(ensemble: Ensemble, access: Access) -> Ensemble:
     return replace(ensemble, members=members)
 
 
+def asked_again(ensemble: Ensemble, access: Access) -> Ensemble:
+    """The state of the same members at the same addresses. It opens no session."""
+    statuses = _Asking(access).all([one.status.server for one in ensemble.members])
+    members = [
+        Member(one.line, status if one.line is None else _checked(one.line, status))
+        for one, status in zip(ensemble.members, statuses, strict=True)
+    ]
+    found = replace(ensemble, members=members)
+    _compare_with_leader(found, access)
+    return found
+
+
 def asked_alone(line: ServerLine, ensemble: Ensemble, access: Access) -> Member:
     """A server that may not be a member yet, compared with the leader."""
     port = address_of(ensemble.members[0].status.server)[1]

@@ -330,6 +330,7 @@ class Admin:
     def statistics(self, what: What) -> dict[str, Any]:
         """What this process answers to a QUERY."""
         answer: dict[str, Any] = {"name": self.child.name, "pid": os.getpid()}
+        answer["data_dir"] = str(self.config.data_dir.absolute())
         if "metrics" in what.get("parts", ()):
             answer["metrics"] = self.metrics.dump()
         return answer

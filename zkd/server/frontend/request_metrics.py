@@ -361,6 +361,16 @@ class RequestMetrics:
         here = {one: living[one].address[:2] for one in sessions if one in living}
         return {one: self.left[one] for one in sessions if one in self.left} | here
 
+    def owners(self, sessions: list[int]) -> dict[int, tuple[str, str]]:
+        """Session -> address and user, of those that are connected here. The user is empty for a
+        client that has not logged in."""
+        living = self._clients.sessions
+        users = {one: self._user(living[one]) for one in sessions if one in living}
+        return {
+            one: (living[one].peer, "" if user == living[one].address[0] else user)
+            for one, user in users.items()
+        }
+
     def _user(self, client: Client) -> str:
         """Whose requests a connection's are: see `user_of`."""
         identities = client.identities

@@ -97,6 +97,8 @@ def statistics(shared: Shared, what: dict[str, Any]) -> dict[str, Any]:
         answer["log_dir"] = str(shared.config.data_log_dir.absolute())
     if "clients" in what:
         answer["clients"] = shared.request_metrics.clients(what["clients"])
+    if "owners" in what:
+        answer["owners"] = shared.request_metrics.owners(what["owners"])
     if "metrics" in wanted:
         answer["metrics"] = _metrics(shared)
     return answer

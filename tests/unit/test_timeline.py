@@ -1,0 +1,103 @@
+"""The timeline from the events of the log to its file and back, without processes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from zkd.cli.diagnosis.timeline import as_markdown, merged
+from zkd.logs import timeline_file
+from zkd.logs.timeline_feed import KINDS, Feed
+from zkd.logs.timeline_file import FILE_NAME, Queue, Writer
+from zkd.status import timeline
+from zkd.status.timeline import parse_events, read_events
+
+INFO = 20
+
+
+def lines_of(*events: tuple[int, str, dict[str, object]]) -> list[bytes]:
+    lines: list[bytes] = []
+    feed = Feed(lines.append, "server 1", "peer")
+    for time_ms, name, fields in events:
+        feed.see(time_ms, INFO, name, fields)
+    feed.tick(None)
+    return lines
+
+
+def test_every_event_has_a_sentence() -> None:
+    assert timeline._TEXTS.keys() == KINDS.keys()
+
+
+def test_an_election_has_its_cause_leader_epoch_and_duration() -> None:
+    lines = lines_of(
+        (0, "member.begins", {}),
+        (10, "member.role", {"role": "leading", "leader": 1}),
+        (20, "member.serving", {"role": "leading", "epoch": 1}),
+        (5000, "quorum.warning", {"what": "LEADING no more: no quorum"}),
+        (5100, "member.role", {"role": "following", "leader": 2}),
+        (5200, "quorum.warning", {"what": "FOLLOWING no more: refused"}),
+        (5300, "member.role", {"role": "following", "leader": 3}),
+        (5400, "member.serving", {"role": "following", "epoch": 2}),
+    )
+    assert [one.text for one in parse_events(b"".join(lines), 1000, 6000)] == [
+        "stopped leading: no quorum",
+        "following in epoch 2, leader is server 3, after 400 ms without service (cause: no quorum)",
+    ]
+
+
+def test_a_storm_is_one_counted_event() -> None:
+    storm = [(n, "session.expired", {"session": hex(n)}) for n in range(10_000)]
+    lines = lines_of(*storm, (60_000, "session.expired", {"session": "0xa"}))
+    assert len(lines) == 21
+    first, later = parse_events(b"".join(lines))
+    assert first.text == "10000 sessions expired within 10.0 s, the first was 0x0"
+    assert later.text == "session 0xa expired"
+    assert merged([parse_events(b"".join(lines[:4])), [first, later]]) == [first, later]
+
+
+def test_a_storm_names_its_slowest_event() -> None:
+    lines = lines_of(*((n, "log.slow_commit", {"ms": ms}) for n, ms in enumerate((2, 3, 9, 4))))
+    assert [(one.count, one.fields["ms"]) for one in parse_events(b"".join(lines))] == [(4, 9)]
+
+
+def test_a_flood_does_not_push_out_elections(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(timeline_file, "FILE_BYTES_MAX", 20_000)
+    writer = Writer(tmp_path, sync=False, started=True)
+    writer.add(lines_of((1, "member.serving", {"role": "leading", "epoch": 1})))
+    for n in range(1, 1000):
+        writer.add(lines_of((n * 10_000, "loop.stalled", {"ms": n})))
+        assert (tmp_path / FILE_NAME).stat().st_size <= 20_000
+    events = read_events(tmp_path)
+    assert (events[0].kind, events[-1].fields["ms"]) == ("election", 999)
+    assert [path.name for path in tmp_path.iterdir()] == [FILE_NAME]
+
+
+def test_entries_wait_for_the_start_and_for_the_folder(tmp_path: Path) -> None:
+    Writer(tmp_path, sync=False, started=False).add(lines_of((1, "process.refused", {})))
+    assert read_events(tmp_path) == []
+    folder = tmp_path / "absent"
+    writer = Writer(folder, sync=False, started=False)
+    writer.add(lines_of((1, "server.ready", {"port": 1})))
+    folder.mkdir()
+    (folder / FILE_NAME).write_bytes(b'[1]\n\xff\n{"time_ms":1e999}\n{"time_ms":5,"ev')
+    writer.add(lines_of((2, "server.ready", {"port": 1})))
+    assert ["without a stop" in one.text for one in read_events(folder)] == [False, True]
+
+
+def test_a_full_queue_loses_entries_and_does_not_wait() -> None:
+    queue = Queue()
+    for _ in range(5000):
+        queue.put(b"x" * 1000)
+    assert 0 < len(queue.take()) < 5000
+    queue.close()
+
+
+def test_names_of_clients_stay_text() -> None:
+    fields = {"op": "SETD", "path": "/a|<b>\x1b[2J\n{ms}", "client": "c", "ms": 5, "password": "x"}
+    (event,) = parse_events(b"".join(lines_of((1, "request.slow", fields))))
+    assert event.text == r"SETD /a|<b>\x1b[2J\n{ms} from c took 5 ms"
+    assert event.fields["password"] == "***"
+    assert r"/a\|\<b\>" in as_markdown([event])

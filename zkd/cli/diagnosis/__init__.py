@@ -1,0 +1,1 @@
+"""The commands that show what a server does and did: top, locks, timeline, doctor bundle."""

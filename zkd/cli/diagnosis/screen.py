@@ -1,0 +1,202 @@
+"""The screen of `zkd top`: figures as lines of text that fit a terminal of a given size. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import zip_longest
+from typing import Final
+
+from rich.cells import cell_len
+from rich.text import Text
+
+from zkd.cli.diagnosis.figures import Figures, Timing
+from zkd.cli.status_table import duration, size
+from zkd.cli.tables import plain
+from zkd.logs.format import stamp
+from zkd.status.timeline import Event
+from zkd.status.top import Row, TopLists
+
+PROBLEMS_MAX: Final = 3
+GAP: Final = 3
+THREE_COLUMNS_FROM: Final = 150
+SEVERITY_STYLES: Final = {"info": "", "warning": "yellow", "error": "bold red"}
+NOT_LOCAL: Final = (
+    "Percentiles, top lists and events need a zkd server on this machine,",
+    "and the rights of its user.",
+)
+
+Pairs = list[tuple[str, str]]
+"""The rows of a list: a name, and a figure at its right."""
+
+
+def screen(figures: Figures, width: int, height: int, *, live: bool = False) -> Text:
+    """At most `height` lines of at most `width` columns. `live` adds the key that quits."""
+    lines = [_title(figures, width, live), *_problems(figures, width), *_members(figures)]
+    if figures.role or figures.top is not None:
+        lines += [Text(), *_rates(figures), Text()]
+    if figures.top is not None:
+        lines += _lists(figures, figures.top, width, height - len(lines), live)
+        lines += _events(figures.events, height - len(lines))
+    elif figures.role:
+        lines += [Text(line, "dim") for line in NOT_LOCAL]
+    for line in lines:
+        line.truncate(width, overflow="ellipsis")
+    return Text("\n", no_wrap=True, end="").join(lines[:height])
+
+
+def _title(figures: Figures, width: int, live: bool) -> Text:
+    role = figures.role or "not serving"
+    uptime = figures.values["uptime_ms"]
+    parts = [figures.server, f"{role} (server {figures.server_id})" if figures.server_id else role]
+    parts += [f"up {duration(uptime)}"] if uptime is not None else []
+    parts += [f"zxid {figures.zxid}"] if figures.zxid else []
+    right = f" {_clock(figures.time_ms)} UTC" + "  q quits" * live
+    while len(parts) > 2 and len("  ".join(parts) + right) > width:
+        parts.pop()
+    title = plain("  ".join(parts), "bold reverse")
+    title.truncate(max(1, width - len(right)), overflow="ellipsis", pad=True)
+    return title.append(right)
+
+
+def _problems(figures: Figures, width: int) -> list[Text]:
+    if not figures.problems:
+        return [Text("No problems", "green")]
+    lines = []
+    for problem in figures.problems[:PROBLEMS_MAX]:
+        line = Text.assemble(plain(f"! {problem.text}", "bold red"))
+        if line.cell_len + len(problem.page) + 2 <= width:
+            line.append(f"  {problem.page}", "dim")
+        lines.append(line)
+    if (more := len(figures.problems) - PROBLEMS_MAX) > 0:
+        lines.append(Text(f"! and {more} more: see zkd top --json", "bold red"))
+    return lines
+
+
+def _members(figures: Figures) -> list[Text]:
+    line = Text.assemble(("Members", "bold"))
+    for one in figures.members:
+        lag = f" (lag {one['lag']})" if one["lag"] else ""
+        style = "" if one["role"] else "bold red"
+        line.append("  ").append(plain(f"{one['id']} {one['role'] or 'not serving'}{lag}", style))
+    return [line] if figures.members else []
+
+
+def _rates(figures: Figures) -> list[Text]:
+    """Rates and latencies at the left, the sizes of the server at the right."""
+
+    def shown(name: str, form: Callable[[float], str] = _count) -> str:
+        value = figures.values[name]
+        return "-" if value is None else form(value)
+
+    def pair(*cells: tuple[str, str]) -> Text:
+        parts = [((f"  {name:<8}", "bold"), f"{value:>10}") for name, value in cells]
+        return Text.assemble(*(part for both in parts for part in both))
+
+    left = [
+        Text.assemble((f"{'':6}{'per s':>8}{'mean':>6}{'p50':>6}{'p95':>6}{'p99 ms':>8}", "bold")),
+        _timing("Reads", figures.reads),
+        _timing("Writes", figures.writes),
+        _timing("Fsyncs", figures.fsyncs),
+        Text.assemble(
+            ("Watch events", "bold"),
+            f"{shown('watch_events_per_second'):>7}/s",
+            ("  Packets", "bold"),
+            f"{shown('packets_per_second'):>8}/s",
+        ),
+    ]
+    right = [
+        pair(("Sessions", shown("sessions")), ("Znodes", shown("znodes"))),
+        pair(("Clients", shown("connections")), ("Data", shown("data_bytes", size))),
+        pair(("Watches", shown("watches")), ("Memory", shown("memory_bytes", size))),
+        pair(("Queued", shown("outstanding")), ("CPU", shown("cpu_percent", "{:.0f} %".format))),
+        pair(("Ephem.", shown("ephemerals")), ("Free", shown("disk_free_bytes", size))),
+    ]
+    return [one + other for one, other in zip(left, right, strict=True)]
+
+
+def _timing(name: str, timing: Timing) -> Text:
+    rate = "-" if timing.per_second is None else _count(timing.per_second)
+    mean, p50, p95, p99 = map(_ms, (timing.mean_ms, timing.p50_ms, timing.p95_ms, timing.p99_ms))
+    return Text.assemble((f"{name:<6}", "bold"), f"{rate:>8}{mean:>6}{p50:>6}{p95:>6}{p99:>8}")
+
+
+def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool) -> list[Text]:
+    """The six lists in two or three columns, in at most `room` lines.
+
+    With `steady`, short lists are padded, so that the others keep their places between screens.
+    """
+    sessions = [
+        (f"{name} {figures.clients.get(name, '').rpartition(':')[0]}", rate)
+        for name, rate in _busy(top.sessions)
+    ]
+    lists: list[tuple[str, str, Pairs]] = [
+        ("Paths read", "per s", _busy(top.reads)),
+        ("Paths written", "per s", _busy(top.writes)),
+        ("Sessions", "per s", sessions),
+        ("Users", "per s", _busy(top.users)),
+        ("Paths watched", "watches", [(row.name, _count(row.count)) for row in top.watches]),
+        ("Slow requests", "ms", list(map(_slow, figures.slow_requests))),
+    ]
+    columns = 3 if width >= THREE_COLUMNS_FROM else 2
+    bands = [lists[start : start + columns] for start in range(0, len(lists), columns)]
+    column_width = (width - GAP * (columns - 1)) // columns
+    room -= min(1 + len(figures.events), max(3, room // 4)) if figures.events else 0
+    spaced = room >= len(bands) * 6
+    rows = max(1, room // len(bands) - 1 - spaced)
+    lines = []
+    for band in bands:
+        blocks = [_block(title, unit, pairs[:rows], column_width) for title, unit, pairs in band]
+        for cells in zip_longest(*blocks, fillvalue=Text(" " * column_width)):
+            lines.append(Text(" " * GAP).join(cells))
+        lines += [Text()] * (rows + 1 + spaced - max(map(len, blocks)) if steady else spaced)
+    return lines
+
+
+def _busy(rows: Sequence[Row]) -> Pairs:
+    return [(row.name, _count(row.per_second)) for row in rows if row.per_second]
+
+
+def _slow(event: Event) -> tuple[str, str]:
+    fields = event.fields
+    times = f" ({event.count}x)" if event.count > 1 else ""
+    name = f"{_clock(event.time_ms)} {fields.get('op')} {fields.get('path')}{times}"
+    return name, _count(fields.get("ms", 0))
+
+
+def _block(title: str, unit: str, pairs: Pairs, width: int) -> list[Text]:
+    lines = [_row(title, unit, width, "bold underline")]
+    return lines + ([_row(*pair, width) for pair in pairs] or [_row("none", "", width, "dim")])
+
+
+def _row(name: str, figure: str, width: int, style: str = "") -> Text:
+    """A name that is too long loses its middle: paths differ at both ends."""
+    room = max(2, width - len(figure) - 1)
+    text = plain(name).plain
+    if cell_len(text) > room:
+        head, tail = text[: room // 2], text[-((room - 1) // 2) :]
+        text = f"{head}…{tail}"
+    row = Text(text)
+    row.truncate(room, overflow="ellipsis", pad=True)
+    return Text.assemble((f"{row.plain} {figure}", style))
+
+
+def _events(events: Sequence[Event], room: int) -> list[Text]:
+    lines = [
+        Text(f"{_clock(one.time_ms)} {one.text}", SEVERITY_STYLES[one.severity])
+        for one in events[: max(0, room - 1)]
+    ]
+    return [Text("Last events (zkd timeline)", "bold underline"), *lines] if lines else []
+
+
+def _clock(time_ms: int) -> str:
+    return stamp(time_ms / 1000)[11:19]
+
+
+def _count(value: float) -> str:
+    return f"{value:.1f}" if value < 10 and value % 1 else f"{value:,.0f}"
+
+
+def _ms(value: float | None) -> str:
+    if value is None:
+        return "-"
+    return f"{value:.2f}" if value < 1 else f"{value:.1f}" if value < 100 else f"{value:.0f}"
