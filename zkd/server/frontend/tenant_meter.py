@@ -18,10 +18,16 @@ def share(limit: int, others: list[Report]) -> float:
 
     Those whose clients wait divide equally what the rest leave. No front-end gets less than an
     equal share among all that have requests."""
-    busy = [report for report in others if report[0] or report[1]]
-    left = limit - sum([report[0] for report in busy if not report[1]])
-    waiting = sum([report[1] for report in busy])
-    return max(left / (waiting + 1), limit / (len(busy) + 1))
+    left = float(limit)
+    busy = waiting = 1
+    for per_second, waited, _ in others:
+        if waited:
+            waiting += 1
+        else:
+            left -= per_second
+        if waited or per_second:
+            busy += 1
+    return max(left / waiting, limit / busy)
 
 
 class TenantMeter:
