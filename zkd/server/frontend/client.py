@@ -128,9 +128,8 @@ class Client(asyncio.Protocol):
         raise NotImplementedError
 
     def read_again(self) -> None:
-        """Read from the socket again, unless too many requests wait for a tenant's rate."""
-        if self.backlog is None or not self.backlog.full:
-            self.transport.resume_reading()
+        """Read from the socket again, unless too many bytes wait to be handled."""
+        raise NotImplementedError
 
     def busy(self, xid: int, op: int, work: Any) -> None:
         """The request at hand takes longer; what comes behind waits until `done`."""

@@ -36,20 +36,25 @@ AT_ONCE_BYTES: Final = 1 << 20
 COPIED_BYTES: Final = 4096
 """Prepared replies shorter than this are copied one behind the other; `flush` joins the others. For
 replies of 10 kB that is quicker by 0.4 us, for those of 1 MB by 2 ms."""
-AT_ONCE_S: Final = 0.005
+AT_ONCE_S: Final = 0.001
 """How long requests of one client are answered while others wait."""
+PIECE_BYTES: Final = 32 << 10
+"""More bytes of requests are handled in pieces of this size, with a look at the clock and at the
+limit of outstanding requests between them."""
 
 
 class Connection(Client):
     """That of one client. states.py has its states and how they may change."""
 
-    __slots__ = ("full", "kept", "needed", "shared", "write_paused")
+    __slots__ = ("full", "kept", "needed", "resume_at", "shared", "write_paused")
 
     def __init__(self, shared: Shared) -> None:
         super().__init__()
         self.shared = shared
         self.needed = self.kept = 0
         """Bytes missing of a frame; bytes that have come while no further frames are read."""
+        self.resume_at = 0
+        """With `line_held`: requests are handled again when no more than so many are pending."""
         self.write_paused = False
         """The transport has enough to write."""
         self.full = False
@@ -129,6 +134,13 @@ class Connection(Client):
             return
         self.heard = now
         shared.clients.touched.add(self)
+        if len(data) > PIECE_BYTES and not self.needed:
+            self._feed_pieces([data])
+        else:
+            self._feed(data)
+
+    def _feed(self, data: bytes) -> None:
+        """Handle these bytes behind the beginning of a frame, if there is one."""
         if self.needed:
             self.buffer.append(data)
             self.needed -= len(data)
@@ -138,6 +150,35 @@ class Connection(Client):
             self.buffer.clear()
             self.needed = 0
         self._take(data)
+
+    def _feed_pieces(self, arrived: list[bytes]) -> None:
+        """Handle these bytes in their order until the client has had its time, or has too many
+        requests under way. The rest stays in `buffer` for `resume`."""
+        pieces = _pieces(arrived)
+        until = monotonic() + AT_ONCE_S
+        limit = self.shared.to_peer.in_flight_max
+        done = 0
+        while done < len(pieces) and self.state == states.OPEN:
+            if done and len(self.pending) > limit:
+                self.line_held, self.resume_at = True, limit // 2
+                self.hold()
+            elif done and not self.pending and monotonic() > until:
+                self._enough()
+            else:
+                self._feed(pieces[done])
+                done += 1
+        if self.state == states.HELD:
+            self.buffer += pieces[done:]
+            self.kept = sum([len(piece) for piece in self.buffer])
+            if self.kept > self.shared.frame_max:
+                self.transport.pause_reading()
+                self.heard = monotonic()  # its pings are not read, but it takes its replies
+                self.shared.clients.touched.add(self)
+
+    def read_again(self) -> None:
+        waiting = self.backlog is not None and self.backlog.full
+        if not waiting and self.kept <= self.shared.frame_max:
+            self.transport.resume_reading()
 
     # -- frames --------------------------------------------------------------------------------
 
@@ -412,6 +453,7 @@ class Connection(Client):
         self.state = states.HELD
 
     def resume(self) -> None:
+        self.resume_at = 0
         if self.write_paused:  # until `answer_more`
             self.line_held = True
             self.hold()
@@ -426,11 +468,11 @@ class Connection(Client):
             login_required.look(self.shared, self)
             return
         self.state = states.OPEN
-        rest = b"".join(self.buffer)
+        rest = self.buffer.copy()
         self.buffer.clear()
         self.run_waiting_reads()
         if rest:
-            self._take(rest)
+            self._feed_pieces(rest)
 
     def refused_session(self) -> None:
         """No such session, or the wrong password: zeros, then the end."""
@@ -504,6 +546,8 @@ class Connection(Client):
             self.waited_ms = 0.0
             if first[states.STATE] == states.DEFERRED and behind > len(pending):
                 shared.counters.waits.append((first[states.OP], behind - len(pending), took_ms))
+        elif self.line_held:
+            self.run_waiting_reads()
 
     def synced(self, xid: int) -> None:
         """The answer to a sync: the path as it came (it is not looked at)."""
@@ -549,7 +593,9 @@ class Connection(Client):
             if room < 0 or monotonic() > until:
                 self._enough()
                 return
-        if self.line_held and not pending and self.state == states.HELD:
+        if self.line_held and len(pending) <= self.resume_at and self.state == states.HELD:
+            if pending and pending[0][states.STATE] == states.BUSY:
+                return
             self.line_held = False
             self.resume()
 
@@ -645,3 +691,15 @@ class Connection(Client):
         shared.log.debug(
             "client.closed", client=self.peer, session=hex(self.session), reason=reason
         )
+
+
+def _pieces(arrived: list[bytes]) -> list[bytes]:
+    """The same bytes in pieces of at most PIECE_BYTES. Many small ones are joined."""
+    size = sum([len(data) for data in arrived])
+    if size <= PIECE_BYTES or len(arrived) > 16 + size // 4096:
+        arrived = [b"".join(arrived)]
+    return [
+        data[start : start + PIECE_BYTES]
+        for data in arrived
+        for start in range(0, len(data), PIECE_BYTES)
+    ]

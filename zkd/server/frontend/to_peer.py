@@ -228,8 +228,11 @@ class ToPeer:
         client.transport.pause_reading()
 
     def hold_back(self, client: Client) -> None:
-        """Stop reading from a connection while too much is in flight."""
+        """Stop reading from a connection while too much is in flight. One with a single request
+        is no cause of that, and its next request would wait for all that others have sent."""
         limit = self.in_flight_max
+        if len(client.pending) <= 1:
+            return
         if self.in_flight + len(self.throttle.line) > limit or len(client.pending) > limit:
             self._metrics.throttle_waits.value += 1
             self._pause(client)
