@@ -141,6 +141,8 @@ def test_every_reloadable_key_changes_at_once_and_the_server_goes_on(served: Ser
         "4lw.loopback.whitelist": "ruok",
         "4lw.commands.whitelist": "ruok,stat",
         "autopurge.purgeInterval": "2h",
+        "history.retain": "1d",
+        "console.login.timeout": "1h",
         "tenant.*": "/shop",
     }
     wanted = [key for key in keys.TABLE if key.reloadable and not is_pending(key)]
