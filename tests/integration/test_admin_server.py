@@ -390,5 +390,5 @@ def test_https_alone_or_beside_http(tmp_path: Path) -> None:
             shed = ask_all(port, "/commands/shed", method="POST", authorization="x509", tls=named,
                        body=b'{"percentage": 0}')  # fmt: skip
             assert shed.status == status
-            root = ask(port, "/api/v1/znode?path=/", authorization="x509", tls=named)
+            root = ask_all(port, "/api/v1/znode?path=/", authorization="x509", tls=named)
             assert root.status == status

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import gzip
 import json
+import socket
 from collections.abc import Iterator
 from typing import Any
 
@@ -17,7 +18,9 @@ from openapi_spec_validator import validate
 from tests.harness.admin import ON, ask, port_of
 from tests.harness.console_api import Api
 from tests.harness.waiting import until
+from zkd.config.servers import parse_membership
 from zkd.server.admin.console.logins import GUESSES_MAX
+from zkd.server.admin.console.members import Members
 from zkd.server.admin.console.routes import PREFIX, ROUTES, Needs
 from zkd.testing import ensemble, server
 from zkd.testing.throwaway import Server
@@ -346,6 +349,17 @@ def test_overview_charts_and_slow_requests(api: Api, alice: KazooClient) -> None
     assert slow[-1]["hops"][-1]["name"] == "apply"
     assert "server.ready" in [one["event"] for one in api.get("/timeline")["events"]]
     assert api.get("/runbooks/disk-full")["markdown"].startswith("# A disk is full")
+
+
+def test_another_member_is_asked_on_its_client_port(writable: Server) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        ports = writable.port, closed.getsockname()[1]
+        text = "".join(f"server.{n}=127.0.0.1:{n}1:{n}2;{ports[n - 1]}\n" for n in (1, 2))
+        lines = list(parse_membership(text).servers.values())
+        facts = until(lambda: (found := Members().facts(lines))[1].get("disk_free_bytes") and found)
+    assert (facts[1]["role"], facts[2]["role"]) == ("standalone", "down")
+    assert "zkd" in facts[1]["version"]
 
 
 def test_in_an_ensemble() -> None:

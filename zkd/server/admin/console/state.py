@@ -20,7 +20,7 @@ from zkd.server.admin.web.handlers import Site
 from zkd.status.timeline import Event, read_events
 from zkd.storage.schema import join
 from zkd.tree.paths import ROOT
-from zkd.tree.stat import data_length
+from zkd.tree.stat import data_length, num_children
 
 THREADS: Final = {"quick": 8, "long": 3, "write": 2}
 """The threads for each kind of route, so that long reads and writes delay no chart."""
@@ -77,6 +77,7 @@ class Console:
             for name, stat in children:
                 path, now = join("", name), time.monotonic()
                 count, size, complete = scans.size_below(reader, path, (now + end) / 2)
+                count = max(count, num_children(stat))
                 found.append((count + 1, size + data_length(stat), path, complete))
         return [
             {"path": path, "znodes": count, "bytes": size, "complete": complete}
