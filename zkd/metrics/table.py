@@ -77,7 +77,7 @@ class Spec:
 
 SECONDS: Final = (
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025,
-    0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
+    0.05, 0.1, 0.2, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 )  # fmt: skip
 """Upper bounds of the buckets of all histograms, in seconds."""
 
@@ -111,6 +111,9 @@ _OWN: Final = (
     Spec("zkd_ephemerals_deleted_total", Kind.COUNTER, "p", "ephemeral znodes deleted"),
     Spec("zkd_watch_events_total", Kind.COUNTER, "f", "watch events sent"),
     Spec("zkd_leaderless_seconds_total", Kind.COUNTER, "p", "time without a leader"),
+    Spec("zkd_accepting_writes", Kind.GAUGE, "p",
+         "1 if writes are accepted; 0 without a quorum, with a full disk or a silent peer process",
+         default=0),
     Spec("zkd_stall_returned_seconds_total", Kind.COUNTER, "p",
          "time by which sessions were extended because the server itself had stalled"),
     Spec("zkd_cache_hits_total", Kind.COUNTER, "fp", "znodes found in a process's cache"),

@@ -69,6 +69,10 @@ class PeerMetrics(Metrics):
         self._stale = self.counter("stale_sessions_expired")
         self._damages = self.counter("zkd_tree_damage_total")
         self._expired = self.counter_set("zkd_sessions_expired_total")
+        self._expired.add("timeout", 0)  # a rate misses the first expiries of a new series
+        self.accepting = False
+        """Whether the server accepted writes when its metrics were last asked for."""
+        self.gauge("zkd_accepting_writes", lambda: int(self.accepting))
         self.gauge("global_sessions", lambda: len(sessions))
         self.gauge("uptime", self.uptime_ms)
         self._tree_gauge("znode_count", lambda tree: tree.node_count)

@@ -46,5 +46,6 @@ def collect(parts: Parts, what: dict[str, Any], role: dict[str, Any]) -> dict[st
         if tree.digest_known and (not digests or digests[-1][0] < tree.zxid):
             answer["digests"].append((tree.zxid, tree.digest))
     if "metrics" in wanted:
+        metrics.accepting = bool(role["accepting"])
         answer["metrics"] = metrics.dump()
     return answer
