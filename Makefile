@@ -25,7 +25,7 @@ PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constr
 
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 
-.PHONY: run test compile check docs bench chaos simulation large moments crowds apache-folders ensembles runbooks differential configurations kazoo fuzz installs system setup clean
+.PHONY: run test compile check docs bench chaos simulation large moments crowds apache-folders ensembles runbooks alerts differential configurations kazoo fuzz installs system setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -90,6 +90,12 @@ ensembles: $(VENV)/.dev $(VENV)/.compiled system
 # Every command of docs/runbooks, typed on servers in the state that the page is about.
 runbooks: $(VENV)/.dev $(VENV)/.compiled system
 	$(BIN)/python -m pytest -m slow tests/systemd
+
+# Every alert, provoked on real servers with a real Prometheus and Alertmanager: docs/monitoring.md.
+alerts: $(VENV)/.dev $(VENV)/.compiled system
+	@./.ci/system-packages prometheus-alertmanager
+	$(BIN)/python -m pytest -m slow tests/integration/test_alerts.py
+	$(BIN)/python -m tests.alerts.run $(ALERTS_ARGS)
 
 # 100,000 random requests to zkd and to Apache ZooKeeper, every reply compared:
 # docs/development/conformance.md.

@@ -28,7 +28,7 @@ RUN = [
     "security",
     "tls",
 ]
-RUN += ["sasl", "performance", "diagnosis", "recovery"]
+RUN += ["sasl", "monitoring", "performance", "diagnosis", "recovery"]
 
 project = "zkd"
 html_title = "zkd"

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 from typing import Any
 
 import apsw
 import pytest
-import yaml
 
 from tests.harness import wire
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.cli.console import ask
 from zkd.config import load
-from zkd.metrics.table import TABLE
 from zkd.server.storage.warnings import EarlyWarnings, low_water
 from zkd.storage.sums import stat_sum
 from zkd.testing.throwaway import Server
@@ -273,16 +270,3 @@ def test_a_server_is_found_by_its_address_or_its_configuration(
         status, text = run_zkd(command, tmp_path / "none.cfg")
         assert status == 2
         assert "there is no such file" in text
-
-
-def test_alerts_are_on_metrics_that_there_are() -> None:
-    rules = yaml.safe_load((ROOT / "conf" / "alerts.yaml").read_text())["groups"][0]["rules"]
-    names = {spec.name for spec in TABLE}
-    for rule in rules:
-        words = set(re.findall(r"[a-z_]{6,}", rule["expr"]))
-        found = {word.removesuffix("_bucket") for word in words} & names
-        assert found
-        assert {word for word in words if word.startswith("zkd_")} <= found | {
-            f"{name}_bucket" for name in found
-        }
-        assert {"summary", "action"} <= set(rule["annotations"])

@@ -125,7 +125,7 @@ STATES: dict[str, Callable[[Machine], None]] = {
 
 def test_every_page_has_its_state() -> None:
     pages = {path.stem for path in (ROOT / "docs" / "runbooks").glob("*.md")}
-    assert pages - {"README"} == set(STATES)
+    assert pages - {"README", "on-call"} == set(STATES)
 
 
 SECTIONS = {

@@ -158,7 +158,7 @@ def test_citations_are_found() -> None:
         "zkd/**/*.py",
         "plugins/**/*.py",
         "tests/**/*.py",
-        "conf/*",
+        "conf/**/*.*",
         "systemd/*",
         "docs/**/*.md",
         "*.toml",

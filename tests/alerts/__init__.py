@@ -1,0 +1,1 @@
+"""Each alert of conf/, provoked on real servers: `make alerts`."""
