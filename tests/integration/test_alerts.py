@@ -182,9 +182,7 @@ def test_a_dead_ensemble_uses_its_budget_and_pages_once(tmp_path: Path) -> None:
         firing([("dead", "ZkdQuorumLost"), ("dead", "ZkdMemberDown")], minute=14),
         *(firing([], minute) for minute in range(15, 22)),
         firing([("dead", "ZkdBudgetErodes")], minute=35),
-        holds(
-            burn, {'{ensemble="dead"}': round(10 / 61 / 0.001), '{ensemble="older"}': 0}
-        ),
+        holds(burn, {'{ensemble="dead"}': round(10 / 61 / 0.001), '{ensemble="older"}': 0}),
     )
 
 

@@ -200,7 +200,8 @@ def test_prometheus_scrapes_a_running_server(exported: Exported, tmp_path: Path)
         while not query(rate):
             client.create("/p", sequence=True)
             assert time.monotonic() < end
-        assert query(f"vector(1) unless on() (ALERTS unless {SLOW})"), query("ALERTS")
+        quiet = f"vector(1) unless on() (ALERTS unless {SLOW})"
+        until(lambda: query(quiet), why=lambda: query("ALERTS"))  # ZkdNotScraped pends at first
     finally:
         prometheus.terminate()
         prometheus.wait(30)

@@ -155,6 +155,13 @@ def stalled(scraped: Scraped) -> bool:
     return "storage loop.stalled ms=" in scraped.server.log.read_text()
 
 
+def test_a_server_with_a_silent_peer_does_not_count_as_accepting_writes(scraped: Scraped) -> None:
+    until(lambda: scraped.samples()["zkd_accepting_writes"] == 1)
+    with still(scraped.server, "peer"):
+        assert scraped.samples()["zkd_accepting_writes"] == 0
+    until(lambda: scraped.samples()["zkd_accepting_writes"] == 1)
+
+
 def test_every_process_and_disk_is_there(scraped: Scraped) -> None:
     samples = scraped.samples()
     for process in ("supervisor", "frontend 1", "frontend 2", "peer", "storage", "admin"):
