@@ -25,7 +25,7 @@ PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constr
 
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 
-.PHONY: run test compile check docs bench chaos simulation large moments crowds apache-folders ensembles runbooks alerts differential configurations kazoo fuzz installs system setup clean
+.PHONY: run test compile check docs bench chaos simulation large moments crowds apache-folders ensembles runbooks alerts differential configurations kazoo fuzz installs deb packages system setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -51,6 +51,17 @@ docs: $(VENV)/.docs
 installs: $(VENV)/.dev
 	@./.ci/system-packages debootstrap git
 	$(BIN)/python -m tests.installs.run $(INSTALLS_ARGS)
+
+# The Debian package, in dist/: docs/install.md.
+deb:
+	@./.ci/system-packages build-essential debhelper python3-dev python3-venv
+	conf/debian/build dist
+
+# The Debian package, the playbook, the image and the manifest for Kubernetes, each tried as root.
+packages: $(VENV)/.dev
+	@./.ci/system-packages build-essential debhelper python3-dev python3-venv python3-apt systemd \
+	    procps iproute2 ansible-core buildah debootstrap
+	$(BIN)/python -m pytest -m slow tests/installs $(PYTEST_ARGS)
 
 # The project's own load generator, zkd beside Apache ZooKeeper: docs/performance.md.
 bench: $(VENV)/.dev $(VENV)/.compiled system

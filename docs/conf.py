@@ -16,7 +16,7 @@ from sphinx.application import Sphinx
 ROOT = Path(__file__).parents[1]
 
 # The order in the navigation. A page of docs/ that is not here is in the group "Look up".
-START = ["getting-started", "migration", "compatibility", "clients", "testing"]
+START = ["getting-started", "install", "migration", "compatibility", "clients", "testing"]
 RUN = [
     "ensembles",
     "operations",

@@ -34,6 +34,9 @@ TABLE = {
     "install-service": Entry(
         "zkd.cli.install_service", "install_service", "Install a systemd service for a server."
     ),
+    "container": Entry(
+        "zkd.cli.container.command", "container", "Run a server by the variables of a container."
+    ),
     "config": Entry("zkd.cli.config", "config", "Check and explain a configuration file."),
     "status": Entry("zkd.cli.status", "status", "Show the state of running servers."),
     "top": Entry("zkd.cli.diagnosis.top", "top", "Show a live view of a server."),

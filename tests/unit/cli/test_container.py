@@ -1,0 +1,209 @@
+"""From the variables of ZooKeeper's images to zoo.cfg and myid."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.installs.kubelet import objects
+from zkd import config as configuration
+from zkd.cli.container import files, resources, variables
+from zkd.config import Config, dynamic_files, keys
+from zkd.config.servers import parse_membership
+from zkd.errors import OperatorError
+
+ROOT = Path(__file__).parents[3]
+THREE = " ".join(f"server.{n}=zk{n}:2888:3888;2181" for n in (1, 2, 3))
+
+
+@pytest.fixture(name="start")
+def _start(tmp_path: Path):
+    """Prepares the files as a start does; the configuration that the server would have."""
+    (tmp_path / "conf").mkdir()
+    folders = {"CONF": "conf", "DATA": "data", "DATA_LOG": "datalog"}
+    places = {f"ZOO_{name}_DIR": str(tmp_path / folder) for name, folder in folders.items()}
+
+    def start(hostname: str | None = None, **environ: str) -> Config:
+        source = files.prepare(places | environ, hostname)
+        return configuration.load(source.file, source.overrides)
+
+    return start
+
+
+def test_without_variables_a_server_is_alone_with_a_local_admin_server(start, tmp_path) -> None:
+    config = start(ZOO_TICK_TIME="", ZOO_SERVERS=" ")
+    assert (config.distributed, config.listen_address, config.listen_port) == (False, "", 2181)
+    assert (config.tick_time, config.init_limit, config.sync_limit) == (2000, 5, 2)
+    assert config.admin_server_address == "127.0.0.1"
+    assert config.warnings == ()
+    assert [path.name for path in (tmp_path / "data").iterdir()] == ["zoo.cfg"]
+    assert config.source.stat().st_mode & 0o077 == 0
+
+
+def test_the_variables_of_the_official_image(start) -> None:
+    config = start(
+        ZOO_MY_ID="2",
+        ZOO_SERVERS=f'"{THREE}"\r\n',
+        ZOO_TICK_TIME="500",
+        ZOO_INIT_LIMIT="11",
+        ZOO_SYNC_LIMIT="7",
+        ZOO_MAX_CLIENT_CNXNS="0",
+        ZOO_ADMINSERVER_ENABLED="False",
+        ZOO_AUTOPURGE_PURGEINTERVAL="2",
+        ZOO_AUTOPURGE_SNAPRETAINCOUNT="5",
+        ZOO_4LW_COMMANDS_WHITELIST="srvr, mntr,\nruok",
+        ZOO_CFG_EXTRA="snapCount=500\n  ssl.keyStore.password=a\\b=c\\ maxCnxns:9",
+    )
+    assert (config.my_id, sorted(config.membership.servers)) == (2, [1, 2, 3])
+    assert (config.tick_time, config.init_limit, config.sync_limit) == (500, 11, 7)
+    assert (config.listen_port, config.admin_enable_server) == (2181, False)
+    assert config.raw.items() >= {
+        ("maxClientCnxns", "0"),
+        ("autopurge.purgeInterval", "2"),
+        ("autopurge.snapRetainCount", "5"),
+        ("4lw.commands.whitelist", "srvr, mntr, ruok"),
+        ("snapCount", "500"),
+        ("ssl.keyStore.password", "a\\b=c\\"),
+        ("maxCnxns", "9"),
+    }
+
+
+def test_the_variables_of_bitnami(start) -> None:
+    config = start(
+        ZOO_SERVER_ID="7",
+        ZOO_SERVERS="a:2888:3888, [::1]:2888:3888;c:2888:3888::7 d:2888:3888:observer::9",
+        ZOO_PORT_NUMBER="2182",
+        ZOO_LISTEN_ALLIPS_ENABLED="yes",
+        ZOO_ENABLE_PROMETHEUS_METRICS="yes",
+        ZOO_ENABLE_AUTH="no",
+    )
+    assert (config.my_id, sorted(config.membership.servers)) == (7, [1, 2, 7, 9])
+    assert config.membership.servers[9].role == "observer"
+    assert (config.listen_port, config.metrics_http_port) == (2182, 7000)
+    assert config.quorum_listen_on_all_ips
+
+
+def test_an_ensemble_of_one_needs_no_server_line(start) -> None:
+    config = start(ZOO_STANDALONE_ENABLED="false", ZOO_MY_ID="4")
+    assert (config.distributed, config.my_id, config.listen_port) == (True, 4, 2181)
+
+
+def test_members_with_only_a_secure_port_get_no_other() -> None:
+    environ = {"ZOO_SERVERS": THREE.replace(";2181", ""), "ZOO_CFG_EXTRA": "secureClientPort=2281"}
+    assert "clientPort" not in variables.merged(variables.settings(environ))
+
+
+def test_extra_wins_over_a_variable_and_that_over_a_flag(start) -> None:
+    config = start(
+        JVMFLAGS="-Xmx1g -Dzookeeper.maxCnxns=1 -Dzookeeper.snapCount=100 -Dzookeeper.skipACL=yes",
+        SERVER_JVMFLAGS="-Djute.maxbuffer=2000000 -Dother=1",
+        ZOO_MAX_CNXNS="2",
+        ZOO_SNAPCOUNT="200",
+        ZOO_CFG_EXTRA="snapCount=300",
+    )
+    assert (config.raw["maxCnxns"], config.raw["snapCount"]) == ("2", "300")
+    assert (config.raw["skipACL"], config.jute_maxbuffer) == ("yes", 2000000)
+    assert not [one for one in config.warnings if "twice" in one.what or "unknown" in one.what]
+
+
+def test_a_mounted_file_wins_and_is_not_changed(start, tmp_path) -> None:
+    lines = [f"dataDir={tmp_path}/own", "initLimit=3", "syncLimit=3", "maxCnxns=5", "frontends=3"]
+    text = "\r\n".join([*lines, *THREE.split()])
+    (tmp_path / "conf/zoo.cfg").write_bytes(text.encode())
+    flags = "-Dzookeeper.maxCnxns=1 -Dzookeeper.snapCount=100"
+    config = start(ZOO_MY_ID="3", ZOO_INIT_LIMIT="9", JVMFLAGS=flags)
+    assert (config.my_id, config.init_limit, config.frontends) == (3, 3, 3)
+    assert (config.raw["maxCnxns"], config.raw["snapCount"]) == ("5", "100")
+    assert (tmp_path / "conf/zoo.cfg").read_bytes() == text.encode()
+
+
+def test_variables_without_effect_are_named() -> None:
+    environ = {"ZOO_MY_ID": "1", "ZOO_TICK_TIME": "1", "ZOO_HEAP_SIZE": "1", "ZOO_X": "", "A": "1"}
+    assert variables.unused(environ, mounted=False) == ["ZOO_HEAP_SIZE"]
+    assert variables.unused(environ, mounted=True) == ["ZOO_HEAP_SIZE", "ZOO_TICK_TIME"]
+
+
+@pytest.mark.parametrize(
+    ("environ", "where", "what"),
+    [
+        ({"ZOO_TICK_TIME": "soon"}, "ZOO_TICK_TIME", "not a duration"),
+        ({"ZOO_MY_ID": "one"}, "ZOO_MY_ID", "not the number"),
+        ({"ZOO_MY_ID": "4", "ZOO_SERVERS": THREE}, "ZOO_MY_ID", "4 cannot be the id"),
+        ({"ZOO_SERVERS": "zk1,zk2"}, "ZOO_SERVERS", "'zk1' is not the address"),
+        ({"ZOO_SERVERS": "server.1=zk1:2888"}, "ZOO_SERVERS", "zk1"),
+        ({"ZOO_SERVERS": f"{THREE} server.1=a:1:2"}, "ZOO_SERVERS", "server.1 is there twice"),
+        ({"ZOO_CFG_EXTRA": "a=b hunter2"}, "ZOO_CFG_EXTRA", "entry 2 is not KEY=VALUE"),
+        ({"ZOO_ADMINSERVER_ENABLED": "maybe"}, "ZOO_ADMINSERVER_ENABLED", "neither"),
+        ({"ZOO_ENABLE_AUTH": "yes"}, "ZOO_ENABLE_AUTH", "without its protection"),
+        ({"ZOO_TLS_QUORUM_ENABLE": "true"}, "ZOO_TLS_QUORUM_ENABLE", "without its protection"),
+        ({"hostname": "zkd"}, "zkd", "does not end in a number"),
+        ({"hostname": "zkd-0", "ZOO_MY_ID": "1"}, "ZOO_MY_ID", "gives the id, too"),
+    ],
+)
+def test_a_fault_names_its_variable_and_leaves_no_file(start, tmp_path, environ, where, what):
+    with pytest.raises(OperatorError) as raised:
+        start(**environ)
+    assert raised.value.where == where
+    assert what in raised.value.what
+    assert "hunter2" not in str(raised.value)
+    assert list(tmp_path.glob("data/*")) == []
+
+
+def test_the_volume_of_another_server_is_refused(start) -> None:
+    assert start("my-zk-1.zk.shop.svc", ZOO_SERVERS=THREE).my_id == 2
+    assert start(ZOO_SERVERS=THREE).my_id == 2
+    with pytest.raises(OperatorError, match="data of server 2, but ZOO_MY_ID says 3"):
+        start(ZOO_SERVERS=THREE, ZOO_MY_ID="3")
+
+
+def test_files_that_are_in_the_way_are_refused(start, tmp_path) -> None:
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/zoo.cfg").write_text("mine")
+    with pytest.raises(OperatorError, match="was not generated"):
+        start()
+    (tmp_path / "conf/zoo.cfg").mkdir()
+    with pytest.raises(OperatorError, match="is a folder"):
+        start()
+
+
+def test_a_reconfiguration_lasts_until_the_variable_is_changed(start) -> None:
+    config = start(ZOO_SERVERS=THREE.replace(";2181", ""))
+    four = [*THREE.split(), "server.4=zk4:2888:3888;2181", "version=100000005"]
+    dynamic_files.write(config.source, parse_membership("\n".join(four)), 1)
+    for tick in (500, 600):
+        config = start(ZOO_SERVERS=THREE.replace(";2181", ""), ZOO_TICK_TIME=str(tick))
+        assert (sorted(config.membership.servers), config.tick_time) == ([1, 2, 3, 4], tick)
+    assert sorted(start(ZOO_SERVERS=THREE.replace(".3=", ".5=")).membership.servers) == [1, 2, 5]
+
+
+@pytest.mark.parametrize(
+    ("cpu_max", "memory_max", "expected"),
+    [
+        ("", "", {"frontends": "32"}),
+        ("max 100000\n", "max\n", {"frontends": "32"}),
+        ("400000 100000\n", f"{2**30}\n", {"frontends": "2"}),
+        ("50000 100000\n", f"{2**29}\n", {"frontends": "1", "cache.bytes": str(2**27)}),
+    ],
+)
+def test_defaults_fit_the_limits_on_a_large_machine(cpu_max, memory_max, expected) -> None:
+    assert {one.name: one.text for one in resources.fitting(64, cpu_max, memory_max)} == expected
+
+
+def test_the_manual_has_every_variable_and_each_is_a_key() -> None:
+    page = (ROOT / "docs/install.md").read_text()
+    assert set(re.findall(r"`(ZOO_\w+)", page)) >= variables.KNOWN
+    assert all(map(keys.find, variables.KEYS.values()))
+
+
+def test_the_manifest_has_a_valid_configuration_that_fits_its_memory(start, tmp_path) -> None:
+    stateful_set = objects("StatefulSet")["zkd"]["spec"]
+    [container] = stateful_set["template"]["spec"]["containers"]
+    given = {one["name"]: one.get("value", "") for one in container["env"]}
+    given = {name: text.replace("$(NAMESPACE)", "shop") for name, text in given.items()}
+    config = start("zkd-2", **given | {"ZOO_DATA_LOG_DIR": str(tmp_path / "data")})
+    assert (config.my_id, len(config.membership.servers)) == (3, stateful_set["replicas"])
+    assert (config.warnings, config.admin_server_address) == ((), "127.0.0.1")
+    limit = int(container["resources"]["limits"]["memory"].removesuffix("Gi")) * 2**30
+    assert limit >= 4 * config.cache_bytes

@@ -1,0 +1,1 @@
+"""`zkd container`: a server that is configured by the variables of ZooKeeper's images."""

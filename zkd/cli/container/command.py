@@ -1,0 +1,84 @@
+"""`zkd container run`, `prepare` and `health`: the entry point and the probes of an image."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import sys
+
+import click
+
+from zkd import config as configuration
+from zkd.cli.container import files, variables
+from zkd.cli.container.health import fault
+from zkd.escape import printable
+
+_ID_FROM_HOSTNAME = click.option(
+    "--id-from-hostname",
+    is_flag=True,
+    help="The id is the number at the end of the host name plus one: pod zkd-0 is server 1.",
+)
+_JSON = click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+
+
+@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+def container() -> None:
+    """Run a server by the environment variables of ZooKeeper's images."""
+
+
+@container.command()
+@_ID_FROM_HOSTNAME
+def run(id_from_hostname: bool) -> None:
+    """Run a server as ZOO_SERVERS, ZOO_MY_ID and the other variables say.
+
+    If /conf/zoo.cfg exists, it is the configuration. Otherwise /data/zoo.cfg is written.
+    """
+    source = _prepared(id_from_hostname)
+    settings = [f"--set={key}={text}" for key, text in source.overrides.items()]
+    # A new program: the server's processes would share all that this one has imported.
+    os.execv(sys.executable, [sys.executable, "-Pm", "zkd", "serve", str(source.file), *settings])
+
+
+@container.command()
+@_ID_FROM_HOSTNAME
+@_JSON
+def prepare(id_from_hostname: bool, as_json: bool) -> None:
+    """Write the files that `zkd container run` would write, and print the path of zoo.cfg.
+
+    Commands such as `zkd import` and `zkd restore` need that file before the first start.
+    """
+    source = _prepared(id_from_hostname)
+    found = {"config": str(source.file), "mounted": source.mounted}
+    click.echo(json.dumps(found) if as_json else printable(str(source.file)))
+
+
+@container.command()
+@click.option(
+    "--live", is_flag=True, help="Check only that the server runs, even without a quorum."
+)
+@_JSON
+@click.pass_context
+def health(context: click.Context, live: bool, as_json: bool) -> None:
+    """Check that the server of this container is ready for clients.
+
+    Exit status 0: it is. 1: it is not; the reason is printed.
+    """
+    source = files.source_of(os.environ)
+    if source.file.exists():
+        reason = fault(configuration.load(source.file, source.overrides), live=live)
+    else:
+        reason = f"the server has not started: there is no {source.file}"
+    if as_json:
+        click.echo(json.dumps({"healthy": not reason, "reason": reason or None}))
+    else:
+        click.echo(printable(reason) or ("alive" if live else "ready"))
+    context.exit(1 if reason else 0)
+
+
+def _prepared(id_from_hostname: bool) -> files.Source:
+    source = files.prepare(os.environ, socket.gethostname() if id_from_hostname else None)
+    if names := variables.unused(os.environ, mounted=source.mounted):
+        why = f"because {source.file} exists" if source.mounted else "in zkd"
+        click.echo(printable(f"zkd: no effect {why}: {', '.join(names)}"), err=True)
+    return source

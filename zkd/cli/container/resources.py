@@ -1,0 +1,40 @@
+"""Defaults that fit a container's limits of CPU and memory, instead of the whole machine."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from zkd.config.reader import GivenKey
+
+CONTROL_GROUP = Path("/sys/fs/cgroup")
+"""Where a container sees its own control group (version 2)."""
+_ORIGIN = "the container's limits"
+_CACHE_DEFAULT = 256 * 1024**2
+_CACHE_SHARE = 4
+"""The caches get at most one of so many parts of the memory."""
+
+
+def fitting(cores: int, cpu_max: str, memory_max: str) -> list[GivenKey]:
+    """`frontends`, and `cache.bytes` if its default is too large. `cpu_max` and `memory_max` are
+    the texts of the control group's files, or empty."""
+    quota, _, period = cpu_max.strip().partition(" ")
+    if quota.isdecimal() and period.isdecimal():
+        cores = min(cores, int(quota) // int(period))
+    found = [GivenKey("frontends", str(max(1, cores // 2)), _ORIGIN)]
+    memory = memory_max.strip()
+    if memory.isdecimal() and (cache := int(memory) // _CACHE_SHARE) < _CACHE_DEFAULT:
+        found.append(GivenKey("cache.bytes", str(cache), _ORIGIN))
+    return found
+
+
+def of_this_container() -> list[GivenKey]:
+    """The settings that fit the limits of this process."""
+    return fitting(len(os.sched_getaffinity(0)), _limit("cpu.max"), _limit("memory.max"))
+
+
+def _limit(name: str) -> str:
+    try:
+        return (CONTROL_GROUP / name).read_text()
+    except OSError:
+        return ""
