@@ -1,0 +1,52 @@
+// Requests to the JSON API (docs/api.md).
+
+const BASE = new URL("../api/v1/", location.href);
+const TIMEOUT_MS = 15000;
+
+/** Emits "answer" for each answer, "away" if there is none, "login" if a sign-in is required. */
+export const server = new EventTarget();
+
+/** A request that failed. `code` is that of the API, or "away" if the server did not answer. */
+export class ApiError extends Error {
+  constructor(status, code, message) {
+    super(message);
+    Object.assign(this, { status, code });
+  }
+
+  /** Whether the same request may succeed later. */
+  get temporary() {
+    return this.status === 0 || this.status === 429 || this.status >= 500;
+  }
+}
+
+/** Sends a request and returns its JSON. Parameters without a value are left out. Throws ApiError. */
+export async function send(method, route, parameters = {}, body = undefined) {
+  const url = new URL(route, BASE);
+  for (const [name, value] of Object.entries(parameters)) {
+    if (value != null && value !== "") url.searchParams.set(name, value);
+  }
+  let response, answer;
+  try {
+    response = await fetch(url, {
+      method,
+      headers: body && { "Content-Type": "application/json" },
+      body: body && JSON.stringify(body),
+      cache: "no-store",
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+    });
+    answer = await response.json();
+  } catch {
+    if (response && response.status >= 400 && response.status < 500) {
+      throw new ApiError(response.status, null, `The server answered with status ${response.status}.`);
+    }
+    server.dispatchEvent(new Event("away"));
+    const doubt = method === "GET" ? "" : " The change may have been made or not.";
+    throw new ApiError(0, "away", `The server does not answer.${doubt}`);
+  }
+  server.dispatchEvent(new Event("answer"));
+  if (response.ok) return answer;
+  if (answer.code === "login_required") server.dispatchEvent(new Event("login"));
+  throw new ApiError(response.status, answer.code, answer.error ?? `Status ${response.status}.`);
+}
+
+export const get = (route, parameters) => send("GET", route, parameters);

@@ -1,0 +1,38 @@
+// Starts the console: asks who the user is, then shows the sign-in form or the pages.
+
+import { server } from "./lib/api.js";
+import { html, render, useEffect, useState } from "./lib/libraries.js";
+import { useApi } from "./lib/load.js";
+import { SignIn } from "./pages/sign-in.js";
+import { Loaded, signInForm } from "./parts/states.js";
+import { Shell } from "./shell.js";
+
+function useEvent(target, name, listener) {
+  useEffect(() => {
+    target.addEventListener(name, listener);
+    return () => target.removeEventListener(name, listener);
+  }, []);
+}
+
+function Console() {
+  const result = useApi("me", {}, { every: 30000 });
+  const [away, setAway] = useState(false);
+  const [signingIn, setSigningIn] = useState(false);
+  useEvent(server, "away", () => setAway(true));
+  useEvent(server, "answer", () => setAway(false));
+  useEvent(server, "login", result.reload);
+  useEvent(signInForm, "open", () => setSigningIn(true));
+
+  const me = result.data;
+  if (!me) return html`<main class="alone"><h1 class="unseen">zkd console</h1><${Loaded} result=${result} /></main>`;
+  const required = me.login_required && !me.signed_in;
+  if (!required && !signingIn) return html`<${Shell} key=${me.user} me=${me} away=${away} />`;
+  const close = () => setSigningIn(false);
+  const done = () => {
+    close();
+    result.reload();
+  };
+  return html`<${SignIn} me=${me} onDone=${done} onCancel=${required ? null : close} />`;
+}
+
+render(html`<${Console} />`, document.getElementById("console"));

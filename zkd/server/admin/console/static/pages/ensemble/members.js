@@ -1,0 +1,54 @@
+// The table of the ensemble's members.
+
+import { bytes, capital, count, MISSING, milliseconds, seconds } from "../../lib/format.js";
+import { html } from "../../lib/libraries.js";
+import { Badge, Bar, Card } from "../../parts/layout.js";
+import { Table } from "../../parts/table.js";
+import { Text } from "../../parts/text.js";
+
+const TONES = { leader: "accent", standalone: "accent", down: "critical", looking: "warning", "read-only": "warning" };
+
+function name({ id, self, address, serving, role }) {
+  const tone = serving ? "good" : role === "down" ? "critical" : role ? "warning" : "";
+  return html`
+    <div class="member">
+      <span class="dot ${tone}" role="img" aria-label=${serving ? "serves" : "does not serve"}></span>
+      <div>
+        <b>${role === "standalone" ? "Server" : `Server ${id}`}</b>${self && html` <span class="muted">· this one</span>`}
+        <div class="note"><${Text} value=${address} /></div>
+      </div>
+    </div>
+  `;
+}
+
+function disk({ disk_free_bytes: free, disk_total_bytes: total }) {
+  if (free == null) return MISSING;
+  const used = 1 - free / total;
+  return html`<div class="disk">${bytes(free)} free${total > 0 && html`<${Bar} share=${used} tone=${used > 0.9 ? "warning" : ""} />`}</div>`;
+}
+
+/** Returns "zkd 0.1.0" for "3.9.5-zkd-0.1.0", and the release alone for Apache ZooKeeper. */
+function release({ version }) {
+  if (!version) return MISSING;
+  const own = version.match(/zkd-([^\s,]+)/);
+  return html`<span title=${version}><${Text} value=${own ? `zkd ${own[1]}` : version.split(/[-,]/)[0]} /></span>`;
+}
+
+const COLUMNS = [
+  { title: "Member", kind: "wide", cell: name },
+  { title: "Role", cell: ({ role }) => html`<${Badge} tone=${TONES[role]}>${capital(role ?? "unknown")}<//>` },
+  { title: "Lag", kind: "number", cell: ({ lag }) => (lag == null ? MISSING : `${count(lag)} txn`) },
+  { title: "Latency", kind: "number", cell: (member) => milliseconds(member.latency_ms) },
+  { title: "Clients", kind: "number", cell: (member) => count(member.connections) },
+  { title: "Uptime", kind: "number", cell: ({ uptime_ms }) => seconds(uptime_ms && Math.round(uptime_ms / 1000)) },
+  { title: "Version", kind: "apart", cell: release },
+  { title: "Disk", kind: "double", cell: disk },
+];
+
+export function Members({ overview: { members, zxid } }) {
+  return html`
+    <${Card} title="Members" actions=${zxid && html`<span class="note">zxid <span class="mono">${zxid}</span></span>`}>
+      <${Table} label="Members" columns=${COLUMNS} rows=${members} rowKey=${(member) => member.id} />
+    <//>
+  `;
+}

@@ -1,0 +1,73 @@
+// The first page: what is wrong, the main figures, the members and the timeline.
+
+import { bytes, count, MISSING, milliseconds, plural, rate } from "../../lib/format.js";
+import { html } from "../../lib/libraries.js";
+import { link } from "../../lib/router.js";
+import { lastMinutes, useSamples } from "../../lib/series.js";
+import { Sparkline } from "../../parts/chart.js";
+import { Notice, Page } from "../../parts/layout.js";
+import { Loaded } from "../../parts/states.js";
+import { Text } from "../../parts/text.js";
+import { Members } from "./members.js";
+import { Timeline } from "./timeline.js";
+
+function Health({ overview: { problems, members, standalone, leader_id } }) {
+  const serving = members.filter((member) => member.serving).length;
+  const well = standalone
+    ? "The server runs alone and serves clients."
+    : `${serving} of ${plural(members.length, "member")} serve clients. Server ${leader_id} leads.`;
+  const problem = ({ severity, text, action, runbook }) => html`
+    <${Notice} tone=${severity} title=${html`<span class="unseen">${severity}: </span><${Text} value=${text} />`}
+      action=${runbook && html`<a class="button" href=${link("runbooks", { name: runbook })}>Open the runbook</a>`}>
+      <${Text} value=${action} />
+    <//>
+  `;
+  return html`
+    <section class="health" aria-label="Health">
+      ${problems.length ? problems.map(problem) : html`<${Notice} tone="good" title="All is well">${well}<//>`}
+    </section>
+  `;
+}
+
+function Figure({ title, value, note, values, page }) {
+  return html`
+    <a class="card figure" href=${link(page)}>
+      <span class="muted">${title}</span>
+      <b>${value}</b>
+      <span class="note">${note}</span>
+      <${Sparkline} values=${values} />
+    </a>
+  `;
+}
+
+function Figures({ overview }) {
+  const samples = lastMinutes(useSamples(3000).data ?? [], 5);
+  const last = samples.at(-1) ?? {};
+  const of = (field) => samples.map((sample) => sample[field]);
+  const latency = (p99) => (p99 == null ? "none measured" : `p99 ${milliseconds(p99)}`);
+  const where = overview.standalone ? "" : `, server ${overview.server_id}`;
+  const ephemerals = overview.ephemerals == null ? MISSING : plural(overview.ephemerals, "ephemeral znode");
+  return html`
+    <section class="figures" aria-label="Figures">
+      <${Figure} title="Reads/s${where}" value=${rate(last.reads_per_s)} note=${latency(last.read_p99_ms)} values=${of("reads_per_s")} page="charts" />
+      <${Figure} title="Writes/s${where}" value=${rate(last.writes_per_s)} note=${latency(last.write_p99_ms)} values=${of("writes_per_s")} page="charts" />
+      <${Figure} title="Sessions" value=${count(overview.sessions)} note=${ephemerals} values=${of("sessions")} page="sessions" />
+      <${Figure} title="Znodes" value=${count(overview.znodes)} note="${bytes(overview.data_bytes)} of data" values=${of("znodes")} page="tree" />
+    </section>
+  `;
+}
+
+export function Ensemble({ overview, parameters }) {
+  return html`
+    <${Page} title="Ensemble">
+      <${Loaded} result=${overview}>
+        ${(data) => html`
+          <${Health} overview=${data} />
+          <${Figures} overview=${data} />
+          <${Members} overview=${data} />
+          <${Timeline} range=${parameters.range} now=${data.time_ms} />
+        `}
+      <//>
+    <//>
+  `;
+}

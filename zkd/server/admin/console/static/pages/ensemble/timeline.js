@@ -1,0 +1,71 @@
+// Elections, expiries and other events, as marks in time and as a list.
+
+import { get } from "../../lib/api.js";
+import { clock, dateAndClock, moment, plural } from "../../lib/format.js";
+import { html, useState } from "../../lib/libraries.js";
+import { useLoad } from "../../lib/load.js";
+import { amend } from "../../lib/router.js";
+import { Choice } from "../../parts/controls.js";
+import { Card } from "../../parts/layout.js";
+import { Loaded } from "../../parts/states.js";
+import { Text, visible } from "../../parts/text.js";
+
+const MINUTES = new Map([["10m", 10], ["1h", 60], ["24h", 1440], ["7d", 10080]]);
+const RANGES = [["10m", "10 min"], ["1h", "1 h"], ["24h", "24 h"], ["7d", "7 days"]];
+const LANES = ["Elections", "Expiries", "Other"];
+const FEW = 5;
+
+const laneOf = ({ kind }) => (/elect|leader/.test(kind) ? 0 : /expir/.test(kind) ? 1 : 2);
+
+function Lanes({ events, from, span }) {
+  const mark = (event) => html`
+    <span class="mark lane-${laneOf(event)}" title="${moment(event.time_ms)} ${visible(event.text)}"
+      style=${{ left: `${Math.min(100, Math.max(0, (100 * (event.time_ms - from)) / span))}%` }}></span>
+  `;
+  const tick = (share) => {
+    const time = from + share * span;
+    return span > 86400000 ? dateAndClock(time).slice(5, 10) : clock(time).slice(0, 5);
+  };
+  const inLane = (lane) => events.filter((event) => laneOf(event) === lane);
+  return html`
+    <div class="lanes" role="img" aria-label=${LANES.map((title, lane) => `${title}: ${inLane(lane).length}`).join(", ")}>
+      ${LANES.map((title, lane) => html`<span>${title}</span><div class="lane">${inLane(lane).map(mark)}</div>`)}
+      <div class="ticks">${[0, 0.25, 0.5, 0.75].map((share) => html`<span>${tick(share)}</span>`)}<span>now</span></div>
+    </div>
+  `;
+}
+
+function Events({ events, truncated }) {
+  const [all, setAll] = useState(false);
+  const line = (event) => html`
+    <li><time>${moment(event.time_ms)}</time><span class="mark lane-${laneOf(event)}"></span><${Text} value=${event.text} /></li>
+  `;
+  if (!events.length) return html`<p class="card-foot">Nothing has happened in this time.</p>`;
+  return html`
+    <ol class="events">${events.toReversed().slice(0, all ? undefined : FEW).map(line)}</ol>
+    ${events.length > FEW && html`
+      <div class="card-foot">
+        <button type="button" class="button" aria-expanded=${all} onClick=${() => setAll(!all)}>
+          ${all ? "Show fewer" : `Show ${truncated ? "the last" : "all"} ${plural(events.length, "event")}`}
+        </button>
+      </div>
+    `}
+  `;
+}
+
+export function Timeline({ range, now }) {
+  const chosen = MINUTES.has(range) ? range : "1h";
+  const span = MINUTES.get(chosen) * 60000;
+  // The server's clock decides what is in the range, and the browser's only how much time has passed.
+  const [skew] = useState(now - Date.now());
+  const load = () => get("timeline", { since_ms: Math.round(Date.now() + skew - span) });
+  const timeline = useLoad(chosen, load, { every: 10000, keep: true });
+  const ranges = html`<${Choice} label="Time range" options=${RANGES} value=${chosen} onChange=${(value) => amend({ range: value })} />`;
+  return html`
+    <${Card} title="Timeline" actions=${ranges}>
+      <${Loaded} result=${timeline}>
+        ${(data) => html`<${Lanes} events=${data.events} from=${now - span} span=${span} /><${Events} ...${data} />`}
+      <//>
+    <//>
+  `;
+}

@@ -1,0 +1,91 @@
+// One session: its connection, ephemeral znodes and watches, and the button that closes it.
+
+import { send } from "../lib/api.js";
+import { count, dateAndClock, MISSING, milliseconds, plural } from "../lib/format.js";
+import { html, useState } from "../lib/libraries.js";
+import { useLoad } from "../lib/load.js";
+import { link } from "../lib/router.js";
+import { Confirm } from "../parts/dialog.js";
+import { Card, Facts, Notice, Page } from "../parts/layout.js";
+import { Client, PathLink } from "../parts/links.js";
+import { Empty, Loaded } from "../parts/states.js";
+import { Text, visible } from "../parts/text.js";
+
+// The id comes from the address and becomes a part of a route, so it must be nothing but an id.
+const SESSION_ID = /^0x[0-9a-f]{1,16}$/i;
+
+function Paths({ title, paths, total, none }) {
+  return html`
+    <${Card} title=${title} about=${total > paths?.length ? `${count(paths.length)} of ${count(total)}` : count(total)}>
+      ${paths?.length
+        ? html`<ul class="paths">${paths.map((path) => html`<li key=${path}><${PathLink} path=${path} /></li>`)}</ul>`
+        : html`<p class="muted padded">${paths ? none : "Only the member that has the connection knows them."}</p>`}
+    <//>
+  `;
+}
+
+function Details({ session }) {
+  const identity = ({ scheme, id }) => html`<div><span class="muted"><${Text} value=${scheme} /></span> <${Text} value=${id} /></div>`;
+  const facts = [
+    ["Address", html`<${Text} value=${session.address} />${session.secure && ", by TLS"}`],
+    ["Identities", session.identities?.length ? session.identities.map(identity) : "anonymous"],
+    ["Connected", dateAndClock(session.established_ms)],
+    ["Timeout", milliseconds(session.timeout_ms)],
+    ["Last request", `${session.last_op ?? MISSING}, ${milliseconds(session.idle_ms)} ago`],
+    ["Mean latency", milliseconds(session.latency_ms)],
+    ["Packets", `${count(session.received)} received, ${count(session.sent)} sent`],
+    ["Waiting requests", count(session.queued)],
+  ];
+  return html`
+    ${session.connected
+      ? html`<${Card} title="Connection"><${Facts} facts=${facts} /><//>`
+      : html`
+          <${Notice} title="This session is not connected to this server">
+            The console of the member that has its connection shows more, and can close it.
+          <//>
+        `}
+    <div class="halves">
+      <${Paths} title="Ephemeral znodes" paths=${session.ephemeral_paths} total=${session.ephemerals} none="None." />
+      <${Paths} title="Watches" paths=${session.watch_paths} total=${session.watches} none="None." />
+    </div>
+  `;
+}
+
+function Open({ id, me }) {
+  const [step, setStep] = useState("open");
+  const route = `sessions/${id}`;
+  const result = useLoad(id, () => send("GET", route), { every: step === "closed" ? null : 3000 });
+  const session = result.data;
+  const close = () => send("DELETE", route).then(() => setStep("closed"));
+  const closable = me.may_close_sessions && session?.connected && step !== "closed";
+  const actions = html`
+    <a class="button" href=${link("sessions")}>All sessions</a>
+    ${closable && html`<button type="button" class="button risky" onClick=${() => setStep("asking")}>Close session</button>`}
+  `;
+  return html`
+    <${Page} title="Session ${id}" heading=${html`Session <span class="mono">${id}</span>`} actions=${actions}>
+      ${step === "closed"
+        ? html`<${Notice} tone="good" role="status" title="The session is closed">Its ephemeral znodes are deleted.<//>`
+        : html`<${Loaded} result=${result}>${(data) => html`<${Details} session=${data} />`}<//>`}
+      ${step === "asking" && session && html`
+        <${Confirm} title="Close this session?" verb="Close session" onConfirm=${close}
+          onClose=${() => setStep((last) => (last === "asking" ? "open" : last))}>
+          <p><span class="mono">${id}</span> <${Client} ...${session} /></p>
+          <p>
+            This deletes ${plural(session.ephemerals, "ephemeral znode")} and releases the locks that the session holds.
+            Its client finds it expired. This cannot be undone.
+          </p>
+        <//>
+      `}
+    <//>
+  `;
+}
+
+export function Session({ id, me }) {
+  if (SESSION_ID.test(id)) return html`<${Open} id=${id} me=${me} />`;
+  return html`
+    <${Page} title="Session">
+      <${Card}><${Empty} icon="search" title="Not found">${visible(id)} is not the id of a session, such as 0x100000a.<//><//>
+    <//>
+  `;
+}

@@ -1,0 +1,53 @@
+// The sign-in form.
+
+import { send } from "../lib/api.js";
+import { html, useEffect, useRef, useState } from "../lib/libraries.js";
+import { Notice } from "../parts/layout.js";
+import { Text } from "../parts/text.js";
+
+const WITHOUT_PASSWORD = {
+  ip: "You are signed in by the address of your machine.",
+  x509: "You are signed in by the client certificate of your browser.",
+};
+
+export function SignIn({ me, onDone, onCancel }) {
+  const [scheme, setScheme] = useState(me.schemes.find(({ password }) => password) ?? me.schemes[0]);
+  const [error, setError] = useState(null);
+  const form = useRef();
+  useEffect(() => {
+    document.title = "Sign in · zkd";
+    form.current.querySelector("input, button")?.focus();
+  }, []);
+
+  function submit(event) {
+    event.preventDefault();
+    setError(null);
+    const body = { ...Object.fromEntries(new FormData(form.current)), scheme: scheme.name };
+    send("POST", "login", {}, body).then(onDone, setError);
+  }
+
+  const choose = ({ target }) => setScheme(me.schemes[target.selectedIndex]);
+  return html`
+    <main class="alone">
+      <form class="card sign-in" method="post" ref=${form} onSubmit=${submit}>
+        <img src="icon.svg" alt="" width="40" height="40" />
+        <div>
+          <h1>Sign in to zkd</h1>
+          <p class="muted">Use the login of a client. The ACLs decide what you may see and change.</p>
+        </div>
+        ${scheme?.password && html`
+          <label>User<input name="user" required autocomplete="username" autocapitalize="off" spellcheck=${false} /></label>
+          <label>Password<input name="password" type="password" autocomplete="current-password" /></label>
+        `}
+        ${me.schemes.length > 1 && html`
+          <label>Scheme<select value=${scheme.name} onChange=${choose}>${me.schemes.map(({ name }) => html`<option>${name}</option>`)}</select></label>
+        `}
+        ${!scheme && html`<${Notice} tone="warning">This server has no auth provider with which a browser can sign in.<//>`}
+        ${scheme && !scheme.password && html`<p class="muted">${WITHOUT_PASSWORD[scheme.name]}</p>`}
+        ${error && html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`}
+        ${scheme && html`<button class="button primary">Sign in</button>`}
+        ${onCancel && html`<button type="button" class="button" onClick=${onCancel}>Cancel</button>`}
+      </form>
+    </main>
+  `;
+}

@@ -1,0 +1,49 @@
+// The busiest paths and clients, the most watched paths and the largest subtrees.
+
+import { bytes, count, rate } from "../lib/format.js";
+import { html, useState } from "../lib/libraries.js";
+import { useApi } from "../lib/load.js";
+import { Bar, Card, Page } from "../parts/layout.js";
+import { Client, PathLink, SessionLink } from "../parts/links.js";
+import { Loaded } from "../parts/states.js";
+
+const FEW = 6;
+const path = (entry) => html`<${PathLink} path=${entry.path} />`;
+const client = (entry) => html`<${SessionLink} id=${entry.session} /> <${Client} ...${entry} />`;
+const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(entry.per_s) };
+const size = (entry) => html`<span class="muted">${bytes(entry.bytes)} · </span>${entry.complete ? "" : "≥ "}${count(entry.znodes)}`;
+const LISTS = [
+  { field: "read_paths", title: "Most read", name: path, none: "No reads lately.", ...perSecond },
+  { field: "written_paths", title: "Most written", name: path, none: "No writes lately.", ...perSecond },
+  { field: "watched_paths", title: "Most watched", name: path, none: "No watches.", by: "watches", about: "watches", value: (entry) => count(entry.watches) },
+  { field: "subtrees", title: "Largest subtrees", name: path, none: "The tree is empty.", by: "znodes", about: "znodes", value: size },
+  { field: "clients", title: "Chattiest clients", name: client, none: "No requests lately.", ...perSecond, about: "requests per second" },
+];
+
+function Ranking({ list: { field, title, about, name, value, by, none }, entries }) {
+  const [all, setAll] = useState(false);
+  const most = Math.max(...entries.map((entry) => entry[by]));
+  const line = (entry) => html`
+    <li key=${entry.path ?? entry.session}><span>${name(entry)}</span><b>${value(entry)}</b><${Bar} share=${entry[by] / most} /></li>
+  `;
+  const more = entries.length > FEW && html`
+    <button type="button" class="button quiet" aria-expanded=${all} onClick=${() => setAll(!all)}>${all ? "Fewer" : `All ${entries.length}`}</button>
+  `;
+  return html`
+    <${Card} kind=${field} title=${title} about=${about} actions=${more}>
+      ${entries.length
+        ? html`<ol class="ranking">${entries.slice(0, all ? undefined : FEW).map(line)}</ol>`
+        : html`<p class="muted padded">${none}</p>`}
+    <//>
+  `;
+}
+
+export function Top() {
+  const result = useApi("top", {}, { every: 3000 });
+  const lists = (data) => LISTS.map((list) => html`<${Ranking} key=${list.field} list=${list} entries=${data[list.field] ?? []} />`);
+  return html`
+    <${Page} title="Top lists" about="Where the load of this server comes from. Rates are estimates from sampled requests.">
+      <${Loaded} result=${result}>${(data) => html`<div class="halves">${lists(data)}</div>`}<//>
+    <//>
+  `;
+}

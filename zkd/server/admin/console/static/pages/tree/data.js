@@ -1,0 +1,82 @@
+// The data of a znode as text, JSON or hex, as they are stored or decompressed.
+
+import { fromBase64, hexDump, jsonTokens, toLossyText, toText } from "../../lib/bytes.js";
+import { bytes as size } from "../../lib/format.js";
+import { html, useEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
+import { Choice, Copy } from "../../parts/controls.js";
+import { Empty } from "../../parts/states.js";
+import { Text } from "../../parts/text.js";
+import { drafts, Editor } from "./editor.js";
+
+const MAX_COLOURED_TOKENS = 10000;
+const narrow = matchMedia("(max-width: 760px)");
+
+function Json({ tokens }) {
+  if (tokens.length > MAX_COLOURED_TOKENS) return html`<${Text} value=${tokens.join("")} lines />`;
+  return tokens.map((token, index) => {
+    if (token[0] !== '"') return /^[\w-]/.test(token) ? html`<span class="literal">${token}</span>` : token;
+    return html`<span class=${tokens[index + 1] === ": " ? "key" : "string"}><${Text} value=${token} /></span>`;
+  });
+}
+
+function whyReadOnly(me, znode) {
+  if (!me.write_enabled) return html`Read-only: <code>console.write</code> is off`;
+  if (!me.may_write) return "Sign in to edit";
+  return !znode.allowed.includes("w") && "Read-only: the ACL does not let you write";
+}
+
+function Viewer({ znode, children }) {
+  const [stored, setStored] = useState(false);
+  const [chosen, setChosen] = useState(null);
+  const { data, truncated } = (!stored && znode.decompressed) || znode;
+  const [bytes, text, tokens] = useMemo(() => {
+    const decoded = fromBase64(data);
+    const asText = toText(decoded, truncated);
+    return [decoded, asText, asText && jsonTokens(asText)];
+  }, [data]);
+  const forms = [tokens && ["json", "JSON"], ["text", "Text"], ["hex", "Hex"]].filter(Boolean);
+  const form = forms.some(([name]) => name === chosen) ? chosen : tokens ? "json" : text === null ? "hex" : "text";
+  const content = useMemo(() => {
+    if (form === "json") return html`<${Json} tokens=${tokens} />`;
+    return form === "hex" ? hexDump(bytes, narrow.matches ? 8 : 16) : html`<${Text} value=${toLossyText(bytes)} lines />`;
+  }, [bytes, form]);
+  const layers = znode.decompressed && [[false, `Decompressed (${znode.decompressed.format})`], [true, "Stored"]];
+
+  return html`
+    <div class="toolbar">
+      ${bytes.length > 0 && html`<${Choice} label="Show the data as" options=${forms} value=${form} onChange=${setChosen} />`}
+      ${layers && html`<${Choice} label="Compression" options=${layers} value=${stored} onChange=${setStored} />`}
+      <div class="actions">${text && !truncated && html`<${Copy} label="Copy the data" text=${text} />`}${children}</div>
+    </div>
+    ${bytes.length
+      ? html`<pre class="data ${form}" role="group" aria-label="Data" tabindex="0">${content}</pre>`
+      : html`<${Empty} icon="znode" title=${data === null ? "The data are null" : "The data are empty"} />`}
+    ${truncated && html`<p class="card-foot">These are the first ${size(bytes.length)}. zkd shell get prints all of the data.</p>`}
+  `;
+}
+
+export function Data({ znode, me, onChange }) {
+  const [editing, setEditing] = useState(me.may_write && drafts.has(znode.path));
+  const [saved, setSaved] = useState(null);
+  const button = useRef();
+  const edited = useRef(false);
+  useEffect(() => {
+    if (edited.current && !editing) button.current?.focus();
+    edited.current = editing;
+  }, [editing]);
+
+  function done(stat) {
+    setEditing(false);
+    setSaved(stat?.version);
+    onChange();
+  }
+
+  if (editing) return html`<${Editor} path=${znode.path} onDone=${done} />`;
+  const reason = whyReadOnly(me, znode);
+  return html`
+    <${Viewer} znode=${znode}>
+      <span class="note" role="status">${saved === znode.stat.version ? `Saved as version ${saved}` : reason}</span>
+      ${!reason && html`<button type="button" class="button" ref=${button} onClick=${() => setEditing(true)}>Edit</button>`}
+    <//>
+  `;
+}

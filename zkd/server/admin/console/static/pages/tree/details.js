@@ -1,0 +1,67 @@
+// The stat, ACL, quota and subtree size of a znode.
+
+import { bytes, count, dateAndClock, MISSING, milliseconds, plural } from "../../lib/format.js";
+import { html } from "../../lib/libraries.js";
+import { useApi } from "../../lib/load.js";
+import { Badge, Bar, Facts } from "../../parts/layout.js";
+import { PathLink, SessionLink } from "../../parts/links.js";
+import { Table } from "../../parts/table.js";
+import { Text } from "../../parts/text.js";
+
+const PERMISSIONS = { c: "create", d: "delete", r: "read", w: "write", a: "admin" };
+const mono = (text) => html`<span class="mono">${text}</span>`;
+const permissions = (letters) =>
+  html`<span class="badges">${[...letters].map((letter) => html`<${Badge}>${PERMISSIONS[letter] ?? letter}<//>`)}</span>`;
+const ACL = [
+  { title: "Scheme", cell: ({ scheme }) => html`<${Text} value=${scheme} />` },
+  { title: "Id", kind: "double free", cell: ({ id }) => html`<span class="mono"><${Text} value=${id} /></span>` },
+  { title: "Permissions", kind: "wide", cell: ({ perms }) => permissions(perms) },
+];
+
+function Subtree({ path }) {
+  const { data, error } = useApi("subtree", { path });
+  if (!data) return html`<span class="muted">${error ? html`<${Text} value=${error.message} />` : "counting…"}</span>`;
+  return `${data.complete ? "" : "at least "}${plural(data.znodes, "znode")}, ${bytes(data.bytes)}`;
+}
+
+function usage(title, used, limit, format) {
+  const share = used / limit;
+  return limit != null && [
+    title,
+    html`${format(used)} of ${format(limit)}<${Bar} share=${share} tone=${share >= 1 ? "critical" : share > 0.8 ? "warning" : ""} />`,
+  ];
+}
+
+function Quota({ quota }) {
+  if (!quota) return html`<p class="muted padded">No quota applies to this znode.</p>`;
+  const facts = [
+    ["Set on", html`<${PathLink} path=${quota.path} />`],
+    usage("Znodes, soft limit", quota.used_count, quota.count, count),
+    usage("Znodes, hard limit", quota.used_count, quota.hard_count, count),
+    usage("Data, soft limit", quota.used_bytes, quota.bytes, bytes),
+    usage("Data, hard limit", quota.used_bytes, quota.hard_bytes, bytes),
+  ];
+  return html`<${Facts} facts=${facts} />`;
+}
+
+export function Details({ znode: { path, stat, acl, quota, ttl_ms, allowed } }) {
+  const facts = [
+    ["Created", stat.ctime ? dateAndClock(stat.ctime) : MISSING],
+    ["Changed", stat.mtime ? dateAndClock(stat.mtime) : MISSING],
+    ["Subtree", html`<${Subtree} path=${path} />`],
+    ...["czxid", "mzxid", "pzxid"].map((name) => [name, mono(stat[name])]),
+    ...["version", "cversion", "aversion"].map((name) => [name, stat[name]]),
+    ["Data", plural(stat.data_length, "byte")],
+    ["Children", count(stat.num_children)],
+    stat.ephemeral_owner && ["Ephemeral owner", html`<${SessionLink} id=${stat.ephemeral_owner} />`],
+    ttl_ms != null && ["Time to live", milliseconds(ttl_ms)],
+  ];
+  return html`
+    <h3 class="section">Stat</h3>
+    <${Facts} facts=${facts} />
+    <h3 class="section">ACL <span class="about">you may ${[...allowed].map((letter) => PERMISSIONS[letter]).join(", ")}</span></h3>
+    <${Table} label="ACL" columns=${ACL} rows=${acl ?? []} />
+    <h3 class="section">Quota</h3>
+    <${Quota} quota=${quota} />
+  `;
+}

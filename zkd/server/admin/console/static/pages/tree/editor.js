@@ -1,0 +1,109 @@
+// Changes the data of a znode, if it still has the version that the user began with.
+
+import { get, send } from "../../lib/api.js";
+import { fromBase64, fromHex, fromText, jsonTokens, readable, toBase64, toHex, toText } from "../../lib/bytes.js";
+import { moment } from "../../lib/format.js";
+import { html, useEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
+import { useLoad } from "../../lib/load.js";
+import { Diff } from "../../parts/diff.js";
+import { Notice } from "../../parts/layout.js";
+import { Client } from "../../parts/links.js";
+import { Loaded } from "../../parts/states.js";
+import { Text } from "../../parts/text.js";
+
+const MAX_BYTES = 4194304;
+
+/** Unsaved edits as { base, text } by path. They outlast a visit to another page and a new sign-in. */
+export const drafts = new Map();
+
+addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
+
+async function loadWhole(path) {
+  const znode = await get("znode", { path, limit: MAX_BYTES });
+  if (znode.truncated) throw new Error("These data are too large to edit in the console. Use zkd shell.");
+  return znode;
+}
+
+/** Returns the form in which data are edited. A text field knows only LF, so other line ends need care. */
+function formOf(znode) {
+  const bytes = fromBase64(znode.data);
+  const text = toText(bytes);
+  if (text !== null && !text.includes("\r")) return { name: "text", text, encode: fromText };
+  if (text !== null && !/\r(?!\n)|(?<!\r)\n/.test(text)) {
+    return { name: "text", text: text.replaceAll("\r", ""), encode: (edited) => fromText(edited.replaceAll("\n", "\r\n")) };
+  }
+  return { name: "hex", text: toHex(bytes), encode: fromHex };
+}
+
+function Conflict({ base, current }) {
+  const load = () => get("history", { path: base.path, limit: 1 });
+  const change = useLoad(current.stat.mzxid, load).data?.changes.find(({ zxid }) => zxid === current.stat.mzxid);
+  return html`
+    <${Notice} tone="warning" role="alert" title="Not saved: the znode was changed while you edited it">
+      You began with version ${base.stat.version}. Version ${current.stat.version} was written at ${moment(current.stat.mtime)}
+      ${(change?.user || change?.address) && html` by <${Client} ...${change} />`}. This is what changed. Your text is still below.
+    <//>
+    <${Diff} label="The other change" before=${readable(base)} after=${readable(current)} />
+  `;
+}
+
+function Form({ base, onDone }) {
+  const { path } = base;
+  const form = useMemo(() => formOf(base), [base]);
+  const wasJson = useMemo(() => jsonTokens(form.text), [form]);
+  const [text, setText] = useState(drafts.get(path)?.text ?? form.text);
+  const [current, setCurrent] = useState(null);
+  const [error, setError] = useState(null);
+  const [busy, setBusy] = useState(false);
+  const field = useRef();
+  useEffect(() => field.current.focus(), [current]);
+
+  function input({ target }) {
+    setText(target.value);
+    drafts.set(path, { base, text: target.value });
+  }
+
+  function end(stat) {
+    drafts.delete(path);
+    onDone(stat);
+  }
+
+  async function save(event) {
+    event.preventDefault();
+    if (busy) return;
+    setBusy(true);
+    setError(null);
+    try {
+      const body = { data: toBase64(form.encode(text)), version: (current ?? base).stat.version };
+      end((await send("PUT", "znode", { path }, body)).stat);
+    } catch (failure) {
+      if (failure.code === "bad_version") await loadWhole(path).then(setCurrent, setError);
+      else setError(failure);
+    }
+    setBusy(false);
+  }
+
+  return html`
+    <form class="editor" onSubmit=${save}>
+      ${current && html`<${Conflict} base=${base} current=${current} />`}
+      <label>
+        Data of version ${base.stat.version}, as ${form.name}
+        <textarea ref=${field} class="mono" rows=${current ? 8 : 14} value=${text} onInput=${input} autocapitalize="off" spellcheck=${false}></textarea>
+      </label>
+      ${error && html`<${Notice} tone="critical" role="alert" title="Saving failed"><${Text} value=${error.message} /><//>`}
+      <div class="actions">
+        <span class="note" role="status">${wasJson && !jsonTokens(text) && "This is no longer valid JSON."}</span>
+        <button class="button ${current ? "danger" : "primary"}" aria-disabled=${busy}>
+          ${current ? `Overwrite version ${current.stat.version}` : "Save"}
+        </button>
+        <button type="button" class="button" onClick=${() => end(null)}>${current ? "Discard my text" : "Cancel"}</button>
+      </div>
+    </form>
+  `;
+}
+
+/** `onDone` gets the new stat, or null if nothing was saved. */
+export function Editor({ path, onDone }) {
+  const base = useLoad(path, async () => drafts.get(path)?.base ?? loadWhole(path));
+  return html`<${Loaded} result=${base}>${(data) => html`<${Form} base=${data} onDone=${onDone} />`}<//>`;
+}

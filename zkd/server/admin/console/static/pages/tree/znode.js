@@ -1,0 +1,68 @@
+// One znode: its data, details and history, and the buttons that change it.
+
+import { ago, bytes, capital, plural } from "../../lib/format.js";
+import { html, useState } from "../../lib/libraries.js";
+import { useApi } from "../../lib/load.js";
+import { nameOf } from "../../lib/paths.js";
+import { amend } from "../../lib/router.js";
+import { Choice } from "../../parts/controls.js";
+import { Badge } from "../../parts/layout.js";
+import { SessionLink } from "../../parts/links.js";
+import { Empty, Loaded } from "../../parts/states.js";
+import { Text } from "../../parts/text.js";
+import { Create, Delete } from "./changes.js";
+import { Data } from "./data.js";
+import { Details } from "./details.js";
+import { History } from "./history.js";
+
+const TABS = [["data", "Data"], ["details", "Stat and ACL"], ["history", "History"]];
+
+function Summary({ znode: { stat } }) {
+  const children = stat.num_children > 0 && ` · ${plural(stat.num_children, "child", "children")}`;
+  return html`
+    <p class="note">
+      Version ${stat.version} · ${bytes(stat.data_length)}${children}${stat.mtime > 0 && ` · changed ${ago(stat.mtime)}`}
+      ${stat.ephemeral_owner && html` · owned by <${SessionLink} id=${stat.ephemeral_owner} />`}
+    </p>
+  `;
+}
+
+export function Znode({ path, tab, me, onChange }) {
+  const result = useApi("znode", { path }, { every: 5000 });
+  const [dialog, setDialog] = useState(null);
+  const { data: znode, error } = result;
+  const shown = TABS.some(([name]) => name === tab) ? tab : "data";
+  const changed = () => {
+    result.reload();
+    onChange();
+  };
+  const open = (view, title, kind = "") => html`
+    <button type="button" class="button ${kind}" onClick=${() => setDialog({ view, znode })}>${title}</button>
+  `;
+  const mayCreate = me.may_write && znode?.allowed.includes("c") && znode.kind !== "ephemeral";
+  const mayDelete = me.may_write && znode && path !== "/" && znode.stat.num_children === 0;
+
+  function content() {
+    if (shown === "history" && (znode || error)) return html`<${History} path=${path} revision=${znode && `${znode.stat.mzxid} ${znode.stat.aversion}`} />`;
+    if (error?.code === "no_node") {
+      return html`<${Empty} icon="search" title="This znode does not exist">If it was deleted, its history shows when and by whom.<//>`;
+    }
+    const view = shown === "data" ? Data : Details;
+    return html`<${Loaded} result=${result}>${(data) => html`<${view} znode=${data} me=${me} onChange=${changed} />`}<//>`;
+  }
+
+  return html`
+    <section class="card znode" aria-label="Znode">
+      <div class="znode-head">
+        <div>
+          <h2><span class="mono"><${Text} value=${nameOf(path)} /></span> ${znode && html`<${Badge} tone=${znode.kind === "persistent" ? "" : "accent"}>${znode.kind === "ttl" ? "TTL" : capital(znode.kind)}<//>`}</h2>
+          ${znode && html`<${Summary} znode=${znode} />`}
+        </div>
+        <div class="actions">${mayCreate && open(Create, "New child")}${mayDelete && open(Delete, "Delete", "risky")}</div>
+      </div>
+      <${Choice} kind="tabs" label="About the znode" options=${TABS} value=${shown} onChange=${(value) => amend({ tab: value === "data" ? null : value })} />
+      ${content()}
+      ${dialog && html`<${dialog.view} znode=${dialog.znode} onDone=${changed} onClose=${() => setDialog(null)} />`}
+    </section>
+  `;
+}

@@ -1,0 +1,114 @@
+// The frame around every page: navigation, the user, and the state of the connection.
+
+import { send } from "./lib/api.js";
+import { clock, plural } from "./lib/format.js";
+import { html, useEffect, useErrorBoundary, useRef } from "./lib/libraries.js";
+import { useApi } from "./lib/load.js";
+import { link, useRoute } from "./lib/router.js";
+import { chooseTheme, useTheme } from "./lib/theme.js";
+import { Charts } from "./pages/charts.js";
+import { Ensemble } from "./pages/ensemble/page.js";
+import { Locks } from "./pages/locks.js";
+import { Runbooks } from "./pages/runbooks.js";
+import { Sessions } from "./pages/sessions.js";
+import { Slow } from "./pages/slow.js";
+import { Top } from "./pages/top.js";
+import { Tree } from "./pages/tree/page.js";
+import { Icon } from "./parts/icon.js";
+import { Badge, Card, Notice, Page } from "./parts/layout.js";
+import { Empty, Failure, SignInButton } from "./parts/states.js";
+import { Text } from "./parts/text.js";
+
+const PAGES = [
+  { name: "ensemble", title: "Ensemble", view: Ensemble },
+  { name: "charts", title: "Charts", view: Charts },
+  { name: "tree", title: "Tree", view: Tree },
+  { name: "sessions", title: "Sessions", view: Sessions },
+  { name: "locks", title: "Locks", view: Locks },
+  { name: "top", title: "Top", rest: " lists", view: Top },
+  { name: "slow", title: "Slow", rest: " requests", view: Slow },
+  { name: "runbooks", title: "Runbooks", view: Runbooks },
+];
+
+function Unknown() {
+  return html`
+    <${Page} title="No such page">
+      <${Card}><${Empty} icon="search" title="The console has no page at this address" /><//>
+    <//>
+  `;
+}
+
+/** Keeps the navigation working if a page throws. */
+function Guarded({ view, ...properties }) {
+  const [error, reset] = useErrorBoundary((thrown) => console.error(thrown));
+  return error ? html`<${Failure} error=${error} reload=${reset} />` : html`<${view} ...${properties} />`;
+}
+
+function Navigation({ page, problems }) {
+  const item = ({ name, title, rest }) => html`
+    <a href=${link(name)} class="to-${name}" aria-current=${name === page ? "page" : null}>
+      <${Icon} name=${name} />
+      <span>${title}${rest && html`<span class="rest">${rest}</span>`}</span>
+      ${name === "ensemble" && problems.length > 0 && html`
+        <span class="badge ${problems[0].severity}" role="img" aria-label=${plural(problems.length, "problem")}>${problems.length}</span>
+      `}
+    </a>
+  `;
+  return html`<nav aria-label="Pages">${PAGES.map(item)}</nav>`;
+}
+
+function Account({ me }) {
+  const other = useTheme() === "dark" ? "light" : "dark";
+  // Loading the page again also forgets all that the user has seen.
+  const signOut = () => send("POST", "logout", {}, {}).then(() => location.reload(), () => {});
+  return html`
+    <div class="account">
+      ${me.signed_in ? html`<span class="user"><${Text} value=${me.user} /></span>` : html`<${SignInButton} />`}
+      <button type="button" class="button quiet" aria-label="Use the ${other} theme" title="Use the ${other} theme"
+        onClick=${() => chooseTheme(other)}><${Icon} name=${other} /></button>
+      ${me.signed_in && html`
+        <button type="button" class="button quiet" aria-label="Sign out" title="Sign out" onClick=${signOut}><${Icon} name="leave" /></button>
+      `}
+    </div>
+  `;
+}
+
+export function Shell({ me, away }) {
+  const { page, parameters } = useRoute();
+  const overview = useApi("overview", {}, { every: page === "ensemble" ? 3000 : 15000 });
+  const main = useRef();
+  const place = [page, parameters.id, parameters.name].join();
+  const shown = useRef(place);
+  useEffect(() => {
+    if (shown.current === place) return;
+    shown.current = place;
+    main.current.focus({ preventScroll: true });
+    scrollTo(0, 0);
+  }, [place]);
+
+  const view = PAGES.find(({ name }) => name === page)?.view ?? Unknown;
+  return html`
+    <div class="shell">
+      <header class="side">
+        <button type="button" class="button skip" onClick=${() => main.current.focus()}>Skip to the content</button>
+        <div class="brand"><img src="icon.svg" alt="" width="28" height="28" /><b>zkd</b><span class="muted">console</span></div>
+        <${Navigation} page=${page} problems=${overview.data?.problems ?? []} />
+        <div class="server">
+          <span class="dot ${away ? "critical" : "good"}"></span>
+          <span>${overview.data?.standalone || !me.server_id ? "This server" : `Server ${me.server_id}`}</span>
+          ${!me.may_write && html`<${Badge}>Read-only<//>`}
+        </div>
+        <${Account} me=${me} />
+      </header>
+      <main ref=${main} tabindex="-1" class=${away ? "stale" : null}>
+        ${away && html`
+          <${Notice} tone="critical" role="alert" title="This server does not answer">
+            ${overview.data && `What you see is from about ${clock(overview.data.time_ms)}. `}
+            The console keeps trying. Each other member has a console of its own.
+          <//>
+        `}
+        <${Guarded} key=${place} view=${view} me=${me} overview=${overview} parameters=${parameters} />
+      </main>
+    </div>
+  `;
+}
