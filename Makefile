@@ -25,7 +25,7 @@ PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constr
 
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 
-.PHONY: run test compile check docs bench chaos simulation large moments crowds apache-folders ensembles runbooks alerts differential configurations kazoo fuzz installs deb packages system setup clean
+.PHONY: run test compile check docs bench chaos simulation large moments crowds apache-folders ensembles runbooks alerts console console-screenshots console-libraries differential configurations kazoo fuzz installs deb packages system setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -108,6 +108,18 @@ alerts: $(VENV)/.dev $(VENV)/.compiled system
 	$(BIN)/python -m pytest -m slow tests/integration/test_alerts.py
 	$(BIN)/python -m tests.alerts.run $(ALERTS_ARGS)
 
+# The console in Chromium, also with a million children: docs/console.md.
+console: $(VENV)/.dev $(VENV)/.compiled system
+	$(BIN)/python -m pytest -m 'slow or not slow' -s tests/console
+
+# Each page of the console under load, in build/console.
+console-screenshots: $(VENV)/.dev $(VENV)/.compiled system
+	$(BIN)/python -m tests.console.screenshots build/console
+
+# The console's libraries, after a change of tests/console/node/package.json.
+console-libraries: $(VENV)/.dev system
+	$(BIN)/python -m tests.console.libraries
+
 # 100,000 random requests to zkd and to Apache ZooKeeper, every reply compared:
 # docs/development/conformance.md.
 differential: $(VENV)/.dev $(VENV)/.compiled system
@@ -161,10 +173,10 @@ $(VENV)/.kerberos: $(VENV)/.dev
 	@touch $@
 
 # What tests need of Debian: Apache ZooKeeper, the C client's library, Node.js, systemd, a wall clock
-# that jumps, curl, a Kerberos realm.
+# that jumps, curl, a Kerberos realm, a browser.
 system:
 	@./.ci/system-packages gcc zookeeper libzookeeper-mt-dev libssl-dev npm procps systemd faketime curl \
-	    prometheus krb5-kdc krb5-admin-server krb5-user
+	    prometheus krb5-kdc krb5-admin-server krb5-user chromium
 
 clean:
 	find zkd zkd__mypyc*.so -name '*.so' -delete

@@ -1,7 +1,7 @@
 // Elections, expiries and other events, as marks in time and as a list.
 
 import { get } from "../../lib/api.js";
-import { clock, dateAndClock, moment, plural } from "../../lib/format.js";
+import { capital, clock, dateAndClock, moment, plural } from "../../lib/format.js";
 import { html, useState } from "../../lib/libraries.js";
 import { useLoad } from "../../lib/load.js";
 import { amend } from "../../lib/router.js";
@@ -15,7 +15,7 @@ const RANGES = [["10m", "10 min"], ["1h", "1 h"], ["24h", "24 h"], ["7d", "7 day
 const LANES = ["Elections", "Expiries", "Other"];
 const FEW = 5;
 
-const laneOf = ({ kind }) => (/elect|leader/.test(kind) ? 0 : /expir/.test(kind) ? 1 : 2);
+const laneOf = ({ kind }) => (kind === "election" ? 0 : kind === "expiry" ? 1 : 2);
 
 function Lanes({ events, from, span }) {
   const mark = (event) => html`
@@ -38,7 +38,7 @@ function Lanes({ events, from, span }) {
 function Events({ events, truncated }) {
   const [all, setAll] = useState(false);
   const line = (event) => html`
-    <li><time>${moment(event.time_ms)}</time><span class="mark lane-${laneOf(event)}"></span><${Text} value=${event.text} /></li>
+    <li><time>${moment(event.time_ms)}</time><span class="mark lane-${laneOf(event)}"></span><${Text} value=${capital(event.text)} /></li>
   `;
   if (!events.length) return html`<p class="card-foot">Nothing has happened in this time.</p>`;
   return html`
