@@ -21,7 +21,7 @@ from tests.console.shop import CONFIG, Shop
 from tests.harness.admin import ON, port_of
 from tests.harness.ensemble import Ensemble
 
-SETTINGS = {**ON, "console.write": "true", "slow.request.ms": 100}
+SETTINGS = {**ON, "console.write": "true", "slow.request.ms": 100, "tickTime": 1000}
 DESKTOP = {"viewport": {"width": 1360, "height": 860}}
 LOOKS = {
     "light": {**DESKTOP, "color_scheme": "light"},

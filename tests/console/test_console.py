@@ -325,7 +325,8 @@ def test_a_page_of_another_origin_can_neither_read_nor_change(
         const headers = { "Content-Type": "application/json" };
         const ask = (route, options) => fetch(api + route, { credentials: "include", ...options })
             .then((response) => response.text(), () => "");
-        const frame = Object.assign(document.createElement("iframe"), { src: `${origin}/console/` });
+        const frame = document.createElement("iframe");
+        frame.src = `${origin}/console/`;
         await new Promise((done) => document.body.append(Object.assign(frame, { onload: done })));
         return Promise.all([
             ask("znode?path=/app/config"),

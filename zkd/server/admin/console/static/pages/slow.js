@@ -29,6 +29,9 @@ function Hops({ hops, names }) {
 }
 
 function Requests({ requests, threshold_ms }) {
+  if (!requests.length && threshold_ms === null) {
+    return html`<${Empty} icon="slow" title="Slow requests are not recorded">Set <code>slow.request.ms</code> to record them.<//>`;
+  }
   if (!requests.length) {
     return html`
       <${Empty} icon="good" title="No request was slow">
@@ -49,7 +52,7 @@ function Requests({ requests, threshold_ms }) {
 
 export function Slow() {
   const result = useApi("slow", {}, { every: 3000 });
-  const limit = result.data ? milliseconds(result.data.threshold_ms) : "the limit";
+  const limit = result.data?.threshold_ms != null ? milliseconds(result.data.threshold_ms) : "the limit";
   const runbook = html`<a class="button" href=${link("runbooks", { name: "slow-writes" })}>Runbook: slow writes</a>`;
   return html`
     <${Page} title="Slow requests" about="The last requests that took this server longer than ${limit}." actions=${runbook}>

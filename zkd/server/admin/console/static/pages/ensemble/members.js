@@ -9,10 +9,11 @@ import { Text } from "../../parts/text.js";
 const TONES = { leader: "accent", standalone: "accent", down: "critical", looking: "warning", "read-only": "warning" };
 
 function name({ id, self, address, serving, role }) {
-  const tone = serving ? "good" : role === "down" ? "critical" : role ? "warning" : "";
+  const serves = serving ?? Boolean(role);
+  const tone = serves ? "good" : role === "down" ? "critical" : role ? "warning" : "";
   return html`
     <div class="member">
-      <span class="dot ${tone}" role="img" aria-label=${serving ? "serves" : "does not serve"}></span>
+      <span class="dot ${tone}" role="img" aria-label=${serves ? "serves" : role ? "does not serve" : "unknown"}></span>
       <div>
         <b>${role === "standalone" ? "Server" : `Server ${id}`}</b>${self && html` <span class="muted">· this one</span>`}
         <div class="note"><${Text} value=${address} /></div>

@@ -12,7 +12,7 @@ import { Members } from "./members.js";
 import { Timeline } from "./timeline.js";
 
 function Health({ overview: { problems, members, standalone, leader_id } }) {
-  const serving = members.filter((member) => member.serving).length;
+  const serving = members.filter((member) => member.serving ?? member.role).length;
   const well = standalone
     ? "The server runs alone and serves clients."
     : `${serving} of ${plural(members.length, "member")} serve clients. Server ${leader_id} leads.`;
