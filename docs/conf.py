@@ -20,6 +20,7 @@ START = ["getting-started", "install", "migration", "compatibility", "clients", 
 RUN = [
     "ensembles",
     "operations",
+    "console",
     "backup",
     "restore",
     "history",

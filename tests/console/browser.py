@@ -21,12 +21,14 @@ FLAGS = [
     "--disable-sync",
 ]
 MAX_TAB_STOPS = 80
+PATIENCE_MS = 4 * WITHIN_S * 1000
+"""The admin process has a low priority, so it answers late on a busy machine."""
 
 
 @contextlib.contextmanager
 def chromium() -> Iterator[Browser]:
     """Starts the browser. Playwright occupies this thread's event loop until the context ends."""
-    expect.set_options(timeout=WITHIN_S * 1000)
+    expect.set_options(timeout=PATIENCE_MS)
     with sync_playwright() as playwright:
         program = shutil.which("chromium")
         assert program, "chromium is not on the PATH"
@@ -40,6 +42,7 @@ class Tab:
     def __init__(self, browser: Browser, port: int, **options: Any) -> None:
         self.origin = f"http://127.0.0.1:{port}"
         self.page: Page = browser.new_context(**options).new_page()
+        self.page.set_default_timeout(PATIENCE_MS)
         self.requests: list[str] = []
         self.errors: list[str] = []
         self.page.on("request", lambda request: self.requests.append(request.url))

@@ -269,7 +269,7 @@ def test_what_clients_chose_is_only_text(tab: Tab, server: testing.Server) -> No
     for page, parameters, texts in [
         ("tree", {"path": folder}, [name, f"{SCRIPT}\\x1b[2J"]),
         ("tree", {"path": folder, "tab": "details"}, [f"digest{MARKUP}"]),
-        ("tree", {"path": folder, "tab": "history"}, [f"ACL set{MARKUP}"]),
+        ("tree", {"path": folder, "tab": "history"}, ["ACL set", f"{MARKUP} 127.0.0.1"]),
         ("tree", {"q": MARKUP}, [name]),
         ("sessions", {}, ["Identity", MARKUP]),
         ("sessions", {"id": session_of(client)}, ["Identities", name]),
