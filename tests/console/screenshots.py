@@ -3,32 +3,49 @@
     python -m tests.console.screenshots FOLDER [--seconds 90]
 
 Each page is taken in light, in dark and at 390 pixels. The ensemble has had an election and an
-expiry by then. For the last pictures a member is killed.
+expiry by then. For the last pictures members are killed.
 """
 
 from __future__ import annotations
 
 import argparse
-import contextlib
+import functools
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-from playwright.sync_api import Browser
-
 from tests.console.browser import Tab, chromium
 from tests.console.shop import CONFIG, Shop
 from tests.harness.admin import ON, port_of
-from tests.harness.ensemble import Ensemble
+from tests.harness.ensemble import Ensemble, lines, member
+from tests.harness.ports import free_port
 
 SETTINGS = {**ON, "console.write": "true", "slow.request.ms": 100, "tickTime": 1000}
-DESKTOP = {"viewport": {"width": 1360, "height": 860}}
-LOOKS = {
-    "light": {**DESKTOP, "color_scheme": "light"},
-    "dark": {**DESKTOP, "color_scheme": "dark"},
-    "phone": {"viewport": {"width": 390, "height": 844}, "device_scale_factor": 2},
-}
+LOOKS = [("phone", 390, "light"), ("dark", 1360, "dark"), ("light", 1360, "light")]
+"""The name, the width in pixels and the theme of each picture of a page."""
+HEIGHT = 860
 Shoot = Callable[[str], None]
+
+
+def three_members() -> Ensemble:
+    """An ensemble whose server lines have the client ports, so that each member can ask all."""
+    ensemble = Ensemble(0)
+    ports = {sid: free_port() for sid in (1, 2, 3)}
+    for sid, line in lines([*ports]).items():
+        ensemble.lines[sid] = f"{line};127.0.0.1:{ports[sid]}"
+    for sid, port in ports.items():
+        ensemble.servers[sid] = member(sid, ensemble.lines, {**SETTINGS, "clientPort": port})
+    return ensemble
+
+
+def shoot_each_look(tab: Tab, folder: Path, name: str) -> None:
+    for look, width, theme in LOOKS:
+        tab.page.set_viewport_size({"width": width, "height": HEIGHT})
+        tab.page.emulate_media(color_scheme=theme)
+        tab.loaded()
+        tab.page.wait_for_timeout(200)  # a part that has loaded may load more
+        tab.loaded()
+        tab.page.screenshot(path=folder / f"{name}-{look}.png")
 
 
 def pages(tab: Tab, shoot: Shoot, shop: Shop) -> None:
@@ -63,50 +80,36 @@ def pages(tab: Tab, shoot: Shoot, shop: Shop) -> None:
     shoot("tree-conflict")
 
 
-def problem(tab: Tab, shoot: Shoot) -> None:
-    tab.open("ensemble", range="10m")
-    tab.shows("Open the runbook")
-    shoot("ensemble-problem")
-
-
-def in_each_look(
-    browser: Browser, port: int, folder: Path, visit: Callable[[Tab, Shoot], None]
-) -> None:
-    for look, options in LOOKS.items():
-        with contextlib.closing(Tab(browser, port, **options)) as tab:
-
-            def shoot(name: str, tab: Tab = tab, look: str = look) -> None:
-                for _ in range(2):  # a part that has loaded may load more
-                    tab.page.wait_for_timeout(150)
-                    tab.loaded()
-                tab.page.screenshot(path=folder / f"{name}-{look}.png")
-
-            tab.open("runbooks")
-            tab.button("Sign in").click()
-            shoot("sign-in")
-            tab.sign_in("ops", "secret")
-            visit(tab, shoot)
-            assert not tab.errors, tab.errors
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description="Pictures of each page of the console.")
     parser.add_argument("folder", type=Path)
     parser.add_argument("--seconds", type=float, default=90, help="of load before the pictures")
     arguments = parser.parse_args()
-    with Ensemble(3, **SETTINGS) as ensemble:
+    with three_members() as ensemble:
         former = ensemble.leader()
-        sid = min(set(ensemble.servers) - {former})
         ensemble.kill(former)
-        ensemble.leader()
+        leader = ensemble.leader()
         ensemble.start(former)
         ensemble.all_serve()
-        port = port_of(ensemble.servers[sid])
-        with Shop(ensemble, sid, port) as shop, chromium() as browser:
-            time.sleep(arguments.seconds)
-            in_each_look(browser, port, arguments.folder, lambda *both: pages(*both, shop))
-            ensemble.kill(max(set(ensemble.servers) - {sid, ensemble.leader()}))
-            in_each_look(browser, port, arguments.folder, problem)
+        port = port_of(ensemble.servers[leader])
+        with Shop(ensemble, leader, port) as shop, chromium() as browser:
+            warm = time.monotonic() + arguments.seconds
+            tab = Tab(browser, port, device_scale_factor=1.5)
+            shoot = functools.partial(shoot_each_look, tab, arguments.folder)
+            tab.open("runbooks")
+            tab.button("Sign in").click()
+            shoot("sign-in")
+            tab.sign_in("ops", "secret")
+            time.sleep(max(0, warm - time.monotonic()))
+            pages(tab, shoot, shop)
+            ensemble.kill(former)
+            tab.open("ensemble", range="10m")
+            tab.shows("Down", "Open the runbook")
+            shoot("ensemble-problem")
+            ensemble.kill(leader)
+            tab.shows("This server does not answer")
+            shoot("server-away")
+            assert not tab.errors, tab.errors
     print(f"the pictures are in {arguments.folder}")
 
 

@@ -14,11 +14,13 @@ from typing import Self
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
+from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.security import make_digest_acl
 
 from tests.harness import wire
 from tests.harness.admin import ask
 from tests.harness.ensemble import Ensemble
+from tests.harness.process_tree import still
 
 CONFIG = "/shop/config/checkout"
 SERVICES = {"checkout": 4, "catalog": 3, "billing": 2, "search": 2, "mailer": 1}
@@ -27,7 +29,7 @@ READ = [CONFIG, "/shop/config/features", "/shop/config/routes.gz", "/shop/servic
 READ += ["/shop/config/limits", "/shop/services/billing", "/shop/config/search"]
 WRITTEN = [f"/shop/offsets/{name}" for name in ("orders", "payments", "stock", "mails", "returns")]
 LOCKS = {"billing": "invoice-run", "catalog": "reindex", "checkout": "scheduler-leader"}
-ORDERS = 20_000
+ORDERS = 12_000
 
 
 class Shop:
@@ -47,6 +49,7 @@ class Shop:
         for _ in range(2):
             with wire.Client(self._ensemble.servers[self._sid].port, timeout_ms=1000) as lost:
                 lost.ask(wire.CREATE, wire.create("/shop/services/mailer/lost-", b"", wire.OPEN, 3))
+        self._write_slowly()
         for thread in self._threads:
             thread.start()
         return self
@@ -115,6 +118,14 @@ class Shop:
                 self._clients.append(client)
         self._clients += [self._client("reports", next(others)) for _ in range(5)]
 
+    def _write_slowly(self) -> None:
+        """Holds up a few writes, for the list of slow requests."""
+        for number, path in enumerate(WRITTEN):
+            with still(self._ensemble.servers[self._sid], "peer" if number % 2 else "storage"):
+                write = self._clients[number].set_async(path, b"0")
+                time.sleep(0.15 + number / 20)
+            write.get()
+
     def _load(self) -> None:
         """Reads and writes in waves, with a few busy paths and clients."""
         dice, began = random.Random(1), time.monotonic()
@@ -132,10 +143,11 @@ class Shop:
             ]
             answers.append(self._deploy.create_async("/shop/orders/order-", b"{}", sequence=True))
             for answer in answers:
-                with contextlib.suppress(KazooException):
-                    answer.get()
+                with contextlib.suppress(KazooException, KazooTimeoutError):
+                    answer.get(timeout=0 if self._ended.is_set() else 5)
 
     def _look(self) -> None:
         """Asks for samples as an open console does, so that there is one for each second."""
         while not self._ended.wait(1):
-            ask(self._port, f"/api/v1/series?since_ms={int(time.time() * 1000)}")
+            with contextlib.suppress(OSError):
+                ask(self._port, f"/api/v1/series?since_ms={int(time.time() * 1000)}")

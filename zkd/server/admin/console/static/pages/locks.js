@@ -21,11 +21,11 @@ const COLUMNS = [
   { title: "Znode", kind: "minor cut", cell: ({ name }) => html`<span class="mono muted" title=${visible(name)}><${Text} value=${name} /></span>` },
 ];
 
-function Lock({ lock: { path, holders, waiters, waiting }, whole }) {
+function Lock({ lock: { path, recipe, holders, waiters, waiting }, whole }) {
   const queue = waiters.slice(0, whole ? undefined : FEW_WAITERS).map((waiter, index) => ({ ...waiter, place: index + 1 }));
   const rest = `${plural(waiting - queue.length, "more session")} waiting`;
   return html`
-    <${Card} kind="lock" title=${html`<${PathLink} path=${path} />`} actions=${html`<span class="note">${waiting || "none"} waiting</span>`}>
+    <${Card} kind="lock" title=${html`<${PathLink} path=${path} />`} actions=${html`<span class="note">${capital(recipe)} · ${waiting || "none"} waiting</span>`}>
       ${holders.length || queue.length
         ? html`<${Table} label="Lock ${visible(path)}" columns=${COLUMNS} rows=${[...holders, ...queue]} rowKey=${({ name }) => name} />`
         : html`<p class="muted padded">This lock is free.</p>`}

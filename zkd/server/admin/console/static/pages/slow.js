@@ -47,7 +47,7 @@ function Requests({ requests, threshold_ms }) {
     { title: "Total", kind: "number", cell: ({ ms }) => html`<b>${milliseconds(ms)}</b>` },
     { title: "Time in each hop", kind: "wide apart half", cell: ({ hops }) => html`<${Hops} hops=${hops} names=${names} />` },
   ];
-  return html`<${Table} label="Slow requests" columns=${columns} rows=${requests} rowKey=${(request) => JSON.stringify(request)} />`;
+  return html`<${Table} label="Slow requests" columns=${columns} rows=${requests} />`;
 }
 
 export function Slow() {

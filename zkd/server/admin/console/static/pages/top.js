@@ -7,7 +7,7 @@ import { Bar, Card, Page } from "../parts/layout.js";
 import { Client, PathLink, SessionLink } from "../parts/links.js";
 import { Loaded } from "../parts/states.js";
 
-const FEW = 6;
+const FEW = 5;
 const path = (entry) => html`<${PathLink} path=${entry.path} />`;
 const client = (entry) => html`<${SessionLink} id=${entry.session} /> <${Client} ...${entry} />`;
 const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(entry.per_s) };
@@ -16,8 +16,8 @@ const LISTS = [
   { field: "read_paths", title: "Most read", name: path, none: "No reads lately.", ...perSecond },
   { field: "written_paths", title: "Most written", name: path, none: "No writes lately.", ...perSecond },
   { field: "watched_paths", title: "Most watched", name: path, none: "No watches.", by: "watches", about: "watches", value: (entry) => count(entry.watches) },
-  { field: "subtrees", title: "Largest subtrees", name: path, none: "The tree is empty.", by: "znodes", about: "znodes", value: size },
   { field: "clients", title: "Chattiest clients", name: client, none: "No requests lately.", ...perSecond, about: "requests per second" },
+  { field: "subtrees", title: "Largest subtrees", name: path, none: "The tree is empty.", by: "znodes", about: "znodes", value: size },
 ];
 
 function Ranking({ list: { field, title, about, name, value, by, none }, entries }) {

@@ -4,7 +4,7 @@ import { clock } from "../lib/format.js";
 import { html, uPlot, useEffect, useRef, useState } from "../lib/libraries.js";
 import { useTheme } from "../lib/theme.js";
 
-const HEIGHT = 176;
+const HEIGHT = 164;
 const translucent = (rgb, alpha) => rgb.replace("rgb(", "rgba(").replace(")", `, ${alpha})`);
 
 function options(figure, format, onCursor) {

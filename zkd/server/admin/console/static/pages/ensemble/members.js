@@ -50,6 +50,11 @@ export function Members({ overview: { members, zxid } }) {
   return html`
     <${Card} title="Members" actions=${zxid && html`<span class="note">zxid <span class="mono">${zxid}</span></span>`}>
       <${Table} label="Members" columns=${COLUMNS} rows=${members} rowKey=${(member) => member.id} />
+      ${members.some(({ role, address }) => role !== "down" && !/:\d+$/.test(address)) && members.length > 1 && html`
+        <p class="card-foot"><span>
+          To see all about the other members, name their client ports in zoo.cfg: <code>server.2=zk2:2888:3888;2181</code>
+        </span></p>
+      `}
     <//>
   `;
 }

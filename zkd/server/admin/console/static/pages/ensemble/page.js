@@ -12,10 +12,10 @@ import { Members } from "./members.js";
 import { Timeline } from "./timeline.js";
 
 function Health({ overview: { problems, members, standalone, leader_id } }) {
+  const unknown = members.filter((member) => !member.role).length;
   const serving = members.filter((member) => member.serving ?? member.role).length;
-  const well = standalone
-    ? "The server runs alone and serves clients."
-    : `${serving} of ${plural(members.length, "member")} serve clients. Server ${leader_id} leads.`;
+  const others = unknown ? `The state of ${plural(unknown, "member")} is not known here.` : `${serving} of ${plural(members.length, "member")} serve clients.`;
+  const well = standalone ? "The server runs alone and serves clients." : `Server ${leader_id} leads. ${others}`;
   const problem = ({ severity, text, action, runbook }) => html`
     <${Notice} tone=${severity} title=${html`<span class="unseen">${severity}: </span><${Text} value=${text} />`}
       action=${runbook && html`<a class="button" href=${link("runbooks", { name: runbook })}>Open the runbook</a>`}>
@@ -24,7 +24,7 @@ function Health({ overview: { problems, members, standalone, leader_id } }) {
   `;
   return html`
     <section class="health" aria-label="Health">
-      ${problems.length ? problems.map(problem) : html`<${Notice} tone="good" title="All is well">${well}<//>`}
+      ${problems.length ? problems.map(problem) : html`<${Notice} tone="good" title=${unknown ? "This server is well" : "All is well"}>${well}<//>`}
     </section>
   `;
 }
@@ -46,12 +46,12 @@ function Figures({ overview }) {
   const of = (field) => samples.map((sample) => sample[field]);
   const latency = (p99) => (p99 == null ? "none measured" : `p99 ${milliseconds(p99)}`);
   const where = overview.standalone ? "" : `, server ${overview.server_id}`;
-  const ephemerals = overview.ephemerals == null ? MISSING : plural(overview.ephemerals, "ephemeral znode");
+  const watches = last.watches == null ? MISSING : plural(last.watches, "watch", "watches");
   return html`
     <section class="figures" aria-label="Figures">
       <${Figure} title="Reads/s${where}" value=${rate(last.reads_per_s)} note=${latency(last.read_p99_ms)} values=${of("reads_per_s")} page="charts" />
       <${Figure} title="Writes/s${where}" value=${rate(last.writes_per_s)} note=${latency(last.write_p99_ms)} values=${of("writes_per_s")} page="charts" />
-      <${Figure} title="Sessions" value=${count(overview.sessions)} note=${ephemerals} values=${of("sessions")} page="sessions" />
+      <${Figure} title="Sessions${where}" value=${count(last.sessions)} note=${watches} values=${of("sessions")} page="sessions" />
       <${Figure} title="Znodes" value=${count(overview.znodes)} note="${bytes(overview.data_bytes)} of data" values=${of("znodes")} page="tree" />
     </section>
   `;

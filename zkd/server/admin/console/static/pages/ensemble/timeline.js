@@ -18,9 +18,11 @@ const FEW = 5;
 const laneOf = ({ kind }) => (kind === "election" ? 0 : kind === "expiry" ? 1 : 2);
 
 function Lanes({ events, from, span }) {
+  const place = (time) => Math.min(100, Math.max(0, (100 * (time - from)) / span));
+  // A storm of equal events is as wide as it lasted.
   const mark = (event) => html`
     <span class="mark lane-${laneOf(event)}" title="${moment(event.time_ms)} ${visible(event.text)}"
-      style=${{ left: `${Math.min(100, Math.max(0, (100 * (event.time_ms - from)) / span))}%` }}></span>
+      style=${{ left: `${place(event.time_ms)}%`, paddingLeft: event.count > 1 && laneOf(event) > 0 ? `${place(event.until_ms) - place(event.time_ms)}%` : 0 }}></span>
   `;
   const tick = (share) => {
     const time = from + share * span;

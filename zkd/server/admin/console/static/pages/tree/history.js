@@ -22,7 +22,7 @@ function Comparison({ path, change, others }) {
     const after = await get("history/znode", { path, zxid: change.zxid });
     if (!from && change.op === "create") return [{}, after];
     const before = await get("history/znode", { path, zxid: from || zxidBefore(change.zxid) }).catch((error) => {
-      if (error.code === "no_history") return { unknown: true };
+      if (error.code === "no_history" || error.code === "no_auth") return { unknown: true };
       throw error;
     });
     return [before, after];
@@ -31,7 +31,7 @@ function Comparison({ path, change, others }) {
   const result = useLoad(from, load, { keep: true });
   const option = (other) => html`<option value=${other.zxid}>version ${other.version}, ${moment(other.time_ms)}</option>`;
   const diff = ([before, after]) => html`
-    ${before.unknown && html`<p class="note">The history does not reach back to the version before.</p>`}
+    ${before.unknown && html`<p class="note">The earlier version is not in the history, or you may not read it.</p>`}
     ${[before, after].some((side) => (side.decompressed ?? side).truncated) && html`<p class="note">Only the beginning of these data is compared.</p>`}
     <${Diff} label="Difference" before=${readable(before)} after=${readable(after)} />
   `;
