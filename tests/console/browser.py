@@ -57,7 +57,7 @@ class Tab:
     def close(self) -> None:
         self.page.context.close()
 
-    def open(self, name: str, **parameters: str) -> None:
+    def open(self, name: str, /, **parameters: str) -> None:
         self.page.goto(f"{self.origin}/console/#/{name}?{urlencode(parameters)}")
 
     @property

@@ -39,6 +39,7 @@ def three_members() -> Ensemble:
 
 
 def shoot_each_look(tab: Tab, folder: Path, name: str) -> None:
+    tab.page.mouse.move(0, 0)
     for look, width, theme in LOOKS:
         tab.page.set_viewport_size({"width": width, "height": HEIGHT})
         tab.page.emulate_media(color_scheme=theme)

@@ -22,7 +22,7 @@ from playwright.sync_api import Browser, expect
 
 from tests.console import libraries
 from tests.console.browser import Tab, chromium
-from tests.harness.admin import ON, port_of
+from tests.harness.admin import ON, ask, port_of
 from tests.harness.ports import free_port
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
@@ -44,13 +44,14 @@ def port() -> int:
 @pytest.fixture(scope="module")
 def server(port: int) -> Iterator[testing.Server]:
     settings = {**ON, "admin.serverPort": port, "console.write": "true"}
-    with testing.server(settings | {"slow.request.ms": 1, "maxSessionTimeout": 60000}) as server:
+    settings |= {"slow.request.ms": 1, "maxSessionTimeout": 60000, "flush.interval": 20}
+    with testing.server(settings) as server:
         port_of(server)
         yield server
 
 
 @pytest.fixture(scope="module")
-def alice(server: testing.Server) -> KazooClient:
+def alice(server: testing.Server, port: int) -> KazooClient:
     """A client that has made the tree, holds a lock and watches a znode."""
     client = server.client(auth_data=[("digest", "alice:secret")], timeout=60)
     client.create("/app/config", b'{"pool": 8, "id": 9007199254740993}', makepath=True)
@@ -66,6 +67,7 @@ def alice(server: testing.Server) -> KazooClient:
     client.create("/zookeeper/quota/app/zookeeper_stats", b"count=0,bytes=0")
     client.create("/locks/report/lock-", ephemeral=True, sequence=True, makepath=True)
     client.get("/app/config", watch=lambda event: None)
+    until(lambda: ask(port, "/api/v1/locks").json.get("locks"))  # the tree's file has it all
     return client
 
 
@@ -168,6 +170,8 @@ def test_a_znode_shows_its_data_stat_acl_quota_and_history(tab: Tab) -> None:
     expect(tab.page.locator(".diff .removed")).to_contain_text('"pool": 8,')
     expect(tab.page.locator(".diff .added")).to_contain_text('"pool": 16,')
     expect(tab.page.locator(".change").first).to_contain_text("alice")
+    tab.open("tree", path="/app/jobs", tab="details")
+    tab.shows("251 znodes")
     tab.open("tree", path="/app/private")
     tab.shows("You may not see this")
     tab.open("tree", path="/app/missing")
@@ -441,8 +445,8 @@ def test_a_strict_server_shows_nothing_before_a_sign_in_and_offers_no_change(
         tab.sign_in("alice", "secret")
         tab.shows("confidential")
         server.stop()
-        tab.press(tab.button("Stat and ACL"))
-        tab.shows("This server does not answer", "czxid")
+        tab.press(tab.button("History"))
+        tab.shows("This server does not answer", "Version 0")
         server.start()
         tab.shows("Sign in to zkd")  # a sign-in ends with the server
         check_clean(tab)

@@ -24,7 +24,8 @@ function Console() {
   useEvent(signInForm, "open", () => setSigningIn(true));
 
   const me = result.data;
-  if (!me) return html`<main class="alone"><h1 class="unseen">zkd console</h1><${Loaded} result=${result} /></main>`;
+  if (!me)
+    return html`<main class="alone"><h1 class="unseen">zkd console</h1><${Loaded} result=${result} /></main>`;
   const required = me.login_required && !me.signed_in;
   if (!required && !signingIn) return html`<${Shell} key=${me.user} me=${me} away=${away} />`;
   const close = () => setSigningIn(false);

@@ -49,9 +49,13 @@ function Navigation({ page, problems }) {
     <a href=${link(name)} class="to-${name}" aria-current=${name === page ? "page" : null}>
       <${Icon} name=${name} />
       <span>${title}${rest && html`<span class="rest">${rest}</span>`}</span>
-      ${name === "ensemble" && problems.length > 0 && html`
+      ${
+        name === "ensemble" &&
+        problems.length > 0 &&
+        html`
         <span class="badge ${problems[0].severity}" role="img" aria-label=${plural(problems.length, "problem")}>${problems.length}</span>
-      `}
+      `
+      }
     </a>
   `;
   return html`<nav aria-label="Pages">${PAGES.map(item)}</nav>`;
@@ -60,15 +64,22 @@ function Navigation({ page, problems }) {
 function Account({ me }) {
   const other = useTheme() === "dark" ? "light" : "dark";
   // Loading the page again also forgets all that the user has seen.
-  const signOut = () => send("POST", "logout", {}, {}).then(() => location.reload(), () => {});
+  const signOut = () =>
+    send("POST", "logout", {}, {}).then(
+      () => location.reload(),
+      () => {},
+    );
   return html`
     <div class="account">
       ${me.signed_in ? html`<span class="user"><${Text} value=${me.user} /></span>` : html`<${SignInButton} />`}
       <button type="button" class="button quiet" aria-label="Use the ${other} theme" title="Use the ${other} theme"
         onClick=${() => chooseTheme(other)}><${Icon} name=${other} /></button>
-      ${me.signed_in && html`
+      ${
+        me.signed_in &&
+        html`
         <button type="button" class="button quiet" aria-label="Sign out" title="Sign out" onClick=${signOut}><${Icon} name="leave" /></button>
-      `}
+      `
+      }
     </div>
   `;
 }
@@ -101,12 +112,15 @@ export function Shell({ me, away }) {
         <${Account} me=${me} />
       </header>
       <main ref=${main} tabindex="-1" class=${away ? "stale" : null}>
-        ${away && html`
+        ${
+          away &&
+          html`
           <${Notice} tone="critical" role="alert" title="This server does not answer">
             ${overview.data && `What you see is from about ${clock(overview.data.time_ms)}. `}
             The console keeps trying. Each other member has a console of its own.
           <//>
-        `}
+        `
+        }
         <${Guarded} key=${place} view=${view} me=${me} overview=${overview} parameters=${parameters} />
       </main>
     </div>

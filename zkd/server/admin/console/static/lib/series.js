@@ -9,7 +9,9 @@ let samples = [];
 
 async function load() {
   const answer = await get("series", { since_ms: samples.at(-1)?.time_ms });
-  const all = samples.filter(({ time_ms }) => time_ms > answer.time_ms - KEEP_MS && time_ms <= answer.time_ms);
+  const all = samples.filter(
+    ({ time_ms }) => time_ms > answer.time_ms - KEEP_MS && time_ms <= answer.time_ms,
+  );
   for (const sample of answer.samples) {
     const last = all.at(-1)?.time_ms;
     // An empty sample breaks the lines where the server was away.

@@ -9,10 +9,20 @@ import { Choice } from "../parts/controls.js";
 import { Card, Page } from "../parts/layout.js";
 import { Empty, Loaded } from "../parts/states.js";
 
-const RANGES = [["1", "1 min"], ["5", "5 min"], ["10", "10 min"]];
-const percentiles = (name, ...ranks) => Object.fromEntries(ranks.map((rank) => [`p${rank}`, `${name}_p${rank}_ms`]));
+const RANGES = [
+  ["1", "1 min"],
+  ["5", "5 min"],
+  ["10", "10 min"],
+];
+const percentiles = (name, ...ranks) =>
+  Object.fromEntries(ranks.map((rank) => [`p${rank}`, `${name}_p${rank}_ms`]));
 const CHARTS = [
-  { title: "Requests", about: "per second", format: compact, fields: { Reads: "reads_per_s", Writes: "writes_per_s" } },
+  {
+    title: "Requests",
+    about: "per second",
+    format: compact,
+    fields: { Reads: "reads_per_s", Writes: "writes_per_s" },
+  },
   { title: "Read latency", format: milliseconds, fields: percentiles("read", 50, 95, 99) },
   { title: "Write latency", format: milliseconds, fields: percentiles("write", 50, 95, 99) },
   { title: "Fsync", about: "of the log", format: milliseconds, fields: percentiles("fsync", 50, 99) },
@@ -24,7 +34,8 @@ const CHARTS = [
 ];
 
 function Grid({ samples }) {
-  if (samples.length < 2) return html`<${Card}><${Empty} icon="charts" title="The first samples come in a moment" /><//>`;
+  if (samples.length < 2)
+    return html`<${Card}><${Empty} icon="charts" title="The first samples come in a moment" /><//>`;
   const times = samples.map((sample) => sample.time_ms / 1000);
   const line = ([title, field]) => ({ title, values: samples.map((sample) => sample[field] ?? null) });
   const chart = ({ title, about, format, fields }) => html`

@@ -13,22 +13,40 @@ import { Text, visible } from "../parts/text.js";
 
 const FEW_WAITERS = 4;
 const COLUMNS = [
-  { title: "State", cell: ({ place }) => (place ? html`<${Badge}>Waits, no. ${place}<//>` : html`<${Badge} tone="good">Holds<//>`) },
+  {
+    title: "State",
+    cell: ({ place }) =>
+      place ? html`<${Badge}>Waits, no. ${place}<//>` : html`<${Badge} tone="good">Holds<//>`,
+  },
   { title: "Mode", cell: ({ kind }) => capital(kind ?? "") },
   { title: "Asked", cell: ({ since_ms }) => ago(since_ms) },
   { title: "Session", kind: "double", cell: ({ session }) => html`<${SessionLink} id=${session} />` },
-  { title: "Client", kind: "double free", cell: (row) => (row.address ? html`<${Client} ...${row} />` : html`<span class="muted">not on this server</span>`) },
-  { title: "Znode", kind: "minor cut", cell: ({ name }) => html`<span class="mono muted" title=${visible(name)}><${Text} value=${name} /></span>` },
+  {
+    title: "Client",
+    kind: "double free",
+    cell: (row) =>
+      row.address ? html`<${Client} ...${row} />` : html`<span class="muted">not on this server</span>`,
+  },
+  {
+    title: "Znode",
+    kind: "minor cut",
+    cell: ({ name }) =>
+      html`<span class="mono muted" title=${visible(name)}><${Text} value=${name} /></span>`,
+  },
 ];
 
 function Lock({ lock: { path, recipe, holders, waiters, waiting }, whole }) {
-  const queue = waiters.slice(0, whole ? undefined : FEW_WAITERS).map((waiter, index) => ({ ...waiter, place: index + 1 }));
+  const queue = waiters
+    .slice(0, whole ? undefined : FEW_WAITERS)
+    .map((waiter, index) => ({ ...waiter, place: index + 1 }));
   const rest = `${plural(waiting - queue.length, "more session")} waiting`;
   return html`
     <${Card} kind="lock" title=${html`<${PathLink} path=${path} />`} actions=${html`<span class="note">${capital(recipe)} · ${waiting || "none"} waiting</span>`}>
-      ${holders.length || queue.length
-        ? html`<${Table} label="Lock ${visible(path)}" columns=${COLUMNS} rows=${[...holders, ...queue]} rowKey=${({ name }) => name} />`
-        : html`<p class="muted padded">This lock is free.</p>`}
+      ${
+        holders.length || queue.length
+          ? html`<${Table} label="Lock ${visible(path)}" columns=${COLUMNS} rows=${[...holders, ...queue]} rowKey=${({ name }) => name} />`
+          : html`<p class="muted padded">This lock is free.</p>`
+      }
       ${waiting > queue.length && html`<div class="card-foot">${whole ? rest : html`<a href=${link("locks", { path })}>${rest}</a>`}</div>`}
     <//>
   `;
@@ -40,16 +58,19 @@ export function Locks({ parameters: { path } }) {
   const list = ({ locks, truncated }) => html`
     ${truncated && html`<${Notice}>There may be more locks than these. Enter the path of one to see it.<//>`}
     ${locks.map((lock) => html`<${Lock} key=${lock.path} lock=${lock} whole=${Boolean(path)} />`)}
-    ${!locks.length && html`
+    ${
+      !locks.length &&
+      html`
       <${Card}>
         <${Empty} icon="locks" title="No lock is held">
           A lock or an election is a znode with ephemeral sequential children, as Curator and kazoo make them.
         <//>
       <//>
-    `}
+    `
+    }
   `;
   return html`
-    <${Page} title="Locks" about="Who holds each lock or leads each election, and who waits." actions=${search}>
+    <${Page} title="Locks" about="Who holds a lock or leads, and who waits." actions=${search}>
       <${Loaded} result=${result}>${list}<//>
     <//>
   `;

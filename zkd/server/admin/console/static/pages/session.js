@@ -17,15 +17,18 @@ const SESSION_ID = /^0x[0-9a-f]{1,16}$/i;
 function Paths({ title, paths, total, none }) {
   return html`
     <${Card} title=${title} about=${total > paths?.length ? `${count(paths.length)} of ${count(total)}` : count(total)}>
-      ${paths?.length
-        ? html`<ul class="paths">${paths.map((path) => html`<li key=${path}><${PathLink} path=${path} /></li>`)}</ul>`
-        : html`<p class="muted padded">${paths ? none : "Only the member that has the connection knows them."}</p>`}
+      ${
+        paths?.length
+          ? html`<ul class="paths">${paths.map((path) => html`<li key=${path}><${PathLink} path=${path} /></li>`)}</ul>`
+          : html`<p class="muted padded">${paths ? none : "Only the member that has the connection knows them."}</p>`
+      }
     <//>
   `;
 }
 
 function Details({ session }) {
-  const identity = ({ scheme, id }) => html`<div><span class="muted"><${Text} value=${scheme} /></span> <${Text} value=${id} /></div>`;
+  const identity = ({ scheme, id }) =>
+    html`<div><span class="muted"><${Text} value=${scheme} /></span> <${Text} value=${id} /></div>`;
   const facts = [
     ["Address", html`<${Text} value=${session.address} />${session.secure && ", by TLS"}`],
     ["Identities", session.identities?.length ? session.identities.map(identity) : "anonymous"],
@@ -37,13 +40,15 @@ function Details({ session }) {
     ["Waiting requests", count(session.queued)],
   ];
   return html`
-    ${session.connected
-      ? html`<${Card} title="Connection"><${Facts} facts=${facts} /><//>`
-      : html`
+    ${
+      session.connected
+        ? html`<${Card} title="Connection"><${Facts} facts=${facts} /><//>`
+        : html`
           <${Notice} title="This session is not connected to this server">
             The console of the member that has its connection shows more, and can close it.
           <//>
-        `}
+        `
+    }
     <div class="halves">
       <${Paths} title="Ephemeral znodes" paths=${session.ephemeral_paths} total=${session.ephemerals} none="None." />
       <${Paths} title="Watches" paths=${session.watch_paths} total=${session.watches} none="None." />
@@ -64,10 +69,15 @@ function Open({ id, me }) {
   `;
   return html`
     <${Page} title="Session ${id}" heading=${html`Session <span class="mono">${id}</span>`} actions=${actions}>
-      ${step === "closed"
-        ? html`<${Notice} tone="good" role="status" title="The session is closed">Its ephemeral znodes are deleted.<//>`
-        : html`<${Loaded} result=${result}>${(data) => html`<${Details} session=${data} />`}<//>`}
-      ${step === "asking" && session && html`
+      ${
+        step === "closed"
+          ? html`<${Notice} tone="good" role="status" title="The session is closed">Its ephemeral znodes are deleted.<//>`
+          : html`<${Loaded} result=${result}>${(data) => html`<${Details} session=${data} />`}<//>`
+      }
+      ${
+        step === "asking" &&
+        session &&
+        html`
         <${Confirm} title="Close this session?" verb="Close session" onConfirm=${close}
           onClose=${() => setStep((last) => (last === "asking" ? "open" : last))}>
           <p><span class="mono">${id}</span> <${Client} ...${session} /></p>
@@ -76,7 +86,8 @@ function Open({ id, me }) {
             Its client finds it expired. This cannot be undone.
           </p>
         <//>
-      `}
+      `
+      }
     <//>
   `;
 }

@@ -14,8 +14,16 @@ import { Session } from "./session.js";
 
 const COLUMNS = [
   { title: "Session", kind: "wide", cell: ({ id }) => html`<${SessionLink} id=${id} />` },
-  { title: "Address", kind: "double", cell: ({ address, secure }) => html`<${Text} value=${address} /> ${secure && html`<${Badge}>TLS<//>`}` },
-  { title: "Identity", kind: "double free", cell: ({ user }) => (user ? html`<${Text} value=${user} />` : html`<span class="muted">anonymous</span>`) },
+  {
+    title: "Address",
+    kind: "double",
+    cell: ({ address, secure }) => html`<${Text} value=${address} /> ${secure && html`<${Badge}>TLS<//>`}`,
+  },
+  {
+    title: "Identity",
+    kind: "double free",
+    cell: ({ user }) => (user ? html`<${Text} value=${user} />` : html`<span class="muted">anonymous</span>`),
+  },
   { title: "Ephemerals", kind: "number", cell: (session) => count(session.ephemerals) },
   { title: "Watches", kind: "number", cell: (session) => count(session.watches) },
   { title: "Requests", kind: "number", cell: (session) => count(session.received) },

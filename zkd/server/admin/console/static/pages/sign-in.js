@@ -35,13 +35,19 @@ export function SignIn({ me, onDone, onCancel }) {
           <h1>Sign in to zkd</h1>
           <p class="muted">Use the login of a client. The ACLs decide what you may see and change.</p>
         </div>
-        ${scheme?.password && html`
+        ${
+          scheme?.password &&
+          html`
           <label>User<input name="user" required autocomplete="username" autocapitalize="off" spellcheck=${false} /></label>
           <label>Password<input name="password" type="password" autocomplete="current-password" /></label>
-        `}
-        ${me.schemes.length > 1 && html`
+        `
+        }
+        ${
+          me.schemes.length > 1 &&
+          html`
           <label>Scheme<select value=${scheme.name} onChange=${choose}>${me.schemes.map(({ name }) => html`<option>${name}</option>`)}</select></label>
-        `}
+        `
+        }
         ${!scheme && html`<${Notice} tone="warning">This server has no auth provider with which a browser can sign in.<//>`}
         ${scheme && !scheme.password && html`<p class="muted">${WITHOUT_PASSWORD[scheme.name]}</p>`}
         ${error && html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`}

@@ -10,6 +10,8 @@ import { Empty, Loaded } from "../parts/states.js";
 import { Table } from "../parts/table.js";
 import { Text } from "../parts/text.js";
 
+// A hop keeps its colour. Hops that are not named here take the colours that follow.
+const HOPS = ["queue", "prep", "fsync", "quorum", "log", "apply"];
 const COLOURS = 6;
 
 function Hops({ hops, names }) {
@@ -22,7 +24,7 @@ function Hops({ hops, names }) {
   const spent = hops.filter(({ ms }) => ms > 0);
   return html`
     <div class="hops">
-      <div class="stack" aria-hidden="true">${spent.map((hop) => html`<span class=${colour(hop)} style=${{ flexGrow: hop.ms / longest * 100 }}></span>`)}</div>
+      <div class="stack" aria-hidden="true">${spent.map((hop) => html`<span class=${colour(hop)} style=${{ flexGrow: (hop.ms / longest) * 100 }}></span>`)}</div>
       <ul class="legend">${spent.map(label)}</ul>
     </div>
   `;
@@ -39,13 +41,27 @@ function Requests({ requests, threshold_ms }) {
       <//>
     `;
   }
-  const names = [...new Set(requests.flatMap(({ hops }) => hops.map(({ name }) => name)))];
+  const names = [...new Set([...HOPS, ...requests.flatMap(({ hops }) => hops.map(({ name }) => name))])];
   const columns = [
-    { title: "Request", kind: "wide free", cell: ({ op, path }) => html`${path && html`<${PathLink} path=${path} />`}<div class="note">${op}</div>` },
+    {
+      title: "Request",
+      kind: "wide free",
+      cell: ({ op, path }) =>
+        html`${path && html`<${PathLink} path=${path} />`}<div class="note">${op}</div>`,
+    },
     { title: "Time", cell: ({ time_ms }) => moment(time_ms) },
-    { title: "Client", kind: "double", cell: ({ session, client }) => html`<${SessionLink} id=${session} /><div class="note"><${Text} value=${client} /></div>` },
+    {
+      title: "Client",
+      kind: "double",
+      cell: ({ session, client }) =>
+        html`<${SessionLink} id=${session} /><div class="note"><${Text} value=${client} /></div>`,
+    },
     { title: "Total", kind: "number", cell: ({ ms }) => html`<b>${milliseconds(ms)}</b>` },
-    { title: "Time in each hop", kind: "wide apart half", cell: ({ hops }) => html`<${Hops} hops=${hops} names=${names} />` },
+    {
+      title: "Time in each hop",
+      kind: "wide apart half",
+      cell: ({ hops }) => html`<${Hops} hops=${hops} names=${names} />`,
+    },
   ];
   return html`<${Table} label="Slow requests" columns=${columns} rows=${requests} />`;
 }
@@ -55,7 +71,7 @@ export function Slow() {
   const limit = result.data?.threshold_ms != null ? milliseconds(result.data.threshold_ms) : "the limit";
   const runbook = html`<a class="button" href=${link("runbooks", { name: "slow-writes" })}>Runbook: slow writes</a>`;
   return html`
-    <${Page} title="Slow requests" about="The last requests that took this server longer than ${limit}." actions=${runbook}>
+    <${Page} title="Slow requests" about="The last requests that took longer than ${limit}." actions=${runbook}>
       <${Card}><${Loaded} result=${result}>${(data) => html`<${Requests} ...${data} />`}<//><//>
     <//>
   `;

@@ -11,13 +11,37 @@ const FEW = 5;
 const path = (entry) => html`<${PathLink} path=${entry.path} />`;
 const client = (entry) => html`<${SessionLink} id=${entry.session} /> <${Client} ...${entry} />`;
 const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(entry.per_s) };
-const size = (entry) => html`<span class="muted">${bytes(entry.bytes)} · </span>${entry.complete ? "" : "≥ "}${count(entry.znodes)}`;
+const size = (entry) =>
+  html`<span class="muted">${bytes(entry.bytes)} · </span>${entry.complete ? "" : "≥ "}${count(entry.znodes)}`;
 const LISTS = [
   { field: "read_paths", title: "Most read", name: path, none: "No reads lately.", ...perSecond },
   { field: "written_paths", title: "Most written", name: path, none: "No writes lately.", ...perSecond },
-  { field: "watched_paths", title: "Most watched", name: path, none: "No watches.", by: "watches", about: "watches", value: (entry) => count(entry.watches) },
-  { field: "clients", title: "Chattiest clients", name: client, none: "No requests lately.", ...perSecond, about: "requests per second" },
-  { field: "subtrees", title: "Largest subtrees", name: path, none: "The tree is empty.", by: "znodes", about: "znodes", value: size },
+  {
+    field: "watched_paths",
+    title: "Most watched",
+    name: path,
+    none: "No watches.",
+    by: "watches",
+    about: "watches",
+    value: (entry) => count(entry.watches),
+  },
+  {
+    field: "clients",
+    title: "Chattiest clients",
+    name: client,
+    none: "No requests lately.",
+    ...perSecond,
+    about: "requests per second",
+  },
+  {
+    field: "subtrees",
+    title: "Largest subtrees",
+    name: path,
+    none: "The tree is empty.",
+    by: "znodes",
+    about: "znodes",
+    value: size,
+  },
 ];
 
 function Ranking({ list: { field, title, about, name, value, by, none }, entries }) {
@@ -26,21 +50,28 @@ function Ranking({ list: { field, title, about, name, value, by, none }, entries
   const line = (entry) => html`
     <li key=${entry.path ?? entry.session}><span>${name(entry)}</span><b>${value(entry)}</b><${Bar} share=${entry[by] / most} /></li>
   `;
-  const more = entries.length > FEW && html`
+  const more =
+    entries.length > FEW &&
+    html`
     <button type="button" class="button quiet" aria-expanded=${all} onClick=${() => setAll(!all)}>${all ? "Fewer" : `All ${entries.length}`}</button>
   `;
   return html`
     <${Card} kind=${field} title=${title} about=${about} actions=${more}>
-      ${entries.length
-        ? html`<ol class="ranking">${entries.slice(0, all ? undefined : FEW).map(line)}</ol>`
-        : html`<p class="muted padded">${none}</p>`}
+      ${
+        entries.length
+          ? html`<ol class="ranking">${entries.slice(0, all ? undefined : FEW).map(line)}</ol>`
+          : html`<p class="muted padded">${none}</p>`
+      }
     <//>
   `;
 }
 
 export function Top() {
   const result = useApi("top", {}, { every: 3000 });
-  const lists = (data) => LISTS.map((list) => html`<${Ranking} key=${list.field} list=${list} entries=${data[list.field] ?? []} />`);
+  const lists = (data) =>
+    LISTS.map(
+      (list) => html`<${Ranking} key=${list.field} list=${list} entries=${data[list.field] ?? []} />`,
+    );
   return html`
     <${Page} title="Top lists" about="Where the load of this server comes from. Rates are estimates from sampled requests.">
       <${Loaded} result=${result}>${(data) => html`<div class="halves">${lists(data)}</div>`}<//>

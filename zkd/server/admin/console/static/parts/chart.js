@@ -22,7 +22,13 @@ function options(figure, format, onCursor) {
     scales: { y: { range: (plot, min, max) => [0, max > 0 ? max * 1.15 : 1] } },
     axes: [
       { ...axis, size: 28, space: 90, grid: { show: false }, values: times },
-      { ...axis, size: 64, space: 36, grid: { stroke: style.borderTopColor, width: 1 }, values: (plot, splits) => splits.map(format) },
+      {
+        ...axis,
+        size: 64,
+        space: 36,
+        grid: { stroke: style.borderTopColor, width: 1 },
+        values: (plot, splits) => splits.map(format),
+      },
     ],
     series: [
       {},
@@ -51,7 +57,9 @@ export function Chart({ label, times, series, format }) {
 
   useEffect(() => {
     const own = new uPlot(options(figure.current, format, setCursor), data, canvas.current);
-    const resizing = new ResizeObserver(([{ contentRect }]) => own.setSize({ width: contentRect.width, height: HEIGHT }));
+    const resizing = new ResizeObserver(([{ contentRect }]) =>
+      own.setSize({ width: contentRect.width, height: HEIGHT }),
+    );
     resizing.observe(canvas.current);
     plot.current = own;
     return () => {
@@ -92,10 +100,13 @@ export function Sparkline({ values }) {
   );
   return html`
     <svg class="sparkline" viewBox="0 0 100 30" preserveAspectRatio="none" aria-hidden="true">
-      ${points.length > 1 && html`
+      ${
+        points.length > 1 &&
+        html`
         <polygon points="${points[0][0]},30 ${points.join(" ")} ${points.at(-1)[0]},30" />
         <polyline points=${points.join(" ")} />
-      `}
+      `
+      }
     </svg>
   `;
 }

@@ -48,7 +48,11 @@ export function Search({ label, value = "", onSearch, live = true }) {
 export function Copy({ label, text }) {
   const [copied, setCopied] = useState(null);
   if (!navigator.clipboard) return null;
-  const copy = () => navigator.clipboard.writeText(text).then(() => setCopied(text), () => setCopied(null));
+  const copy = () =>
+    navigator.clipboard.writeText(text).then(
+      () => setCopied(text),
+      () => setCopied(null),
+    );
   const title = copied === text ? "Copied" : label;
   return html`
     <button type="button" class="button quiet" aria-label=${title} title=${title} onClick=${copy} onBlur=${() => setCopied(null)}>

@@ -16,7 +16,10 @@ function linesOf(before, after) {
   ];
   return changes.flatMap((change, index) => {
     const kind = change.added ? "added" : change.removed ? "removed" : "same";
-    const lines = change.value.slice(0, -1).split("\n").map((text) => ({ kind, text }));
+    const lines = change.value
+      .slice(0, -1)
+      .split("\n")
+      .map((text) => ({ kind, text }));
     if (change.value === "\n" && (change.added ? after : before) === "") return [];
     const head = index === 0 ? 0 : CONTEXT;
     const tail = index === changes.length - 1 ? 0 : CONTEXT;

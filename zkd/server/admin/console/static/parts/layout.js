@@ -23,12 +23,15 @@ export function Page({ title, heading, about, actions, children }) {
 export function Card({ title, about, actions, kind = "", children }) {
   return html`
     <section class="card ${kind}">
-      ${title && html`
+      ${
+        title &&
+        html`
         <div class="card-head">
           <h2>${title}${about && html` <span class="about">${about}</span>`}</h2>
           ${actions && html`<div class="actions">${actions}</div>`}
         </div>
-      `}
+      `
+      }
       ${children}
     </section>
   `;

@@ -5,14 +5,22 @@ import { link } from "../lib/router.js";
 
 const RUNBOOK = /^([a-z0-9-]+)\.md(#.*)?$/;
 const MANUAL = /^\.\.\/([a-z0-9-]+\.md)(#.*)?$/;
-const TAGS = { paragraph: "p", blockquote: "blockquote", strong: "strong", em: "em", del: "del", list_item: "li" };
+const TAGS = {
+  paragraph: "p",
+  blockquote: "blockquote",
+  strong: "strong",
+  em: "em",
+  del: "del",
+  list_item: "li",
+};
 
 const elements = (tokens) => tokens.map(element);
 
 function reference({ href, tokens, text }) {
   const runbook = href.match(RUNBOOK)?.[1];
   const page = href.match(MANUAL)?.[1];
-  if (runbook) return html`<a href=${link("runbooks", { name: runbook === "README" ? null : runbook })}>${elements(tokens)}</a>`;
+  if (runbook)
+    return html`<a href=${link("runbooks", { name: runbook === "README" ? null : runbook })}>${elements(tokens)}</a>`;
   if (page && text === page) return html`<code>docs/${page}</code>`;
   return html`${elements(tokens)}${page && html` <span class="muted">(docs/${page})</span>`}`;
 }
@@ -29,7 +37,10 @@ function code({ text, lang }) {
 }
 
 function table({ header, rows }) {
-  const cell = (tag) => ({ tokens }) => h(tokens.length ? tag : "td", null, elements(tokens));
+  const cell =
+    (tag) =>
+    ({ tokens }) =>
+      h(tokens.length ? tag : "td", null, elements(tokens));
   return html`
     <div class="table" tabindex="0">
       <table>

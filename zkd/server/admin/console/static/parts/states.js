@@ -33,7 +33,7 @@ export function Failure({ error, reload }) {
   if (error.status === 401 || error.status === 403) {
     return html`
       <${Empty} icon="locks" title="You may not see this" action=${html`<${SignInButton} />`}>
-        ${message} Sign in as a user who has the permission. A wrong digest password signs you in without any.
+        ${message} If you expected to see it, sign in again: a wrong digest password is not refused.
       <//>
     `;
   }
@@ -45,7 +45,8 @@ export function Failure({ error, reload }) {
 /** Shows a result of lib/load.js. Its child is a function of the data. */
 export function Loaded({ result, children }) {
   const { data, error, reload } = result;
-  if (data === undefined) return error ? html`<${Failure} error=${error} reload=${reload} />` : html`<${Loading} />`;
+  if (data === undefined)
+    return error ? html`<${Failure} error=${error} reload=${reload} />` : html`<${Loading} />`;
   const stale = error && error.code !== "away";
   return html`
     ${stale && html`<${Notice} tone="warning" title="This is not up to date"><${Text} value=${error.message} /><//>`}
@@ -70,9 +71,12 @@ export function Pager({ pages, shown, total }) {
 
 /** The button that continues a list of `useScan`. */
 export function More({ scan, title }) {
-  return scan.more && html`
+  return (
+    scan.more &&
+    html`
     <div class="card-foot">
       <button type="button" class="button" aria-disabled=${scan.busy} onClick=${scan.more}>${scan.busy ? "Searching…" : title}</button>
     </div>
-  `;
+  `
+  );
 }

@@ -6,7 +6,13 @@ import { Badge, Bar, Card } from "../../parts/layout.js";
 import { Table } from "../../parts/table.js";
 import { Text } from "../../parts/text.js";
 
-const TONES = { leader: "accent", standalone: "accent", down: "critical", looking: "warning", "read-only": "warning" };
+const TONES = {
+  leader: "accent",
+  standalone: "accent",
+  down: "critical",
+  looking: "warning",
+  "read-only": "warning",
+};
 
 function name({ id, self, address, serving, role }) {
   const serves = serving ?? Boolean(role);
@@ -37,11 +43,18 @@ function release({ version }) {
 
 const COLUMNS = [
   { title: "Member", kind: "wide", cell: name },
-  { title: "Role", cell: ({ role }) => html`<${Badge} tone=${TONES[role]}>${capital(role ?? "unknown")}<//>` },
+  {
+    title: "Role",
+    cell: ({ role }) => html`<${Badge} tone=${TONES[role]}>${capital(role ?? "unknown")}<//>`,
+  },
   { title: "Lag", kind: "number", cell: ({ lag }) => (lag == null ? MISSING : `${count(lag)} txn`) },
   { title: "Latency", kind: "number", cell: (member) => milliseconds(member.latency_ms) },
   { title: "Clients", kind: "number", cell: (member) => count(member.connections) },
-  { title: "Uptime", kind: "number", cell: ({ uptime_ms }) => seconds(uptime_ms && Math.round(uptime_ms / 1000)) },
+  {
+    title: "Uptime",
+    kind: "number",
+    cell: ({ uptime_ms }) => seconds(uptime_ms && Math.round(uptime_ms / 1000)),
+  },
   { title: "Version", kind: "apart", cell: release },
   { title: "Disk", kind: "double", cell: disk },
 ];
@@ -50,11 +63,15 @@ export function Members({ overview: { members, zxid } }) {
   return html`
     <${Card} title="Members" actions=${zxid && html`<span class="note">zxid <span class="mono">${zxid}</span></span>`}>
       <${Table} label="Members" columns=${COLUMNS} rows=${members} rowKey=${(member) => member.id} />
-      ${members.some(({ role, address }) => role !== "down" && !/:\d+$/.test(address)) && members.length > 1 && html`
+      ${
+        members.some(({ role, address }) => role !== "down" && !/:\d+$/.test(address)) &&
+        members.length > 1 &&
+        html`
         <p class="card-foot"><span>
           To see all about the other members, name their client ports in zoo.cfg: <code>server.2=zk2:2888:3888;2181</code>
         </span></p>
-      `}
+      `
+      }
     <//>
   `;
 }

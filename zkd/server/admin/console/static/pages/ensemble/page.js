@@ -14,8 +14,12 @@ import { Timeline } from "./timeline.js";
 function Health({ overview: { problems, members, standalone, leader_id } }) {
   const unknown = members.filter((member) => !member.role).length;
   const serving = members.filter((member) => member.serving ?? member.role).length;
-  const others = unknown ? `The state of ${plural(unknown, "member")} is not known here.` : `${serving} of ${plural(members.length, "member")} serve clients.`;
-  const well = standalone ? "The server runs alone and serves clients." : `Server ${leader_id} leads. ${others}`;
+  const others = unknown
+    ? `The state of ${plural(unknown, "member")} is not known here.`
+    : `${serving} of ${plural(members.length, "member")} serve clients.`;
+  const well = standalone
+    ? "The server runs alone and serves clients."
+    : `Server ${leader_id} leads. ${others}`;
   const problem = ({ severity, text, action, runbook }) => html`
     <${Notice} tone=${severity} title=${html`<span class="unseen">${severity}: </span><${Text} value=${text} />`}
       action=${runbook && html`<a class="button" href=${link("runbooks", { name: runbook })}>Open the runbook</a>`}>
@@ -51,7 +55,7 @@ function Figures({ overview }) {
     <section class="figures" aria-label="Figures">
       <${Figure} title="Reads/s${where}" value=${rate(last.reads_per_s)} note=${latency(last.read_p99_ms)} values=${of("reads_per_s")} page="charts" />
       <${Figure} title="Writes/s${where}" value=${rate(last.writes_per_s)} note=${latency(last.write_p99_ms)} values=${of("writes_per_s")} page="charts" />
-      <${Figure} title="Sessions${where}" value=${count(last.sessions)} note=${watches} values=${of("sessions")} page="sessions" />
+      <${Figure} title="Sessions${overview.leader_id === overview.server_id ? "" : where}" value=${count(last.sessions)} note=${watches} values=${of("sessions")} page="sessions" />
       <${Figure} title="Znodes" value=${count(overview.znodes)} note="${bytes(overview.data_bytes)} of data" values=${of("znodes")} page="tree" />
     </section>
   `;

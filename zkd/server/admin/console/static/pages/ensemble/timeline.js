@@ -10,8 +10,18 @@ import { Card } from "../../parts/layout.js";
 import { Loaded } from "../../parts/states.js";
 import { Text, visible } from "../../parts/text.js";
 
-const MINUTES = new Map([["10m", 10], ["1h", 60], ["24h", 1440], ["7d", 10080]]);
-const RANGES = [["10m", "10 min"], ["1h", "1 h"], ["24h", "24 h"], ["7d", "7 days"]];
+const MINUTES = new Map([
+  ["10m", 10],
+  ["1h", 60],
+  ["24h", 1440],
+  ["7d", 10080],
+]);
+const RANGES = [
+  ["10m", "10 min"],
+  ["1h", "1 h"],
+  ["24h", "24 h"],
+  ["7d", "7 days"],
+];
 const LANES = ["Elections", "Expiries", "Other"];
 const FEW = 5;
 
@@ -44,14 +54,20 @@ function Events({ events, truncated }) {
   `;
   if (!events.length) return html`<p class="card-foot">Nothing has happened in this time.</p>`;
   return html`
-    <ol class="events">${events.toReversed().slice(0, all ? undefined : FEW).map(line)}</ol>
-    ${events.length > FEW && html`
+    <ol class="events">${events
+      .toReversed()
+      .slice(0, all ? undefined : FEW)
+      .map(line)}</ol>
+    ${
+      events.length > FEW &&
+      html`
       <div class="card-foot">
         <button type="button" class="button" aria-expanded=${all} onClick=${() => setAll(!all)}>
           ${all ? "Show fewer" : `Show ${truncated ? "the last" : "all"} ${plural(events.length, "event")}`}
         </button>
       </div>
-    `}
+    `
+    }
   `;
 }
 

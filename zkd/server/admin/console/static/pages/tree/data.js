@@ -25,7 +25,18 @@ function whyReadOnly(me, znode) {
   return !znode.allowed.includes("w") && "Read-only: the ACL does not let you write";
 }
 
+function useHexWidth() {
+  const [isNarrow, setNarrow] = useState(narrow.matches);
+  useEffect(() => {
+    const update = () => setNarrow(narrow.matches);
+    narrow.addEventListener("change", update);
+    return () => narrow.removeEventListener("change", update);
+  }, []);
+  return isNarrow ? 8 : 16;
+}
+
 function Viewer({ znode, children }) {
+  const width = useHexWidth();
   const [stored, setStored] = useState(false);
   const [chosen, setChosen] = useState(null);
   const { data, truncated } = (!stored && znode.decompressed) || znode;
@@ -35,12 +46,21 @@ function Viewer({ znode, children }) {
     return [decoded, asText, asText && jsonTokens(asText)];
   }, [data]);
   const forms = [tokens && ["json", "JSON"], ["text", "Text"], ["hex", "Hex"]].filter(Boolean);
-  const form = forms.some(([name]) => name === chosen) ? chosen : tokens ? "json" : text === null ? "hex" : "text";
+  const form = forms.some(([name]) => name === chosen)
+    ? chosen
+    : tokens
+      ? "json"
+      : text === null
+        ? "hex"
+        : "text";
   const content = useMemo(() => {
     if (form === "json") return html`<${Json} tokens=${tokens} />`;
-    return form === "hex" ? hexDump(bytes, narrow.matches ? 8 : 16) : html`<${Text} value=${toLossyText(bytes)} lines />`;
-  }, [bytes, form]);
-  const layers = znode.decompressed && [[false, `Decompressed (${znode.decompressed.format})`], [true, "Stored"]];
+    return form === "hex" ? hexDump(bytes, width) : html`<${Text} value=${toLossyText(bytes)} lines />`;
+  }, [bytes, form, width]);
+  const layers = znode.decompressed && [
+    [false, `Decompressed (${znode.decompressed.format})`],
+    [true, "Stored"],
+  ];
 
   return html`
     <div class="toolbar">
@@ -48,9 +68,11 @@ function Viewer({ znode, children }) {
       ${layers && html`<${Choice} label="Compression" options=${layers} value=${stored} onChange=${setStored} />`}
       <div class="actions">${text && !truncated && html`<${Copy} label="Copy the data" text=${text} />`}${children}</div>
     </div>
-    ${bytes.length
-      ? html`<pre class="data ${form}" role="group" aria-label="Data" tabindex="0">${content}</pre>`
-      : html`<${Empty} icon="znode" title=${data === null ? "The data are null" : "The data are empty"} />`}
+    ${
+      bytes.length
+        ? html`<pre class="data ${form}" role="group" aria-label="Data" tabindex="0">${content}</pre>`
+        : html`<${Empty} icon="znode" title=${data === null ? "The data are null" : "The data are empty"} />`
+    }
     ${truncated && html`<p class="card-foot">These are the first ${size(bytes.length)}. zkd shell get prints all of the data.</p>`}
   `;
 }

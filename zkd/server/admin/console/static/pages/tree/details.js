@@ -14,22 +14,29 @@ const permissions = (letters) =>
   html`<span class="badges">${[...letters].map((letter) => html`<${Badge}>${PERMISSIONS[letter] ?? letter}<//>`)}</span>`;
 const ACL = [
   { title: "Scheme", cell: ({ scheme }) => html`<${Text} value=${scheme} />` },
-  { title: "Id", kind: "double free", cell: ({ id }) => html`<span class="mono"><${Text} value=${id} /></span>` },
+  {
+    title: "Id",
+    kind: "double free",
+    cell: ({ id }) => html`<span class="mono"><${Text} value=${id} /></span>`,
+  },
   { title: "Permissions", kind: "wide", cell: ({ perms }) => permissions(perms) },
 ];
 
 function Subtree({ path }) {
   const { data, error } = useApi("subtree", { path });
-  if (!data) return html`<span class="muted">${error ? html`<${Text} value=${error.message} />` : "counting…"}</span>`;
+  if (!data)
+    return html`<span class="muted">${error ? html`<${Text} value=${error.message} />` : "counting…"}</span>`;
   return `${data.complete ? "" : "at least "}${plural(data.znodes, "znode")}, ${bytes(data.bytes)}`;
 }
 
 function usage(title, used, limit, format) {
   const share = used / limit;
-  return limit != null && [
-    title,
-    html`${format(used)} of ${format(limit)}<${Bar} share=${share} tone=${share >= 1 ? "critical" : share > 0.8 ? "warning" : ""} />`,
-  ];
+  return (
+    limit != null && [
+      title,
+      html`${format(used)} of ${format(limit)}<${Bar} share=${share} tone=${share >= 1 ? "critical" : share > 0.8 ? "warning" : ""} />`,
+    ]
+  );
 }
 
 function Quota({ quota }) {
@@ -48,7 +55,10 @@ export function Details({ znode: { path, stat, acl, quota, ttl_ms, allowed } }) 
   const facts = [
     ["Created", stat.ctime ? dateAndClock(stat.ctime) : MISSING],
     ["Changed", stat.mtime ? dateAndClock(stat.mtime) : MISSING],
-    ["Subtree", html`<${Subtree} path=${path} />`],
+    [
+      "Subtree",
+      stat.num_children ? html`<${Subtree} path=${path} />` : `1 znode, ${bytes(stat.data_length)}`,
+    ],
     ...["czxid", "mzxid", "pzxid"].map((name) => [name, mono(stat[name])]),
     ...["version", "cversion", "aversion"].map((name) => [name, stat[name]]),
     ["Data", plural(stat.data_length, "byte")],

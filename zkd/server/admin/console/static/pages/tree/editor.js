@@ -1,7 +1,16 @@
 // Changes the data of a znode, if it still has the version that the user began with.
 
 import { get, send } from "../../lib/api.js";
-import { fromBase64, fromHex, fromText, jsonTokens, readable, toBase64, toHex, toText } from "../../lib/bytes.js";
+import {
+  fromBase64,
+  fromHex,
+  fromText,
+  jsonTokens,
+  readable,
+  toBase64,
+  toHex,
+  toText,
+} from "../../lib/bytes.js";
 import { moment } from "../../lib/format.js";
 import { html, useEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
 import { useLoad } from "../../lib/load.js";
@@ -30,14 +39,20 @@ function formOf(znode) {
   const text = toText(bytes);
   if (text !== null && !text.includes("\r")) return { name: "text", text, encode: fromText };
   if (text !== null && !/\r(?!\n)|(?<!\r)\n/.test(text)) {
-    return { name: "text", text: text.replaceAll("\r", ""), encode: (edited) => fromText(edited.replaceAll("\n", "\r\n")) };
+    return {
+      name: "text",
+      text: text.replaceAll("\r", ""),
+      encode: (edited) => fromText(edited.replaceAll("\n", "\r\n")),
+    };
   }
   return { name: "hex", text: toHex(bytes), encode: fromHex };
 }
 
 function Conflict({ base, current }) {
   const load = () => get("history", { path: base.path, limit: 1 });
-  const change = useLoad(current.stat.mzxid, load).data?.changes.find(({ zxid }) => zxid === current.stat.mzxid);
+  const change = useLoad(current.stat.mzxid, load).data?.changes.find(
+    ({ zxid }) => zxid === current.stat.mzxid,
+  );
   return html`
     <${Notice} tone="warning" role="alert" title="Not saved: the znode was changed while you edited it">
       You began with version ${base.stat.version}. Version ${current.stat.version} was written at ${moment(current.stat.mtime)}

@@ -11,7 +11,13 @@ import { Client, SessionLink } from "../../parts/links.js";
 import { Empty, Loaded, More } from "../../parts/states.js";
 import { Text } from "../../parts/text.js";
 
-const OPERATIONS = { create: "Created", setData: "Data set", setAcl: "ACL set", delete: "Deleted", reconfig: "Reconfigured" };
+const OPERATIONS = {
+  create: "Created",
+  setData: "Data set",
+  setAcl: "ACL set",
+  delete: "Deleted",
+  reconfig: "Reconfigured",
+};
 const hasData = ({ op }) => op !== "setAcl" && op !== "delete";
 const zxidBefore = (zxid) => `0x${(BigInt(zxid) - 1n).toString(16)}`;
 
@@ -21,15 +27,18 @@ function Comparison({ path, change, others }) {
   async function load() {
     const after = await get("history/znode", { path, zxid: change.zxid });
     if (!from && change.op === "create") return [{}, after];
-    const before = await get("history/znode", { path, zxid: from || zxidBefore(change.zxid) }).catch((error) => {
-      if (error.code === "no_history" || error.code === "no_auth") return { unknown: true };
-      throw error;
-    });
+    const before = await get("history/znode", { path, zxid: from || zxidBefore(change.zxid) }).catch(
+      (error) => {
+        if (error.code === "no_history" || error.code === "no_auth") return { unknown: true };
+        throw error;
+      },
+    );
     return [before, after];
   }
 
   const result = useLoad(from, load, { keep: true });
-  const option = (other) => html`<option value=${other.zxid}>version ${other.version}, ${moment(other.time_ms)}</option>`;
+  const option = (other) =>
+    html`<option value=${other.zxid}>version ${other.version}, ${moment(other.time_ms)}</option>`;
   const diff = ([before, after]) => html`
     ${before.unknown && html`<p class="note">The earlier version is not in the history, or you may not read it.</p>`}
     ${[before, after].some((side) => (side.decompressed ?? side).truncated) && html`<p class="note">Only the beginning of these data is compared.</p>`}
@@ -57,12 +66,15 @@ function Change({ path, change, changes, open, onToggle }) {
         <span class="author">${change.cause ? html`<${Text} value=${change.cause} />` : html`<${Client} ...${change} />`}</span>
         <time>${moment(change.time_ms)}</time>
       </button>
-      ${open && html`
+      ${
+        open &&
+        html`
         <div class="change-body">
           ${change.op !== "setAcl" && html`<${Comparison} path=${path} change=${change} others=${others} />`}
           <p class="note">zxid <span class="mono">${change.zxid}</span>${change.session && html` · session <${SessionLink} id=${change.session} />`}</p>
         </div>
-      `}
+      `
+      }
     </li>
   `;
 }
@@ -82,9 +94,11 @@ export function History({ path, revision }) {
   `;
   const list = (changes) => html`
     ${shown !== revision && html`<div class="toolbar"><button type="button" class="button" onClick=${refresh}>Show newer changes</button></div>`}
-    ${changes.length
-      ? html`<ol class="changes">${changes.map(item)}</ol>`
-      : html`<${Empty} icon="slow" title="No change is recorded">The history of this server has no change of this znode${scan.more && " so far"}.<//>`}
+    ${
+      changes.length
+        ? html`<ol class="changes">${changes.map(item)}</ol>`
+        : html`<${Empty} icon="slow" title="No change is recorded">The history of this server has no change of this znode${scan.more && " so far"}.<//>`
+    }
     <${More} scan=${scan} title="Show older changes" />
   `;
   return html`<${Loaded} result=${scan}>${list}<//>`;

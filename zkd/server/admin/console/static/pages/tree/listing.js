@@ -25,7 +25,10 @@ function sizeOf({ readable, children, data_length }) {
 
 function Entries({ entries, chosen, parameters, onLeft, focusInList }) {
   const list = useRef();
-  const stop = Math.max(0, entries.findIndex(({ path }) => path === chosen));
+  const stop = Math.max(
+    0,
+    entries.findIndex(({ path }) => path === chosen),
+  );
   useLayoutEffect(() => {
     list.current.scrollTop = 0;
   }, [entries[0].path]);
@@ -33,7 +36,8 @@ function Entries({ entries, chosen, parameters, onLeft, focusInList }) {
   useLayoutEffect(() => {
     if (!focusInList) return undefined;
     const own = list.current;
-    if (focusInList.current && document.activeElement === document.body) own.querySelector("[tabindex='0']").focus({ preventScroll: true });
+    if (focusInList.current && document.activeElement === document.body)
+      own.querySelector("[tabindex='0']").focus({ preventScroll: true });
     focusInList.current = false;
     return () => {
       focusInList.current = own.contains(document.activeElement);
@@ -81,10 +85,12 @@ export function Children({ folder, chosen, tab, changes, focusInList }) {
 
   const above = { path: parentOf(folder), tab };
   const list = ({ children, total }) => html`
-    ${children.length
-      ? html`<${Entries} entries=${children.map((child) => ({ ...child, path: childOf(folder, child.name) }))}
+    ${
+      children.length
+        ? html`<${Entries} entries=${children.map((child) => ({ ...child, path: childOf(folder, child.name) }))}
           chosen=${chosen} parameters=${{ tab }} onLeft=${() => go("tree", above)} focusInList=${focusInList} />`
-      : html`<${Empty} icon="search" title=${prefix ? "No name starts like this" : "No children"} />`}
+        : html`<${Empty} icon="search" title=${prefix ? "No name starts like this" : "No children"} />`
+    }
     <${Pager} pages=${pages} shown=${children.length} total=${prefix || !children.length ? null : total} />
   `;
   return html`
@@ -104,9 +110,11 @@ export function Children({ folder, chosen, tab, changes, focusInList }) {
 export function Matches({ q, chosen, tab }) {
   const scan = useScan("search", { q, limit: PAGE }, "matches");
   const list = (matches) => html`
-    ${matches.length
-      ? html`<${Entries} entries=${matches} chosen=${chosen} parameters=${{ q, tab }} />`
-      : html`<${Empty} icon="search" title=${scan.more ? "No match so far" : "No znode matches"} />`}
+    ${
+      matches.length
+        ? html`<${Entries} entries=${matches} chosen=${chosen} parameters=${{ q, tab }} />`
+        : html`<${Empty} icon="search" title=${scan.more ? "No match so far" : "No znode matches"} />`
+    }
     <${More} scan=${scan} title="Search further" />
   `;
   return html`

@@ -44,15 +44,19 @@ export function Tree({ me, parameters: { path = "/", q, tab } }) {
   const focusInList = useRef(false);
 
   async function search(text) {
-    const exact = text.length > 1 && text.startsWith("/") && (await get("znode", { path: text, limit: 1 }).catch(() => null));
+    const exact =
+      text.length > 1 &&
+      text.startsWith("/") &&
+      (await get("znode", { path: text, limit: 1 }).catch(() => null));
     go("tree", exact ? { path: text } : { path, q: text });
   }
 
-  const children = (data) => html`<${Children} key=${data} folder=${data} chosen=${path} tab=${tab} changes=${changes} focusInList=${focusInList} />`;
+  const children = (data) =>
+    html`<${Children} key=${data} folder=${data} chosen=${path} tab=${tab} changes=${changes} focusInList=${focusInList} />`;
   return html`
     <${Page} title="Tree" actions=${html`<${Search} label="Search names, or go to a path" value=${q} live=${false} onSearch=${search} />`}>
       <${Crumbs} path=${path} />
-      <div class="browser">
+      <div class="browser ${!q && folder.data === parentOf(path) && path !== "/" ? "leaf" : ""}">
         <section class="card listing" aria-label=${q ? "Matches" : "Children"}>
           ${q ? html`<${Matches} q=${q} chosen=${path} tab=${tab} />` : html`<${Loaded} result=${folder}>${children}<//>`}
         </section>

@@ -15,7 +15,11 @@ import { Data } from "./data.js";
 import { Details } from "./details.js";
 import { History } from "./history.js";
 
-const TABS = [["data", "Data"], ["details", "Stat and ACL"], ["history", "History"]];
+const TABS = [
+  ["data", "Data"],
+  ["details", "Stat and ACL"],
+  ["history", "History"],
+];
 
 function Summary({ znode: { stat } }) {
   const children = stat.num_children > 0 && ` · ${plural(stat.num_children, "child", "children")}`;
@@ -43,7 +47,8 @@ export function Znode({ path, tab, me, onChange }) {
   const mayDelete = me.may_write && znode && path !== "/" && znode.stat.num_children === 0;
 
   function content() {
-    if (shown === "history" && (znode || error)) return html`<${History} path=${path} revision=${znode && `${znode.stat.mzxid} ${znode.stat.aversion}`} />`;
+    if (shown === "history" && (znode || error))
+      return html`<${History} path=${path} revision=${znode && `${znode.stat.mzxid} ${znode.stat.aversion}`} />`;
     if (error?.code === "no_node") {
       return html`<${Empty} icon="search" title="This znode does not exist">If it was deleted, its history shows when and by whom.<//>`;
     }
