@@ -59,6 +59,7 @@ class Tab:
 
     def open(self, name: str, /, **parameters: str) -> None:
         self.page.goto(f"{self.origin}/console/#/{name}?{urlencode(parameters)}")
+        self.page.evaluate("new Promise(requestAnimationFrame)")  # the page before is gone
 
     @property
     def main(self) -> Locator:

@@ -45,7 +45,7 @@ def test_a_million_children_are_paged_filtered_and_searched() -> None:
                 expect(entries).to_have_count(10)
             with timed("open the last child"):
                 entries.last.click()
-                expect(tab.page.locator(".znode h2")).to_contain_text("job-0999999")
+                expect(tab.page.locator(".znode-head h2")).to_contain_text("job-0999999")
                 tab.shows("The data are empty")
             with timed("search for the last child"):
                 tab.open("tree", q="0999999")

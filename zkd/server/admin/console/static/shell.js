@@ -2,7 +2,7 @@
 
 import { send } from "./lib/api.js";
 import { clock, plural } from "./lib/format.js";
-import { html, useEffect, useErrorBoundary, useRef } from "./lib/libraries.js";
+import { html, useErrorBoundary, useLayoutEffect, useRef } from "./lib/libraries.js";
 import { useApi } from "./lib/load.js";
 import { link, useRoute } from "./lib/router.js";
 import { chooseTheme, useTheme } from "./lib/theme.js";
@@ -90,7 +90,7 @@ export function Shell({ me, away }) {
   const main = useRef();
   const place = [page, parameters.id, parameters.name].join();
   const shown = useRef(place);
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (shown.current === place) return;
     shown.current = place;
     main.current.focus({ preventScroll: true });

@@ -1,7 +1,7 @@
 // The sign-in form.
 
 import { send } from "../lib/api.js";
-import { html, useEffect, useRef, useState } from "../lib/libraries.js";
+import { html, useLayoutEffect, useRef, useState } from "../lib/libraries.js";
 import { Notice } from "../parts/layout.js";
 import { Text } from "../parts/text.js";
 
@@ -14,7 +14,7 @@ export function SignIn({ me, onDone, onCancel }) {
   const [scheme, setScheme] = useState(me.schemes.find(({ password }) => password) ?? me.schemes[0]);
   const [error, setError] = useState(null);
   const form = useRef();
-  useEffect(() => {
+  useLayoutEffect(() => {
     document.title = "Sign in · zkd";
     form.current.querySelector("input, button")?.focus();
   }, []);

@@ -2,7 +2,7 @@
 
 import { fromBase64, hexDump, jsonTokens, toLossyText, toText } from "../../lib/bytes.js";
 import { bytes as size } from "../../lib/format.js";
-import { html, useEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
+import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
 import { Choice, Copy } from "../../parts/controls.js";
 import { Empty } from "../../parts/states.js";
 import { Text } from "../../parts/text.js";
@@ -27,7 +27,7 @@ function whyReadOnly(me, znode) {
 
 function useHexWidth() {
   const [isNarrow, setNarrow] = useState(narrow.matches);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const update = () => setNarrow(narrow.matches);
     narrow.addEventListener("change", update);
     return () => narrow.removeEventListener("change", update);
@@ -82,7 +82,7 @@ export function Data({ znode, me, onChange }) {
   const [saved, setSaved] = useState(null);
   const button = useRef();
   const edited = useRef(false);
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (edited.current && !editing) button.current?.focus();
     edited.current = editing;
   }, [editing]);

@@ -12,7 +12,7 @@ import {
   toText,
 } from "../../lib/bytes.js";
 import { moment } from "../../lib/format.js";
-import { html, useEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
+import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
 import { useLoad } from "../../lib/load.js";
 import { Diff } from "../../parts/diff.js";
 import { Notice } from "../../parts/layout.js";
@@ -71,7 +71,7 @@ function Form({ base, onDone }) {
   const [error, setError] = useState(null);
   const [busy, setBusy] = useState(false);
   const field = useRef();
-  useEffect(() => field.current.focus(), [current]);
+  useLayoutEffect(() => field.current.focus(), [current]);
 
   function input({ target }) {
     setText(target.value);
