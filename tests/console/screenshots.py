@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import functools
+import logging
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -86,6 +87,7 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--seconds", type=float, default=90, help="of load before the pictures")
     arguments = parser.parse_args()
+    logging.getLogger("kazoo").setLevel(logging.CRITICAL)  # its servers are killed on purpose
     with three_members() as ensemble:
         former = ensemble.leader()
         ensemble.kill(former)

@@ -136,9 +136,10 @@ class Shop:
         while not self._ended.wait(0.02):
             passed = time.monotonic() - began
             size = 40 + 12 * math.sin(passed / 9) + 6 * math.sin(passed / 2.3)
-            answers = [skewed(self._clients).get_async(skewed(READ)) for _ in range(int(size))]
+            clients = [client for client in self._clients if client.connected] or self._clients
+            answers = [skewed(clients).get_async(skewed(READ)) for _ in range(int(size))]
             answers += [
-                skewed(self._clients).set_async(skewed(WRITTEN), b"%d" % passed)
+                skewed(clients).set_async(skewed(WRITTEN), b"%d" % passed)
                 for _ in range(int(size / 6))
             ]
             answers.append(self._deploy.create_async("/shop/orders/order-", b"{}", sequence=True))
