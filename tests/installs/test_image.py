@@ -166,4 +166,5 @@ def test_the_pods_find_each_other_late_and_at_new_addresses(
         assert all(f"without-{ordinal}" in listed for ordinal in kubelet.ordinals)
         url = f"http://{kubelet.dns_name(2)}:7000/metrics"
         scrape = f"from urllib.request import urlopen; print(urlopen({url!r}).read())"
-        assert "znode_count" in kubelet.pods[0].run("python3", "-c", scrape).stdout
+        run = kubelet.pods[0].run  # exporters start after the probes succeed
+        until(lambda: "znode_count" in run("python3", "-c", scrape).stdout, WITHIN_S, kubelet.logs)
