@@ -87,7 +87,7 @@ def _older(tmp_path_factory: pytest.TempPathFactory) -> Path:
     sources = folder / "sources"
     sources.mkdir()
     files = ["pyproject.toml", "constraints.txt", "hatch_build.py", "README.md", "CHANGELOG.md"]
-    parts = [*files, "LICENSE", "zkd", "plugins", "conf", "systemd"]
+    parts = [*files, "LICENSE", "zkd", "plugins", "conf", "systemd", "docs"]
     subprocess.run(["cp", "-r", *parts, sources], cwd=ROOT, check=True)
     module = sources / "zkd/__init__.py"
     module.write_text(module.read_text().replace(__version__, OLDER))

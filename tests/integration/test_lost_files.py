@@ -38,6 +38,18 @@ def move(folder: Path) -> None:
     folder.rename(folder.with_name("data.old"))
 
 
+def remove_all(folder: Path) -> None:
+    """Remove the whole folder, once the admin process has made its own files there: one that
+    appears meanwhile would let the removal fail."""
+    until(lambda: all((folder / name).exists() for name in ("timeline.jsonl", "history")))
+
+    def is_gone() -> bool:
+        shutil.rmtree(folder)  # `until` tries again after an OSError
+        return True
+
+    until(is_gone)
+
+
 def replace(folder: Path) -> None:
     """As a backup that is copied over the folder of a running server."""
     path = folder / "transactions.db"
@@ -60,7 +72,7 @@ def lines(server: Server, *events: str) -> list[str]:
         remove("transactions.db*"),
         remove("transactions.db-shm", "tree-1.db-wal"),
         remove("tree-1.db"),
-        shutil.rmtree,
+        remove_all,
         move,
         replace,
     ],
@@ -105,7 +117,7 @@ def test_lock_and_mark_are_made_again_while_the_server_goes_on() -> None:
 def test_a_server_that_is_stopped_at_once_writes_them_too() -> None:
     with testing.server() as server:
         server.client().create("/a", b"kept")
-        shutil.rmtree(server.data_dir)
+        remove_all(server.data_dir)
         server.stop()
         assert lines(server, "storage.files_saved")
         server.start()
@@ -116,7 +128,7 @@ def test_it_waits_until_the_files_can_be_written() -> None:
     with testing.server() as server:
         client = server.client(connection_retry=RETRY, command_retry=RETRY)
         client.create("/a", b"kept")
-        shutil.rmtree(server.data_dir)
+        remove_all(server.data_dir)
         server.data_dir.touch()  # something is in the way
         until(lambda: lines(server, "storage.files_not_saved"))
         assert client.get("/a")[0] == b"kept"

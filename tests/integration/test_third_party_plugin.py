@@ -33,7 +33,7 @@ from tests.harness.words import mode
 ROOT = Path(__file__).parents[2]
 BUILT = (
     "pyproject.toml", "hatch_build.py", "README.md", "LICENSE",
-    "zkd", "plugins", "conf", "systemd",
+    "zkd", "plugins", "conf", "systemd", "docs",
 )  # fmt: skip
 KEY = "test key"
 DEADLINE_S = 60.0

@@ -15,7 +15,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
-BUILT = ("LICENSE", "README.md", "pyproject.toml", "zkd", "plugins", "conf", "systemd")
+BUILT = ("LICENSE", "README.md", "pyproject.toml", "zkd", "plugins", "conf", "systemd", "docs")
 
 
 def test_what_builds_zkd_is_fixed_to_the_versions_that_the_tests_run_with() -> None:
