@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from unittest.mock import Mock
+from collections.abc import Callable, Iterator
+from contextlib import closing
 
+import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
+from zkd.bus.bus import Bus
+from zkd.bus.messages import decode
 from zkd.jute.protocol import Err
 from zkd.server.frontend import replies
 from zkd.server.frontend.traces import SLOW_MAX, find_reply
@@ -17,26 +20,42 @@ from zkd.traces.sample import Sample
 Begin = Callable[..., InOneProcess]
 
 
-def tracing(begin: Begin, rate: int, slow_ms: int = -1) -> InOneProcess:
-    """A front-end that may use the traces of one second."""
-    settings = {"trace.rate": str(rate), "slow.request.ms": str(slow_ms), "history.retain": "off"}
-    front = begin(**settings)
-    front.shared.callers.admin = Mock()
-    front.shared.traces.tick(time.monotonic() + 60)
-    return front
+@pytest.fixture(name="admin")
+def _admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bus]:
+    """The end of the bus at which the samples arrive."""
+    with closing(Bus("admin", 1, tmp_path_factory.mktemp("admin"))) as bus:
+        yield bus
 
 
-def samples(front: InOneProcess, count: int) -> list[Sample]:
-    def sent() -> list[Sample]:
-        calls = front.shared.callers.admin.send.call_args_list
-        return [Sample._make(row) for call in calls for row in call.args[0][1]]
+@pytest.fixture(name="tracing")
+def _tracing(begin: Begin, admin: Bus) -> Iterator[Begin]:
+    """Starts a front-end that may use the traces of one second."""
+    with closing(admin.connect_queue("admin", 1)) as outbox:
 
-    front.until(lambda: len(sent()) >= count)
-    return sent()
+        def start(rate: int, slow_ms: int = -1) -> InOneProcess:
+            settings = {"trace.rate": str(rate), "slow.request.ms": str(slow_ms)}
+            front = begin(**settings, **{"history.retain": "off"})
+            front.shared.callers.admin = outbox
+            front.shared.traces.tick(time.monotonic() + 60)
+            return front
+
+        yield start
 
 
-def test_reads_and_writes_have_path_result_and_sizes(begin: Begin) -> None:
-    front = tracing(begin, 100)
+def samples(front: InOneProcess, admin: Bus, count: int) -> list[Sample]:
+    found: list[Sample] = []
+
+    def have_arrived() -> bool:
+        while frame := admin.inbox.recv(0.0):
+            found.extend(map(Sample._make, decode(frame)[1]))
+        return len(found) >= count
+
+    front.until(have_arrived)
+    return found
+
+
+def test_reads_and_writes_have_path_result_and_sizes(tracing: Begin, admin: Bus) -> None:
+    front = tracing(100)
     client, create = front.client(), wire.create("/a", b"12345", wire.OPEN, 0)
     client.ask(wire.CREATE, create)
     client.ask(wire.CREATE, create)
@@ -45,7 +64,7 @@ def test_reads_and_writes_have_path_result_and_sizes(begin: Begin) -> None:
     for path in ("/a", "/a", "/b"):  # the second one from prepared bytes
         client.ask(wire.GET_DATA, wire.watched(path))
     client.ask(wire.MULTI, wire.multi([(wire.DELETE, wire.versioned("/a", -1))]))
-    found = samples(front, 6)
+    found = samples(front, admin, 6)
     assert [(one.operation, one.path, one.error, one.reply_bytes) for one in found] == [
         ("create", "/a", 0, 22),
         ("create", "/a", Err.NODE_EXISTS, 16),
@@ -58,12 +77,12 @@ def test_reads_and_writes_have_path_result_and_sizes(begin: Begin) -> None:
     assert [one.is_write for one in found] == [True, True, False, False, False, True]
 
 
-def test_no_more_are_traced_than_the_rate_allows(begin: Begin) -> None:
-    front = tracing(begin, 3)
+def test_no_more_are_traced_than_the_rate_allows(tracing: Begin, admin: Bus) -> None:
+    front = tracing(3)
     client = front.client()
     for number in range(10):
         client.ask(wire.EXISTS, wire.watched(f"/{number}"))
-    assert [one.path for one in samples(front, 3)] == ["/0", "/1", "/2"]
+    assert [one.path for one in samples(front, admin, 3)] == ["/0", "/1", "/2"]
 
 
 def test_a_rate_below_one_adds_up_and_0_ends_tracing(begin: Begin) -> None:
@@ -78,13 +97,13 @@ def test_a_rate_below_one_adds_up_and_0_ends_tracing(begin: Begin) -> None:
     assert (shared.counters.traces, shared.counters.tracing) == (0, False)
 
 
-def test_slow_writes_are_traced_beyond_the_rate_up_to_a_limit(begin: Begin) -> None:
-    front = tracing(begin, 1, slow_ms=0)
+def test_slow_writes_are_traced_beyond_the_rate_up_to_a_limit(tracing: Begin, admin: Bus) -> None:
+    front = tracing(1, slow_ms=0)
     client = front.client()
     bodies = [wire.create(f"/{n}", b"", wire.OPEN, 0) for n in range(SLOW_MAX + 7)]
     client.send(b"".join(wire.frame(wire.request(n, wire.CREATE, b)) for n, b in enumerate(bodies)))
     front.peer.work()
-    found = samples(front, SLOW_MAX)
+    found = samples(front, admin, SLOW_MAX)
     dropped = front.shared.metrics.registry.dump()["zkd_traces_dropped_total"]
     assert len(found) + dropped.get("busy", 0) == len(bodies)
     assert (found[9].path, found[9].is_slow) == ("/9", True)
