@@ -38,6 +38,8 @@ plugin.metrics.statsd.address=127.0.0.1:{statsd}
 plugin.metrics.statsd.interval=1s
 plugin.metrics.otlp.endpoint=http://127.0.0.1:{otlp}/v1/metrics
 plugin.metrics.otlp.interval=1s
+trace.rate=100
+plugin.traces.otlp.endpoint=http://127.0.0.1:{otlp}/v1/traces
 plugin.observer.change_stream.enabled=true
 audit.enable=true
 audit.sinks=log,json,syslog
@@ -46,16 +48,16 @@ plugin.audit.syslog.address=127.0.0.1:{syslog}
 
 
 class Collector(BaseHTTPRequestHandler):
-    """Takes what the OpenTelemetry exporter sends."""
+    """Takes what the OpenTelemetry exporters send."""
 
-    received = threading.Event()
+    received = {"/v1/metrics": threading.Event(), "/v1/traces": threading.Event()}
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
         self.send_response(200)
         self.send_header("Content-Type", "application/x-protobuf")
         self.end_headers()
-        self.received.set()
+        self.received[self.path].set()
 
     def log_message(self, *_: object) -> None:
         pass
@@ -120,7 +122,7 @@ def main() -> None:
                 write_and_read(hosts)
                 assert statsd.recv(65536)
                 assert b"zkd-audit" in syslog.recv(65536)
-                assert Collector.received.wait(WITHIN_S)
+                assert all(event.wait(WITHIN_S) for event in Collector.received.values())
                 with urlopen(f"http://127.0.0.1:{prometheus}/metrics", timeout=WITHIN_S) as page:
                     assert b"znode_count" in page.read()
                 server.terminate()
