@@ -11,6 +11,7 @@ import sys
 from collections.abc import Generator, Iterator
 from concurrent.futures import Executor
 from pathlib import Path
+from typing import IO
 
 import pytest
 
@@ -19,6 +20,8 @@ from tests.harness.sources import sources_process
 ROOT = Path(__file__).resolve().parents[1]
 LOG_END_CHARS = 6000
 TESTS = ROOT / "tests"
+ROOM: pytest.StashKey[IO[str] | None] = pytest.StashKey()
+"""The locked file of a worker whose next test runs alone, too."""
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -32,19 +35,32 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+def pytest_runtest_protocol(
+    item: pytest.Item, nextitem: pytest.Item | None
+) -> Generator[None, object, object]:
     """One test alone, or several that do not mind. The locks are on two files that are there
-    anyway; who waits for the second holds the first, so that nobody else comes in between."""
+    anyway; who waits for the second holds the first, so that nobody else comes in between. The
+    tests of one file that run alone keep the lock: each would wait for the others' tests to end."""
     if not hasattr(item.config, "workerinput"):
         return (yield)
-    with (TESTS / "__init__.py").open() as gate, (TESTS / "conftest.py").open() as room:
-        fcntl.flock(gate, fcntl.LOCK_EX)
-        fcntl.flock(room, fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH)
-        fcntl.flock(gate, fcntl.LOCK_UN)
-        try:
-            return (yield)
-        finally:
+    is_alone = item.get_closest_marker("alone") is not None
+    room = item.config.stash.get(ROOM, None)
+    if room is None:
+        room = (TESTS / "conftest.py").open()
+        with (TESTS / "__init__.py").open() as gate:
+            fcntl.flock(gate, fcntl.LOCK_EX)
+            fcntl.flock(room, fcntl.LOCK_EX if is_alone else fcntl.LOCK_SH)
+            fcntl.flock(gate, fcntl.LOCK_UN)
+    try:
+        return (yield)
+    finally:
+        follows = nextitem is not None and nextitem.path == item.path
+        if is_alone and follows and nextitem.get_closest_marker("alone"):
+            item.config.stash[ROOM] = room
+        else:
+            item.config.stash[ROOM] = None
             fcntl.flock(room, fcntl.LOCK_UN)  # also for what it has forked
+            room.close()
 
 
 @pytest.fixture(autouse=True, scope="session")
