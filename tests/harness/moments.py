@@ -17,6 +17,8 @@ from tests.harness.waiting import until
 
 ACLS = (wire.OPEN, ((31, "world", "anyone"), (1, "ip", "10.0.0.0/8")))
 TOPS = ("/shop", "/shopping", "/b")
+OTHER = "/other"
+"""For a load that continues while trees are read."""
 AHEAD = 20
 PAUSE_S = 0.05
 """Between the batches of a client while the test does not wait for more."""
@@ -48,7 +50,7 @@ def is_below(path: str, top: str) -> bool:
 def served(port: int) -> Tree:
     """The znodes of the load, as a server has them."""
     found = {}
-    for path, node in read_tree(("127.0.0.1", port)).items():
+    for path, node in read_tree(("127.0.0.1", port), OTHER).items():
         if any(is_below(path, top) for top in TOPS):
             czxid, mzxid, _, _, version, cversion, aversion, owner, _, _, pzxid = node.stat
             numbers = czxid, mzxid, pzxid, version, cversion, aversion, owner

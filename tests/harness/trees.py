@@ -78,8 +78,8 @@ def _connected(host: str, port: int) -> _Reader:
             time.sleep(0.05)  # between two tries
 
 
-def read_tree(address: tuple[str, int]) -> Tree:
-    """All nodes, as this server has them after a sync."""
+def read_tree(address: tuple[str, int], without: str = "") -> Tree:
+    """All nodes, as this server has them after a sync, but for the subtree at `without`."""
     reader = _connected(*address)
     try:
         reader.call(wire.AUTH, wire.auth(*READER))
@@ -90,6 +90,7 @@ def read_tree(address: tuple[str, int]) -> Tree:
             found = dict(zip(level, _nodes(reader, level), strict=True))
             tree |= found
             level = [f"{p.rstrip('/')}/{c}" for p, node in found.items() for c in node.children]
+            level = [path for path in level if path != without]
         return tree
     finally:
         with contextlib.suppress(ConnectionError, wire.ServerSilent):

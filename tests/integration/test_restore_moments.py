@@ -18,7 +18,7 @@ from kazoo.security import make_digest_acl
 
 import zkd.testing
 from tests.harness import small_disk
-from tests.harness.moments import Load, content, served
+from tests.harness.moments import OTHER, Load, content, served
 from tests.harness.waiting import until
 from zkd.archive.history import time_text
 from zkd.archive.names import SegmentFile, TreeFile, parse
@@ -81,7 +81,7 @@ def test_subtrees_of_random_zxids_come_back_while_clients_work(rounds: int, run_
     with zkd.testing.server(OFTEN) as server:
         with Load([server.port] * 3, seed=2) as first:
             first.more(1500)
-        with Load([server.port], seed=3, tops=("/other",)) as others:
+        with Load([server.port], seed=3, tops=(OTHER,)) as others:
             while rounds:
                 zxid, top = (
                     dice.choice(list(first.done)),
