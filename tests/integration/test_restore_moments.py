@@ -275,6 +275,7 @@ def test_a_stopped_server_goes_back_in_time_and_then_to_a_later_moment(
         zookeeper.stop()
         status, printed = run_zkd(*restore, "--to-time", time_text(times[value]), "--replace")
         assert status == 0, printed
+        assert run_zkd("show", "/a", zookeeper.data_dir, "--raw") == (0, value.decode())
         zookeeper.start()
         client = zookeeper.client()
         assert client.get("/a")[0] == value

@@ -125,6 +125,8 @@ class History:
         if timeline is not None and not chosen:
             known = ", ".join(one.name for one in self.timelines) or "none"
             raise OperatorError(f"there is no timeline {timeline}", self.where, f"known: {known}")
+        if moment == Moment() and chosen and chosen[-1].is_present:
+            chosen = chosen[-1:]  # the ends of earlier timelines are not the present
         points = [point for one in chosen if (point := _point(one, moment)) is not None]
         if not points:
             raise self._not_covered(moment, chosen)

@@ -14,7 +14,7 @@ from zkd.archive.names import SegmentFile, TreeFile
 from zkd.archive.retention import Limits, superfluous, tree_is_due
 from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore
-from zkd.archive.timeline import put_manifest, put_segment
+from zkd.archive.timeline import Timeline, put_manifest, put_segment
 from zkd.errors import OperatorError
 from zkd.ownership import make_folder
 from zkd.storage.files import tree_path
@@ -75,7 +75,7 @@ def seal(timeline: ServerTimeline, origin: Origin) -> None:
     put_manifest(timeline.store, timeline.name, Manifest(origin, *timeline.quiet_until()))
 
 
-def base_of(timeline: ServerTimeline) -> TreeFile | None:
+def base_of(timeline: Timeline) -> TreeFile | None:
     """The history's newest tree from which the present can be reached, which may be the empty one
     of zxid 0 that has no file; None if there is none."""
     span = timeline.spans()[-1]

@@ -47,6 +47,7 @@ class ServerTimeline(Timeline):
     """What a server has committed up to `committed`. Close it after use."""
 
     store: FolderStore
+    is_present = True
 
     def __init__(self, data_dir: Path, log_dir: Path, committed: int | None = None) -> None:
         """`committed`: up to where a member's log is committed; without it only what its tree holds
@@ -71,7 +72,7 @@ class ServerTimeline(Timeline):
             self.is_complete = committed is not None or not is_member(tree.db)
             """Whether all that the server had acknowledged at `opened_ms` is included."""
             known = MAX_ZXID if not is_member(tree.db) else max(committed or 0, tree.zxid)
-            self.node_count = tree.node_count
+            self.node_count, self._tree_zxid = tree.node_count, tree.zxid
         self.committed = min(known, self.log.last())
         store = FolderStore(self.data_dir / HISTORY_NAME)
         self.callers: Callers = read_journal(store.path)  # first: segments take callers out of it
@@ -164,20 +165,33 @@ class ServerTimeline(Timeline):
 
     def bases(self) -> list[tuple[int, int]]:
         """With the snapshots in dataDir that are older than all trees of the history: a large tree
-        does not fit into that."""
+        does not fit into that. With the server's own tree if there is no other one."""
         oldest = min((one.zxid for one in self.trees), default=MAX_ZXID)
         snapshots = [
             (one.zxid, int(one.taken_s * 1000))
             for one in list_snapshots(self.data_dir / SNAPSHOTS_NAME)
             if one.zxid < oldest and not one.packed
         ]
-        return sorted(snapshots) + super().bases()
+        found = sorted(snapshots) + super().bases()
+        begins = self.spans()[-1].first
+        if begins > 0 and all(zxid < begins for zxid, _ in found):
+            found.append((self._tree_zxid, self.opened_ms))
+        return found
 
     def unpack_tree(self, zxid: int, path: Path) -> bool:
         if any(one.zxid == zxid for one in self.trees):
             return super().unpack_tree(zxid, path)
-        shutil.copyfile(self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd", path)
-        return False
+        snapshot = self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd"
+        if snapshot.exists():
+            shutil.copyfile(snapshot, path)
+            return False
+        if self._copy_tree(path, self.name).zxid != zxid:
+            raise TreeUnavailable(
+                "the history has no tree yet, and the server's has changed meanwhile",
+                self.store.where,
+                "try again, or take a snapshot first",
+            )
+        return True
 
     def put_tree(
         self,

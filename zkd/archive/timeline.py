@@ -36,6 +36,9 @@ class Span:
 class Timeline:
     """The files of one timeline, as they were listed. All methods raise OperatorError."""
 
+    is_present = False
+    """Whether it is the timeline that a server continues."""
+
     def __init__(self, store: Store, name: str, names: Iterable[str]) -> None:
         """`names`: of the files in the store; those of other timelines are left out."""
         self.store = store

@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from zkd.archive.history import Moment
+from zkd.archive.recording import base_of
 from zkd.cli.console import committed_of, folder_of_server
 from zkd.cli.files import arguments_for, bar
 from zkd.cli.history import rewriting
@@ -20,7 +20,6 @@ from zkd.cli.history.rewriting import CHANGE, CREATE, DELETE, Plan
 from zkd.cli.history.source import server_history
 from zkd.cli.history.trees import no_such_znode
 from zkd.config import Config
-from zkd.errors import OperatorError
 from zkd.escape import printable
 from zkd.plugins.snapshots import DEFAULT_FORMAT, take
 from zkd.server.admin.rewriting import Session
@@ -101,12 +100,12 @@ def _way_back(request: Request, zxid: int) -> str:
     for it."""
     server = request.server
     with server_history(server) as history:
-        name = history.timelines[-1].name
-        try:
-            history.find(Moment(zxid), name)
-            source = ["--to-zxid", hex(zxid), *["--timeline", name] * (len(history.timelines) > 1)]
-        except OperatorError:
-            source = []
+        present = history.timelines[-1]
+        base = base_of(present)
+        source = []
+        if base is not None and base.zxid <= zxid:
+            several = len(history.timelines) > 1
+            source = ["--to-zxid", hex(zxid), *["--timeline", present.name] * several]
     if not source or not server.history_retain:
         source = [str(take(server, DEFAULT_FORMAT, None, committed=zxid, by_hand=True).path)]
     what = ["--live"] if request.below == ROOT else ["--path", request.below]
