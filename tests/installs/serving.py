@@ -122,7 +122,12 @@ def main() -> None:
                 write_and_read(hosts)
                 assert statsd.recv(65536)
                 assert b"zkd-audit" in syslog.recv(65536)
-                assert all(event.wait(WITHIN_S) for event in Collector.received.values())
+                assert Collector.received["/v1/metrics"].wait(WITHIN_S)
+                for _ in range(int(WITHIN_S)):  # only some requests are traced
+                    if Collector.received["/v1/traces"].wait(1):
+                        break
+                    told("shell", "--server", hosts, "get", "/installed")
+                assert Collector.received["/v1/traces"].is_set()
                 with urlopen(f"http://127.0.0.1:{prometheus}/metrics", timeout=WITHIN_S) as page:
                     assert b"znode_count" in page.read()
                 server.terminate()
