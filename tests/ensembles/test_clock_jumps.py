@@ -18,7 +18,7 @@ from tests.harness import wire
 from tests.harness.mixed_ensemble import ensemble
 from tests.harness.network import Loopback
 
-pytestmark = pytest.mark.alone
+pytestmark = [pytest.mark.alone, pytest.mark.slow]
 
 HOUR_MS = 3_600_000
 SESSION_MS = 60_000

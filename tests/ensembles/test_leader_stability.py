@@ -18,7 +18,7 @@ from tests.harness import wire
 from tests.harness.mixed_ensemble import QUICK, MixedEnsemble, ensemble
 from tests.harness.network import Network, missing
 
-pytestmark = pytest.mark.alone
+pytestmark = [pytest.mark.alone, pytest.mark.slow]
 
 FAR_MS = 40.0
 

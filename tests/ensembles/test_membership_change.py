@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.harness.ensemble import Ensemble, Writer, member
 from tests.harness.ports import free_port
 from tests.harness.waiting import until
@@ -28,6 +30,7 @@ def restart_others(ensemble: Ensemble, new: int | None = None) -> None:
             restart(ensemble, sid)
 
 
+@pytest.mark.slow
 def test_servers_are_added_and_removed_one_at_a_time_while_clients_write() -> None:
     """From three voters to five and back to three: never two leaders, and no write is lost."""
     with Ensemble(3) as ensemble:

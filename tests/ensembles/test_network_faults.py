@@ -16,7 +16,7 @@ from tests.ensembles.scenes import cases, need, quickest, same_trees
 from tests.harness.mixed_ensemble import QUICK, SYNC_LIMIT_S, MixedEnsemble, ensemble
 from tests.harness.network import Network
 
-pytestmark = pytest.mark.alone
+pytestmark = [pytest.mark.alone, pytest.mark.slow]
 
 MIXED = ("AAZ", "ZZA")
 KINDS = ("AAA", *MIXED, "ZZZ")

@@ -15,7 +15,7 @@ from tests.harness.mixed_ensemble import ensemble
 from tests.harness.restarts import by, operator
 from zkd.cli.ensemble.command import ensemble as command
 
-pytestmark = pytest.mark.alone
+pytestmark = [pytest.mark.alone, pytest.mark.slow]
 CLIENTS = {"ZZZ": 4, "ZAZ": 4, "ZZZZZ": 64}
 
 
