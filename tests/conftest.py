@@ -39,7 +39,7 @@ def pytest_runtest_protocol(
     item: pytest.Item, nextitem: pytest.Item | None
 ) -> Generator[None, object, object]:
     """One test alone, or several that do not mind. The locks are on two files that are there
-    anyway; who waits for the second holds the first, so that nobody else comes in between. The
+    anyway; a worker holds the first while it waits for the second, so no other passes it. The
     tests of one file that run alone keep the lock: each would wait for the others' tests to end."""
     if not hasattr(item.config, "workerinput"):
         return (yield)
