@@ -83,6 +83,24 @@ def test_each_change_has_its_client_and_the_identity_that_it_had_then(server, ru
     assert b"secret" not in b"".join(path.read_bytes() for path in names(server, "*"))
 
 
+def test_a_client_is_known_before_the_admin_process_has_stored_it(
+    server, run_zkd, tmp_path: Path
+) -> None:
+    with wire.Client(server.port, source="127.0.0.9") as client, still(server, "admin"):
+        client.ask(*create("/early"))
+        client.call(wire.AUTH, wire.auth("digest", b"ops:secret"))
+        client.ask(wire.SET_DATA, wire.set_data("/early", b"", -1))
+        found = listed(run_zkd, server, "/early")
+        query = "SELECT identity FROM sessions WHERE address LIKE '127.0.0.9:%'"
+        assert "digest:ops" in run_zkd("sql", server.data_dir, query)[1]
+        assert run_zkd("backup", "--to", tmp_path, "--data", server.data_dir)[0] == 0
+    assert [(one["address"][:10], one["identity"]) for one in found] == [
+        ("127.0.0.9:", ""),
+        ("127.0.0.9:", "digest:ops"),
+    ]
+    assert run_zkd("history", "/early", tmp_path)[1].count("127.0.0.9:") == 2
+
+
 def test_a_client_that_leaves_before_the_answer_is_known(server, run_zkd) -> None:
     client = wire.Client(server.port, source="127.0.0.8")
     with still(server, "storage"):

@@ -39,14 +39,17 @@ class Callers:
 
     def __init__(self, callers: Iterable[Caller] = ()) -> None:
         self._sessions: dict[int, dict[int, Caller]] = {}
-        for caller in callers:
-            self.add(caller)
+        self.update(callers)
 
     def __iter__(self) -> Iterator[Caller]:
         return (caller for known in self._sessions.values() for caller in known.values())
 
     def add(self, caller: Caller) -> None:
         self._sessions.setdefault(caller.session, {})[caller.first] = caller
+
+    def update(self, callers: Iterable[Caller]) -> None:
+        for caller in callers:
+            self.add(caller)
 
     def sessions(self) -> Collection[int]:
         """The sessions that have a caller."""

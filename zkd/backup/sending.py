@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import count, pairwise
 from typing import Final
 
+from zkd.archive.callers import Caller
 from zkd.archive.manifest import Manifest
 from zkd.archive.names import ManifestFile, TreeFile
 from zkd.archive.segment import Segment, time_of
@@ -68,9 +69,12 @@ class Sender:
         config: Config,
         destination: Destination,
         committed: Callable[[], int | None],
+        recent_callers: Callable[[], list[Caller]],
         progress: Progress,
     ) -> None:
-        """`committed` returns up to where a member's log is committed, None if that is unknown."""
+        """`committed` returns up to where a member's log is committed, None if that is unknown.
+        `recent_callers` returns those that the server's history may not have stored yet."""
+        self._recent_callers = recent_callers
         self._config, self._destination = config, destination
         self._committed, self._progress = committed, progress
         self._origin = origin_of(config)
@@ -114,6 +118,7 @@ class Sender:
         with closing(
             ServerTimeline(config.data_dir, config.data_log_dir, self._committed())
         ) as server:
+            server.callers.update(self._recent_callers())
             done.timeline = name = _timeline_for(server, catalog)
             if ManifestFile(name).name not in catalog:
                 put_manifest(catalog, name, Manifest(self._origin))

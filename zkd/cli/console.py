@@ -10,10 +10,11 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from zmq import ZMQError
 
+from zkd.archive.callers import Caller
 from zkd.bus.bus import Bus
 from zkd.bus.messages import decode
 from zkd.bus.places import place
@@ -22,6 +23,7 @@ from zkd.config import Config
 from zkd.config.runtime import of_a_running_server
 from zkd.errors import OperatorError
 
+CALLERS_WITHIN_S: Final = 2.0
 _SOCKET = re.compile(r"(frontend-\d+|peer|storage|admin)\.(\d+)")
 
 
@@ -51,6 +53,18 @@ def committed_of(config: Config) -> int | None:
     except (OperatorError, OSError, ZMQError):
         return None
     return max((int(one["applied"]) for one in answers if one.get("serving")), default=None)
+
+
+def recent_callers(config: Config) -> list[Caller]:
+    """The callers that the front-ends have reported last, which the history's files may not have
+    yet. Nothing of front-ends that are stopped or do not answer."""
+    try:
+        folder = folder_of_server(config)
+        lives = {name: life for name, life in living(folder).items() if name.startswith("frontend")}
+        answers = _ask(folder, lives, {"parts": ["callers"]}, CALLERS_WITHIN_S)
+    except (OperatorError, OSError, ZMQError):
+        return []
+    return [Caller.of(one) for answer in answers.values() for one in answer.get("callers", ())]
 
 
 def folder_of_server(config: Config) -> Path:

@@ -8,6 +8,7 @@ import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +23,7 @@ from zkd.backup.sending import Round, Sender
 from zkd.backup.state import Locked
 from zkd.cli import explain
 from zkd.cli.backup.destination import Target, with_target
+from zkd.cli.console import recent_callers
 from zkd.cli.files import bar
 from zkd.cli.status_table import size
 from zkd.config.kinds import MINUTE
@@ -63,7 +65,8 @@ def backup(
     elif click.get_current_context().params["to"] is not None:
         _make_folder(target, store)
     with bar(as_json or follow) as progress:
-        sender = Sender(target.config, target.destination, target.committed, progress)
+        callers = partial(recent_callers, target.config)
+        sender = Sender(target.config, target.destination, target.committed, callers, progress)
         job = _Job(target, sender, snapshot=snapshot, start_over=start_over, take_over=take_over)
         if follow:
             _Follower(target, job, as_json).run()

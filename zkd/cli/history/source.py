@@ -13,7 +13,7 @@ from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import timelines
 from zkd.cli.backup.destination import configured_store
-from zkd.cli.console import committed_of
+from zkd.cli.console import committed_of, recent_callers
 from zkd.cli.files import folders_of
 from zkd.config import Config
 from zkd.errors import OperatorError
@@ -86,4 +86,6 @@ def history_store(config: Config) -> FolderStore:
 def present_timeline(config: Config) -> ServerTimeline:
     """All that a server has acknowledged; of a member that cannot be asked up to 2 s less. Raises
     OperatorError."""
-    return ServerTimeline(config.data_dir, config.data_log_dir, committed_of(config))
+    timeline = ServerTimeline(config.data_dir, config.data_log_dir, committed_of(config))
+    timeline.callers.update(recent_callers(config))
+    return timeline

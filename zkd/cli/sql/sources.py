@@ -13,7 +13,7 @@ import click
 from zmq import ZMQError
 
 from zkd.archive.callers import read_journal
-from zkd.cli.console import ask, committed_of
+from zkd.cli.console import ask, committed_of, recent_callers
 from zkd.cli.history.source import history_store, opened_history
 from zkd.cli.sql import history, sessions, znodes
 from zkd.cli.sql.tables import Rows
@@ -55,6 +55,7 @@ def opened(
             sources[znodes.NAME] = partial(znodes.rows, tree)
             if sessions.VIEW.name in views:
                 callers = read_journal(history_store(config).path)
+                callers.update(recent_callers(config))
                 known = sessions.Sessions(tree, _connections(config), callers)
                 sources[sessions.VIEW.name] = known.rows
         yield sources

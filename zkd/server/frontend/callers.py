@@ -28,6 +28,8 @@ OPEN: Final = (1 << 63) - 1
 """The last zxid of a connection that has not ended."""
 ENDED_KEPT: Final = 1024
 """So many reports of ended connections are sent again to a new admin process."""
+RECENT_KEPT: Final = 1024
+"""So many of the last reports are given to commands: the admin process may not have stored them."""
 LEFT_MAX: Final = 10_000
 """So many connections are remembered that have ended with unanswered writes."""
 NAMES_MAX: Final = 1000
@@ -60,6 +62,8 @@ class CallerReports:
         """The same of ended connections whose writes may still be applied; a first zxid of 0 means
         that none has been."""
         self._ended: deque[Report] = deque(maxlen=ENDED_KEPT)
+        self.recent: deque[Report] = deque(maxlen=RECENT_KEPT)
+        """The last reports, the oldest first."""
         self._waiting: dict[tuple[int, int], Report] = {}
         self._names: dict[tuple[Identity, ...], str] = {}
 
@@ -67,7 +71,7 @@ class CallerReports:
         """Report to a new admin process, also what the last one may have lost."""
         self.admin = admin
         for report in (*self._ended, *self._open.values()):
-            self._send(report)
+            self._queue(report)
 
     def configure(self, clients: Iterable[Client]) -> None:
         """Report these clients at their next write: the history may have been switched on."""
@@ -135,6 +139,10 @@ class CallerReports:
         return name
 
     def _send(self, report: Report) -> None:
+        self.recent.append(report)
+        self._queue(report)
+
+    def _queue(self, report: Report) -> None:
         if not self._waiting:
             self._loop.call_soon(self._send_waiting)
         self._waiting[report[:2]] = report

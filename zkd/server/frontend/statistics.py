@@ -48,6 +48,8 @@ def statistics(shared: Shared, what: dict[str, Any]) -> dict[str, Any]:
     wanted = what.get("parts", ())
     if "sample" in wanted:
         return _sample(shared)
+    if "callers" in wanted:
+        return {"callers": list(shared.callers.recent)}
     if "scrape" in wanted:  # the other values cost time for each connection
         return {"name": shared.child.name, "pid": os.getpid(), "metrics": _metrics(shared)}
     reset = what.get("reset")
