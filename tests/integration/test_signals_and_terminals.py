@@ -206,8 +206,10 @@ def test_clients_beyond_the_limit_of_open_files_are_refused_and_the_others_serve
             assert client.call(wire.CREATE, body)[0] == 0
         for client in clients[:30]:
             client.drop()
+        descriptors = Path(f"/proc/{pids['frontend 1']}/fd")
+        until(lambda: len(list(descriptors.iterdir())) < 100)
         clients.append(until(lambda: admitted(server.port)))
-        assert "files.enough" in server.log.read_text()
+        until(lambda: "files.enough" in server.log.read_text())
         assert clients[-1].call(wire.EXISTS, wire.watched("/n0"))[0] == 0
         assert server.pids() == pids
         for client in clients:
