@@ -46,7 +46,7 @@ Progress = Callable[[int, int], None]
 """Called with (transactions replayed, transactions to replay), at most every PROGRESS_ROWS."""
 
 REPLAY_ROWS = 10_000
-"""Rows replayed between two flushes: bounds memory."""
+"""Rows replayed between two flushes: bounds memory. A fuzzy tree is not flushed (`TreeWriter`)."""
 PROGRESS_ROWS = 256
 FORGET_ROWS = 1000
 GIVEN_UP_ROWS = 1000
@@ -377,6 +377,6 @@ def _replay_some(
         count += 1
         if progress is not None and (done + count) % PROGRESS_ROWS == 0:
             progress(done + count, total)
-        if count >= REPLAY_ROWS:
+        if count >= REPLAY_ROWS and not opened.tree.fuzzy:
             break
     return count

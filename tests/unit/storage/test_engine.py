@@ -307,6 +307,24 @@ def test_a_long_log_is_replayed_in_parts(tmp_path: Path, monkeypatch: pytest.Mon
     assert dump(tmp_path) == expected(model)
 
 
+def test_no_part_of_a_replay_ends_inside_a_fuzzy_snapshot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The digest that a flush stores would not be that of the znodes."""
+    monkeypatch.setattr(recovery, "REPLAY_ROWS", 70)
+    model = Model()
+    engine = open_engine(tmp_path, replace(SMALL, flush_interval_s=3600))
+    engine.tree.set_fuzzy(360)
+    engine.open_incarnation()
+    feed(engine, random_txns(model, random.Random(6), 400), 10)
+    engine.dead = "as by kill -9: nothing is flushed at the end"
+    engine.close()
+    engine = open_engine(tmp_path)
+    assert engine.tree_zxid == 360
+    engine.close()
+    assert dump(tmp_path) == expected(model)
+
+
 def test_write_ahead_files_are_reused(tmp_path: Path) -> None:
     settings = replace(EAGER, tree_wal_bytes=64 * 1024)
     model = Model()
