@@ -164,6 +164,7 @@ CERTIFICATES = {"admin.forceHttps": "true", "admin.needClientAuth": "true"}
         (KNOWN | CERTIFICATES, {"ip", "digest", "x509"}),
         (KNOWN | {"admin.weak.schemes": "none"}, {"ip", "digest", "x509"}),
         ({"admin.weak.schemes": "ip,digest"}, {"x509"}),
+        ({"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest"}, {"digest", "x509"}),
     ],
 )
 def test_a_root_open_to_the_world_admits_those_who_could_use_the_server(

@@ -44,6 +44,10 @@ def weak_schemes(config: Config) -> frozenset[str]:
     """
     if config.admin_weak_schemes is not None:
         return frozenset(config.admin_weak_schemes)
-    if clients_are_known(config) and not callers_show_certificates(config):
+    if callers_show_certificates(config):
+        return frozenset()
+    if clients_are_known(config):
         return UNPROVED
+    if config.enforce_auth_enabled:
+        return UNPROVED - set(config.enforce_auth_schemes)
     return frozenset()
