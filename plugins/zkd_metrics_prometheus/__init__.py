@@ -57,6 +57,7 @@ from zkd.plugins.api import (
     flag,
     hookimpl,
 )
+from zkd_metrics_prometheus.exposition import Exposition
 
 if TYPE_CHECKING:
     from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
@@ -162,10 +163,11 @@ class ZkdCollector(Collector):
         self._counters = counters
 
     def collect(self) -> Iterator[Metric]:
-        for family in self._shown():
+        for family in self.shown():
             yield from by_names(family, self._counters)
 
-    def _shown(self) -> Iterator[MetricFamily]:
+    def shown(self) -> Iterator[MetricFamily]:
+        """The metrics that the scraper may see."""
         for family in self._read_metrics():
             if self._named:
                 yield family
@@ -196,8 +198,21 @@ class Application:
 
     def _answering(self, read_metrics: ReadMetrics, *, named: bool) -> WSGIApplication:
         registry = CollectorRegistry(auto_describe=False)
-        registry.register(_Undescribed(read_metrics, named=named, counters=self._counters))
-        return make_wsgi_app(registry)
+        collector = _Undescribed(read_metrics, named=named, counters=self._counters)
+        registry.register(collector)
+        others: WSGIApplication = make_wsgi_app(registry)
+        exposition = Exposition(partial(by_names, names=self._counters))
+
+        def answer(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+            request = environ["REQUEST_METHOD"], environ["PATH_INFO"], environ.get("QUERY_STRING")
+            if request != ("GET", "/metrics", ""):
+                return others(environ, start_response)
+            wishes = environ.get("HTTP_ACCEPT", ""), environ.get("HTTP_ACCEPT_ENCODING", "")
+            headers, body = exposition.answer(collector.shown(), *wishes)
+            start_response("200 OK", headers)
+            return [body]
+
+        return answer
 
     def __call__(
         self, environ: WSGIEnvironment, start_response: StartResponse, *, known: bool = False

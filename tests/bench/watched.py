@@ -26,11 +26,12 @@ from tests.harness.ports import free_port
 
 CASES = ("get@64x1", "get@8x100", "set@64x1", "set@8x100")
 ROUTES = ("overview", "series?since_ms={since_ms}", "top", "sessions", "slow")
+AS_PROMETHEUS = {"Accept": "application/openmetrics-text;version=1.0.0", "Accept-Encoding": "gzip"}
 
 
 def get(port: int, path: str) -> None:
     with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=10)) as connection:
-        connection.request("GET", path)
+        connection.request("GET", path, headers=AS_PROMETHEUS if path == "/metrics" else {})
         answer = connection.getresponse()
         body = answer.read()
     if answer.status != 200:
