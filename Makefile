@@ -60,7 +60,7 @@ deb:
 # The Debian package, the playbook, the image and the manifest for Kubernetes, each tried as root.
 packages: $(VENV)/.dev
 	@./.ci/system-packages build-essential debhelper python3-dev python3-venv python3-apt systemd \
-	    procps iproute2 ansible-core buildah debootstrap
+	    procps iproute2 ansible-core buildah debootstrap lintian
 	$(BIN)/python -m pytest -m slow tests/installs $(PYTEST_ARGS)
 
 # The project's own load generator, zkd beside Apache ZooKeeper: docs/performance.md.

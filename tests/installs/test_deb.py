@@ -153,6 +153,12 @@ def plugin_wheel(folder: Path) -> Path:
     return wheel
 
 
+@pytest.mark.skipif(shutil.which("lintian") is None, reason="by hand only, with lintian")
+def test_lintian_finds_no_error(newer: Path) -> None:
+    done = subprocess.run(["lintian", "--fail-on=error", newer], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_the_package_is_installed_upgraded_removed_and_purged(
     older: Path, newer: Path, tmp_path: Path
 ) -> None:
@@ -171,6 +177,7 @@ def test_the_package_is_installed_upgraded_removed_and_purged(
         assert set(re.findall(r"(\S+):\d+ ", sh("ss -Hltn"))) == {"127.0.0.1"}
         sh("zkd shell create /kept yes")
         sh("systemctl start zkd-snapshot@zoo; ls /var/lib/zkd/snapshots/*")
+        sh("test -s /usr/share/man/man1/zkd.1.gz")
         assert "_ZKD_COMPLETE" in sh("cat /usr/share/bash-completion/completions/zkd")
 
         sh(f"/usr/lib/zkd/bin/pip install --no-index {put(booted, plugin_wheel(tmp_path))}")
