@@ -115,3 +115,21 @@ def test_problems_come_worst_first_and_name_runbooks_that_exist() -> None:
         "certificate", "backup_failed", "writes_slow", "watch_storm", "leader_flaps",
     ]  # fmt: skip
     assert {one.runbook for one in found} <= runbooks().keys()
+
+
+def test_limits_that_are_near_and_a_divergence_are_problems() -> None:
+    def codes(share: float, age_s: float) -> list[str]:
+        metrics = {
+            "zkd_memory_used_bytes": 1000 * share,
+            "zkd_memory_limit_bytes": 1000,
+            "zkd_log_backlog_txns": 6_000_000 * share,
+            "zkd_sequence_highest": {"/locks": 2_000_000_000 * share},
+            "zkd_tenant_bytes": {"shop": 100 * share, "free": 500},
+            "zkd_tenant_bytes_limit": {"shop": 100, "uncounted": 5},
+        }
+        state, events = Gathered([], None, None, []), [("member.diverged", age_s, 1)]
+        return [one.code for one in problems.problems(state, [], metrics, [], events)]
+
+    assert codes(0.8, 4000) == []
+    near = ["memory_low", "backlog", "sequence_ceiling", "tenant_near_limit"]
+    assert codes(0.95, 60) == ["diverged", *near]

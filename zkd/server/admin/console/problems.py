@@ -20,6 +20,11 @@ DISK_FULL_SOON_S: Final = 4 * 3600
 CERTIFICATE_S: Final = 14 * 86400
 BACKUP_OLD_S: Final = 26 * 3600
 FILES_SHARE: Final = 0.8
+LIMIT_SHARE: Final = 0.9
+"""Of the memory limit, and of a tenant's limits."""
+SEQUENCE_HIGH: Final = 0.8 * (2**31 - 1)
+BACKLOG_TXNS: Final = 5_000_000
+DIVERGED_WITHIN_S: Final = 3600
 SAMPLES_MIN: Final = 3
 """A latency or a rate is a problem only if it was measured in so many samples."""
 
@@ -64,7 +69,11 @@ def problems(
 ) -> list[Problem]:
     """All problems, the critical ones first. `members`: as the overview has them. `samples`: of
     the last minute. `events`: name, age in seconds and count of each event of the timeline."""
-    found = [*_of_server(state), *_of_members(members), *_of_metrics(metrics)]
+    found = [*_of_server(state), *_of_members(members), *_of_metrics(metrics), *_of_limits(metrics)]
+    if any(name == "member.diverged" and age_s <= DIVERGED_WITHIN_S for name, age_s, _ in events):
+        text = "In the last hour the tree of this server differed from the ensemble's."
+        action = "Run `zkd doctor digest`, and follow docs/recovery.md."
+        found.append(Problem(CRITICAL, "diverged", text, action, None))
     for field, limit, code, text, action, runbook in SAMPLE_LIMITS:
         values = [one[field] for one in samples if one[field] is not None]
         if len(values) >= SAMPLES_MIN and (value := statistics.median(values)) > limit:
@@ -152,3 +161,25 @@ def _of_metrics(metrics: Mapping[str, Any]) -> Iterator[Problem]:
         text = "The last verification of the backup failed."
         action = "Run `zkd backup verify`, and read its error."
         yield Problem(WARNING, "backup_damaged", text, action, "backup-fails")
+
+
+def _of_limits(metrics: Mapping[str, Any]) -> Iterator[Problem]:
+    used, limit = metrics.get("zkd_memory_used_bytes", 0), metrics.get("zkd_memory_limit_bytes")
+    if limit and used > LIMIT_SHARE * limit:
+        text = f"This server uses {used / limit:.0%} of its memory limit."
+        action = "Raise the limit, or lower `cache.bytes`."
+        yield Problem(WARNING, "memory_low", text, action, "out-of-memory")
+    if (backlog := metrics.get("zkd_log_backlog_txns", 0)) > BACKLOG_TXNS:
+        text = f"{backlog:,} transactions are not in the tree's file: the next start will be slow."
+        yield Problem(WARNING, "backlog", text, "Check the disk of dataDir.", "slow-start")
+    if max(metrics.get("zkd_sequence_highest", {}).values(), default=0) > SEQUENCE_HIGH:
+        text = "The sequential names below a znode will soon be negative."  # ACLs may hide its path
+        action = "Create them below another parent; `sequence.ceiling` in the log has the path."
+        yield Problem(WARNING, "sequence_ceiling", text, action, None)
+    for what in ("znodes", "bytes", "watches"):
+        for tenant, limit in metrics.get(f"zkd_tenant_{what}_limit", {}).items():
+            used = metrics.get(f"zkd_tenant_{what}", {}).get(tenant, 0)
+            if limit and used > LIMIT_SHARE * limit:
+                text = f"The tenant {tenant} uses {used:,} of its {limit:,} {what}."
+                action = f"Raise `tenant.{tenant}.{what}`, or have the application use less."
+                yield Problem(WARNING, "tenant_near_limit", text, action, None)
