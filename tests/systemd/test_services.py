@@ -57,6 +57,12 @@ def test_a_started_service_serves_and_says_so(booted: Machine, zkd: str) -> None
     assert [line["PRIORITY"] for line in ready] == ["6"]
 
 
+def test_a_bundle_has_the_journal_of_the_service(booted: Machine, zkd: str) -> None:
+    booted.run("mkdir /tmp/bundle; cd /tmp/bundle; zkd doctor --bundle /etc/zkd/zoo.cfg")
+    journal = booted.told("tar -xOf /tmp/bundle/*.tar.gz --wildcards '*logs/journal.txt'")
+    assert "server.ready" in journal
+
+
 def test_a_reload_changes_a_limit(booted: Machine, zkd: str) -> None:
     first = property_of(booted, zkd, "MainPID")
     booted.run(f"echo maxClientCnxns=7 >> /etc/zkd/zoo.cfg; systemctl reload {zkd}")
