@@ -15,6 +15,7 @@ from zkd.cli.files import bar, server_of
 from zkd.cli.init import folders
 from zkd.config import Config, ConfigError
 from zkd.config.derived import storage_settings
+from zkd.config.origin import seal_history
 from zkd.errors import OperatorError
 from zkd.escape import printable
 from zkd.ownership import adopt, make_folder
@@ -97,6 +98,7 @@ def import_(
             ImportOptions(**allowed),
             tree_after=tree_after,
             progress=progress,
+            before_replacing=lambda: seal_history(server),
         )
     own_id = _keep_my_id(server.data_dir, my_id)
     warnings = done.source.warnings + _advice(server, done)

@@ -83,8 +83,10 @@ def import_folders(
     *,
     tree_after: TreeAfter,
     progress: Progress,
+    before_replacing: Callable[[], None] = lambda: None,
 ) -> Imported:
-    """Write the files of a server. After an OperatorError its data is as it was."""
+    """Write the files of a server. After an OperatorError its data is as it was.
+    `before_replacing` is called when the source is read, if the server has data."""
     require_apart(source, data_dir, log_dir)
     source.require_no_writer()
     if not options.accept_log_end:
@@ -136,6 +138,8 @@ def import_folders(
                     "start and stop Apache ZooKeeper, which writes a new snapshot; then try again",
                 )
 
+        if there:
+            before_replacing()
         reader = stack.enter_context(closing(TreeReader(path)))
         job = restore.Restore(reader, data_dir, log_dir, settings, replayer(settings), progress)
         logged = islice(logged_above(source.log_dir, reader.zxid), state.transactions)

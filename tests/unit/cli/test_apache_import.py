@@ -274,6 +274,16 @@ def test_what_an_import_refuses(zkd: RunZkd) -> None:
     assert len(report(zkd, "import", "old", "log", "--replace")["moved"]) == 1
 
 
+def test_the_history_keeps_the_log_that_an_import_replaces(zkd: RunZkd) -> None:
+    made("snapshot.0", [], last_zxid=0)
+    write_log("log.1", [create(1, "/first", 1)])
+    report(zkd, "import", "old")
+    write_log("log.1", [create(1, "/second", 1)])
+    report(zkd, "import", "old", "--replace")
+    listed = zkd("history", "/", "-R")[1]
+    assert ("/first" in listed, "/second" in listed) == (True, True), listed
+
+
 def test_what_an_export_refuses(zkd: RunZkd) -> None:
     assert "zkd subtree export new" in refused(zkd, "export", "new")
     made("snapshot.1", [("/tmp", b"", stat.of_new(1, 0, 0, 0), None)])
