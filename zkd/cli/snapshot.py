@@ -18,13 +18,12 @@ from typing import Any, Final
 import click
 from rich.console import Console
 from rich.progress import Progress
-from zmq import ZMQError
 
 from zkd import config as configuration
+from zkd.cli.console import committed_of
 from zkd.cli.files import folders_of
 from zkd.config import Config
 from zkd.config.derived import rank_among_members
-from zkd.errors import OperatorError
 from zkd.plugins.snapshots import DEFAULT_FORMAT, FOLDER, take
 from zkd.storage.stagger import wait_for_slot
 
@@ -85,7 +84,7 @@ def snapshot(
             config,
             name,
             output,
-            committed=_committed(config),
+            committed=committed_of(config),
             by_hand=not scheduled,
             scheduled=scheduled,
             progress=progress,
@@ -108,20 +107,6 @@ def _wait_for_slot(config: Config) -> None:
     if wait_s and os.isatty(2):
         click.echo(f"waiting {wait_s:.0f} s for this member's slot (snapshot.slot)", err=True)
     time.sleep(wait_s)
-
-
-def _committed(config: Config) -> int | None:
-    """Up to where the log of a member is committed, if its server runs and can be asked. A server
-    alone need not be asked."""
-    if config.standalone:
-        return None
-    from zkd.cli.console import ask
-
-    try:
-        answers = ask(config, ("frontend",), {"parts": []})
-    except (OperatorError, OSError, ZMQError):
-        return None
-    return max(int(answer.get("applied", 0)) for answer in answers.values())
 
 
 def _is_unit() -> bool:
