@@ -10,7 +10,9 @@ import itertools
 import os
 import resource
 import shutil
+import signal
 import subprocess
+import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -22,6 +24,7 @@ import apsw
 from tests.alerts.lab import PATIENT, Lab
 from tests.harness import wire
 from tests.harness.certificates import Authority
+from tests.harness.control_group import Group
 from tests.harness.ensemble import Ensemble
 from tests.harness.ports import free_port
 from tests.harness.process_tree import still
@@ -32,30 +35,41 @@ from zkd.testing.throwaway import Server
 
 Cause = Callable[[Lab], None]
 SET = wire.set_data("/a", b"x", -1)
+THRASH = """
+import mmap, os, random, sys
+with open(sys.argv[1], "w+b", buffering=0) as file:
+    while file.tell() < int(sys.argv[2]):
+        file.write(bytes(1 << 20))
+        os.fsync(file.fileno())
+    pages = mmap.mmap(file.fileno(), 0)
+    pages.madvise(mmap.MADV_RANDOM)
+    while True:
+        pages[random.randrange(len(pages))]
+"""
+"""Reads a file at random. The kernel counts a wait for a page as one for memory only if the page
+was in use before it was dropped; reading a file from its beginning to its end does not do that."""
 
 
 @dataclass(frozen=True)
 class Fault:
     """`sent`: the one alert that must reach a receiver, or none. `held`: those that must fire and
-    reach none."""
+    reach none. `busy`: it uses the processors so much that other servers would become slow."""
 
     cause: Cause
     sent: set[str]
     held: set[str]
+    busy: bool
 
 
 FAULTS: dict[str, Fault] = {}
 
-NOT_PROVOKED = {"ZkdStartWillBeSlow", "ZkdOutOfMemory", "ZkdMemoryLow", "ZkdMemoryPressure"}
-"""The first takes five million writes without a flush, the others a change of control groups."""
 
-
-def fault(sent: str = "", held: str = "") -> Callable[[Cause], Cause]:
+def fault(sent: str = "", held: str = "", *, busy: bool = False) -> Callable[[Cause], Cause]:
     """Register a fault with the names of its alerts, separated by blanks and without `Zkd`."""
 
     def register(cause: Cause) -> Cause:
         names = [{f"Zkd{name}" for name in text.split()} for text in (sent, held)]
-        FAULTS[cause.__name__.replace("_", "-")] = Fault(cause, *names)
+        FAULTS[cause.__name__.replace("_", "-")] = Fault(cause, *names, busy)
         return cause
 
     return register
@@ -187,6 +201,47 @@ def storage_hangs(lab: Lab) -> None:
     lab.monitor()
 
 
+def limited(lab: Lab) -> tuple[Group, int]:
+    """The control group of a monitored server, and the bytes that it uses."""
+    group = lab.enter_context(Group())
+    with group.entered():
+        lab.server()
+    group.limit(1 << 30)
+    lab.monitor()
+    return group, int(lab.value("zkd_memory_used_bytes"))
+
+
+@fault("OutOfMemory")
+def out_of_memory(lab: Lab) -> None:
+    """a process of the server's control group grows beyond the memory limit"""
+    group, used = limited(lab)
+    group.limit(2 * used)
+    with group.entered():
+        grown = subprocess.Popen(
+            ["choom", "-n", "1000", "--", sys.executable, "-c", "b'x' * 2**30"]
+        )
+    assert grown.wait() == -signal.SIGKILL
+
+
+@fault("MemoryLow")
+def memory_low(lab: Lab) -> None:
+    """the memory limit is lowered to 8 % above what the server uses"""
+    group, used = limited(lab)
+    group.limit(int(used * 1.08))
+
+
+@fault("MemoryPressure", busy=True)
+def memory_pressure(lab: Lab) -> None:
+    """a process of the server's control group keeps reading more of a file than the limit has room for"""
+    group, used = limited(lab)
+    group.limit(int(used * 1.5))
+    arguments = map(str, (lab.folder / "large", used * 3 // 5))
+    with group.entered():
+        reader = subprocess.Popen([sys.executable, "-c", THRASH, *arguments])
+    lab.callback(reader.wait)
+    lab.callback(reader.kill)
+
+
 @fault("OpenFilesLow")
 def open_files(lab: Lab) -> None:
     """connections use 83 % of the limit of open files"""
@@ -209,10 +264,12 @@ def short_outages(lab: Lab) -> None:
     lab.monitor()
 
     def stall() -> None:
+        """A stall of a fixed length can fall between two evaluations of the rule each time."""
         with still(server, "peer"):
-            time.sleep(3.3)
+            until(lambda: lab.value("ensemble:zkd_available") == 0)
+        until(lambda: lab.value("ensemble:zkd_available") == 1)
 
-    lab.repeat(stall, 3.5)
+    lab.repeat(stall, 0)
 
 
 def write_slowly(lab: Lab, failpoints: str) -> None:
@@ -478,6 +535,17 @@ def disk_full(lab: Lab) -> None:
     fill(folder)
     for _ in range(6):
         client.ask(wire.SET_DATA, wire.set_data("/a", bytes(900_000), -1))
+
+
+@fault("StartWillBeSlow", busy=True)
+def no_flush(lab: Lab) -> None:
+    """a flush of the tree does not end during five million writes"""
+    server = lab.server(failpoints="tree.before-commit=sleep:3600", disk_mib=1 << 20)
+    lab.callback(server.kill, "supervisor")
+    client = writer(lab, server)
+    for _ in range(5100):
+        pipeline(client, wire.SET_DATA, SET, 1000)
+    lab.monitor()
 
 
 @fault("TreeDamaged")

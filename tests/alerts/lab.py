@@ -123,6 +123,12 @@ class Lab(contextlib.ExitStack):
         time.sleep(0.5)  # between two looks: many labs share the processors
         return len(self._prometheus.query(expression))
 
+    def value(self, expression: str) -> float:
+        """The value of an expression with one series, as soon as Prometheus has one."""
+        until(lambda: self._count(expression))
+        ((_, value),) = self._prometheus.query(expression)
+        return float(value)
+
     def outcome(self, awaited: set[str]) -> Outcome:
         """Wait until these alerts fire and no other one is pending, and for the messages."""
         names = "|".join(awaited)

@@ -2,7 +2,8 @@
 
     python -m tests.alerts.run [--jobs N] [FAULT...]
 
-It needs root, for tmpfs mounts. The exit status is 1 if a fault sends other alerts than its own.
+It needs root, for tmpfs mounts and control groups. The exit status is 1 if a fault sends other
+alerts than its own.
 """
 
 from __future__ import annotations
@@ -49,11 +50,13 @@ def main() -> int:
     if os.geteuid() != 0:
         parser.error("run it as root: each server gets a tmpfs")
     wrong = 0
-    with ProcessPoolExecutor(options.jobs, max_tasks_per_child=1) as pool:
-        for done in as_completed([pool.submit(provoke, name) for name in options.faults or FAULTS]):
-            good, line = done.result()
-            wrong += not good
-            print(line, flush=True)
+    for busy, jobs in ((False, options.jobs), (True, 1)):
+        names = [name for name in options.faults or FAULTS if FAULTS[name].busy == busy]
+        with ProcessPoolExecutor(jobs, max_tasks_per_child=1) as pool:
+            for done in as_completed([pool.submit(provoke, name) for name in names]):
+                good, line = done.result()
+                wrong += not good
+                print(line, flush=True)
     return 1 if wrong else 0
 
 

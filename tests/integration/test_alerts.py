@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.alerts.faults import FAULTS, NOT_PROVOKED
+from tests.alerts.faults import FAULTS
 from tests.harness import monitoring
 from tests.harness.monitoring import CONF, RULE_FILES
 from zkd.metrics.table import SECONDS, TABLE
@@ -222,7 +222,7 @@ def test_every_alert_has_a_page_that_there_is(name: str) -> None:
 
 def test_every_alert_has_a_real_fault_and_the_manual_lists_it() -> None:
     provoked = {name for fault in FAULTS.values() for name in fault.sent | fault.held}
-    assert provoked == set(ALERTS) - set(NOT_PROVOKED)
+    assert provoked == set(ALERTS)
     manual = (ROOT / "docs" / "monitoring.md").read_text()
     for name, fault in FAULTS.items():
         sent, held = (", ".join(f"`{x}`" for x in sorted(xs)) for xs in (fault.sent, fault.held))
