@@ -33,7 +33,7 @@ run: $(VENV)/.run $(VENV)/.compiled
 
 test: $(VENV)/.kerberos $(VENV)/.compiled system
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins tests  # hundreds of servers start faster
-	$(BIN)/python -m pytest -n $(TEST_JOBS) --dist loadfile $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -n $(TEST_JOBS) --dist loadfile --no-loadscope-reorder $(PYTEST_ARGS)
 
 check: $(VENV)/.kerberos
 	$(BIN)/ruff check .

@@ -34,6 +34,14 @@ def pytest_configure(config: pytest.Config) -> None:
         pytest.exit(f"compiled modules are older than their sources:\n{done.stderr}", 4)
 
 
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Files with tests that run alone come first, where they need not wait for other tests. The
+    unit tests are last by their name, and are so short that all workers end together."""
+    if hasattr(config, "workerinput"):
+        first = {item.path for item in items if item.get_closest_marker("alone")}
+        items.sort(key=lambda item: item.path not in first)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(
     item: pytest.Item, nextitem: pytest.Item | None
