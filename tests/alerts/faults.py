@@ -232,7 +232,7 @@ def memory_low(lab: Lab) -> None:
 
 @fault("MemoryPressure", busy=True)
 def memory_pressure(lab: Lab) -> None:
-    """a process of the server's control group keeps reading more of a file than the limit has room for"""
+    """a process of the server's control group keeps reading a file that does not fit in"""
     group, used = limited(lab)
     group.limit(int(used * 1.5))
     arguments = map(str, (lab.folder / "large", used * 3 // 5))
