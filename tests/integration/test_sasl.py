@@ -22,8 +22,10 @@ from kazoo.security import make_acl
 
 from tests.harness import apache, kerberos, wire
 from tests.harness.kerberos import Realm, environment
+from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd import testing
+from zkd.cli import zkclient
 from zkd.jute.protocol import Err, Op
 from zkd.sasl import users
 from zkd.sasl.digest import CLIENTS, DigestClient, keys
@@ -247,6 +249,21 @@ def test_the_shell(realm: Realm, users_file: Path) -> None:
         eve = {"KRB5_CLIENT_KTNAME": str(realm.keytab("eve"))}
         with environment(eve | {"KRB5CCNAME": f"FILE:{realm.folder}/tickets of eve"}):
             assert f"sasl: eve@{kerberos.REALM}" in whoami("sasl:")
+
+
+def test_commands_name_a_failed_login_also_after_the_connection_has_ended(users_file: Path) -> None:
+    with testing.server({"sasl.users": users_file, "sessionRequireClientSASLAuth": True}) as server:
+        client = zkclient.Client(server.hosts, auth=[("sasl", "ann:guess")])
+        client.start()
+        try:
+            until(lambda: client.trouble.startswith("AUTH_FAILED"))
+            until(lambda: client._kazoo.client_state == "CLOSED")
+            assert client.wait_connected(0)
+            with pytest.raises(zkclient.ZkError) as raised:
+                client.who_am_i()
+            assert (raised.value.code, client.state) == (-115, "AUTH_FAILED")
+        finally:
+            client.close()
 
 
 @pytest.mark.apache

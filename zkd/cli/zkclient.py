@@ -13,6 +13,7 @@ from __future__ import annotations
 import logging
 import struct
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from ssl import SSLSocket, SSLWantReadError, SSLWantWriteError
@@ -33,6 +34,8 @@ NO_NODE = -101
 NO_AUTH = -102
 NO_WATCHER = -121
 CONNECTION_LOSS = -4
+AUTH_FAILED = -115
+LOOK_S = 0.05
 
 DATA, EXIST, CHILD, PERSISTENT, RECURSIVE = range(5)
 """Kinds of watches, in the order of setWatches2."""
@@ -263,6 +266,8 @@ class Client:
         self._lock = threading.Lock()
         self._suspended = False
         self._closing = False
+        self._login_failed = False
+        """Kazoo's own state says so only for a moment, and is CLOSED afterwards."""
 
     # -- the connection ------------------------------------------------------------------------
 
@@ -271,8 +276,13 @@ class Client:
         self._kazoo.start_async()
 
     def wait_connected(self, timeout_s: float) -> bool:
-        """Whether there is a connection, waiting for it at most so long."""
-        return bool(self._kazoo._live.wait(timeout_s))
+        """Whether a server has answered, waiting for that at most so long. If it has refused the
+        login, requests raise ZkError(AUTH_FAILED)."""
+        end = time.monotonic() + timeout_s
+        while not (self._kazoo._live.wait(min(LOOK_S, timeout_s)) or self._login_failed):
+            if time.monotonic() >= end:
+                return False
+        return True
 
     @property
     def trouble(self) -> str:
@@ -288,7 +298,9 @@ class Client:
     @property
     def state(self) -> str:
         """As Apache's `ZooKeeper.States`; only `close` and a failed login end it for good."""
-        return "CLOSED" if self._closing else _STATES[self._kazoo.client_state]
+        if self._closing:
+            return "CLOSED"
+        return "AUTH_FAILED" if self._login_failed else _STATES[self._kazoo.client_state]
 
     @property
     def alive(self) -> bool:
@@ -320,6 +332,7 @@ class Client:
                 for paths in self._watches:
                     paths.clear()
             if self._kazoo.client_state == KeeperState.AUTH_FAILED:
+                self._login_failed = True
                 self._tell("AuthFailed", -1, None, -1)
             else:
                 self._tell("Closed" if self._closing else "Expired", -1, None, -1)
@@ -339,12 +352,11 @@ class Client:
         """The answer to a request that was sent. Raises ZkError."""
         try:
             return result.get(timeout=self.timeout_s)
-        except ConnectionClosedError:
-            raise ZkError(CONNECTION_LOSS, path) from None
-        except KazooTimeoutError:
-            raise ZkError(CONNECTION_LOSS, path) from None
+        except (ConnectionClosedError, KazooTimeoutError):
+            code = CONNECTION_LOSS
         except KazooException as error:
-            raise ZkError(getattr(error, "code", CONNECTION_LOSS), path) from None
+            code = getattr(error, "code", CONNECTION_LOSS)
+        raise ZkError(AUTH_FAILED if self._login_failed else code, path)
 
     def call(self, request: rq.Request, path: str | None) -> Any:
         """Send a request and wait for its answer. Raises ZkError with `path`."""
