@@ -152,6 +152,7 @@ def test_names_of_the_configuration_are_known(tmp_path: Path) -> None:
 
 
 KNOWN = {"secureClientPort": "2281", "ssl.clientAuth": "need"}
+ENFORCED = {"enforce.auth.enabled": "true"}
 CERTIFICATES = {"admin.forceHttps": "true", "admin.needClientAuth": "true"}
 
 
@@ -164,7 +165,8 @@ CERTIFICATES = {"admin.forceHttps": "true", "admin.needClientAuth": "true"}
         (KNOWN | CERTIFICATES, {"ip", "digest", "x509"}),
         (KNOWN | {"admin.weak.schemes": "none"}, {"ip", "digest", "x509"}),
         ({"admin.weak.schemes": "ip,digest"}, {"x509"}),
-        ({"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest"}, {"digest", "x509"}),
+        (ENFORCED | {"enforce.auth.schemes": "digest"}, {"ip", "digest", "x509"}),
+        (ENFORCED | {"enforce.auth.schemes": "badge"}, {"x509"}),
     ],
 )
 def test_a_root_open_to_the_world_admits_those_who_could_use_the_server(

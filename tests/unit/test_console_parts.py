@@ -11,10 +11,9 @@ import pytest
 
 from zkd.archive.packing import packed
 from zkd.config import load
-from zkd.config.logins import weak_schemes
 from zkd.metrics.table import SECONDS
 from zkd.server.admin.console import members, problems, series, values
-from zkd.server.admin.console.caller import login_required
+from zkd.server.admin.console.caller import login_required, unproved_schemes
 from zkd.server.admin.console.errors import STATUSES, ApiError
 from zkd.server.admin.console.logins import GUESS_EVERY_S, GUESSES_MAX, Guesses
 from zkd.server.admin.console.routes import PREFIX, ROUTES
@@ -78,7 +77,7 @@ def test_the_console_admits_no_scheme_that_the_client_port_refuses(
     settings: dict[str, str], required: bool, unproved: set[str]
 ) -> None:
     config = load(None, settings)
-    assert (login_required(config), weak_schemes(config)) == (required, unproved)
+    assert (login_required(config), unproved_schemes(config)) == (required, unproved)
 
 
 def test_the_facts_of_another_member() -> None:

@@ -44,10 +44,7 @@ def weak_schemes(config: Config) -> frozenset[str]:
     """
     if config.admin_weak_schemes is not None:
         return frozenset(config.admin_weak_schemes)
-    if callers_show_certificates(config):
-        return frozenset()
-    if clients_are_known(config):
+    by_plugin = config.enforce_auth_enabled and UNPROVED.isdisjoint(config.enforce_auth_schemes)
+    if (clients_are_known(config) or by_plugin) and not callers_show_certificates(config):
         return UNPROVED
-    if config.enforce_auth_enabled:
-        return UNPROVED - set(config.enforce_auth_schemes)
     return frozenset()

@@ -148,8 +148,8 @@ class AdminSettings:
         None,
         "Schemes of the Authorization header that prove no identity: their users get access "
         "only by an ACL entry that names them, not by world:anyone.",
-        default_text="those of ip,digest with which a client is not admitted; none if users of the "
-        "admin server show a certificate",
+        default_text="ip,digest if clients have to log in and users of the admin server show "
+        "no certificate; otherwise none",
         reloadable=True,
     )
     console_enabled: bool = own(

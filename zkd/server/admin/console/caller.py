@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from zkd.audit.sinks import PERMISSIONS
-from zkd.config.logins import clients_are_known, weak_schemes
+from zkd.config.logins import UNPROVED, callers_show_certificates, clients_are_known, weak_schemes
 from zkd.jute.protocol import Perm
 from zkd.plugins.api import Identity, Origin
 from zkd.server.admin.console.errors import ApiError
@@ -18,6 +18,16 @@ if TYPE_CHECKING:
 def login_required(config: Config) -> bool:
     """Whether the console shows nothing without a sign-in."""
     return config.admin_reading_auth or config.enforce_auth_enabled or clients_are_known(config)
+
+
+def unproved_schemes(config: Config) -> frozenset[str]:
+    """The schemes for whose users `world:anyone` does not count. By default they include `ip` and
+    `digest` wherever `enforce.auth.schemes` would not admit a client with them."""
+    weak = weak_schemes(config)
+    is_default = config.admin_weak_schemes is None and not callers_show_certificates(config)
+    if config.enforce_auth_enabled and is_default:
+        return weak | (UNPROVED - set(config.enforce_auth_schemes))
+    return weak
 
 
 def letters(perms: int) -> str:
@@ -42,7 +52,7 @@ class Caller:
         self.identities = tuple(dict.fromkeys((*access.of_connection(origin), *signed)))
         self._config = config
         self._access = access
-        weak = weak_schemes(config)
+        weak = unproved_schemes(config)
         self._is_proved = any(scheme not in weak for scheme, _ in signed)
         self._known: dict[tuple[bytes | None, int], bool] = {}
 
