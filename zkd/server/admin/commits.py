@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from typing import Final
 
 from zkd.jute import records as rec
@@ -9,13 +10,49 @@ from zkd.jute import txn
 from zkd.jute.codec import Reader
 from zkd.jute.protocol import Op
 from zkd.plugins.api import Change, Commit
-from zkd.tree.acl import compact, encode
+from zkd.tree.acl import WORLD_ALL, compact, encode
 
 CREATES: Final = (rec.CreateTxn, rec.CreateContainerTxn, rec.CreateTTLTxn)
+_BEGINNING: Final = struct.Struct(">qiqqii")
+"""The header, and the length of the path."""
+_INT: Final = struct.Struct(">i")
+_SET_DATA, _DELETE = int(Op.SET_DATA), int(Op.DELETE)
+_COMMON: Final = frozenset({_SET_DATA, _DELETE, int(Op.CREATE), int(Op.CREATE2)})
 
 
 def decode(zxid: int, body: bytes) -> Commit:
     """`body`: TxnHeader, record, optional digest. Raises Malformed."""
+    try:
+        return _decode_common(zxid, body) or decode_records(zxid, body)
+    except (struct.error, UnicodeDecodeError):
+        return decode_records(zxid, body)
+
+
+def _decode_common(zxid: int, body: bytes) -> Commit | None:
+    """A setData, a delete, or a create with the open ACL, without records; otherwise None.
+    Every server with metrics decodes each transaction, for the observer commit_counter."""
+    session, cxid, _, time_ms, kind, length = _BEGINNING.unpack_from(body)
+    at = _BEGINNING.size + length
+    if kind not in _COMMON or length < 0 or at > len(body):
+        return None
+    path = body[_BEGINNING.size : at].decode()
+    if kind == _DELETE:
+        return Commit(zxid, time_ms, session, cxid, kind, (Change("delete", path),), body)
+    (length,) = _INT.unpack_from(body, at)
+    if length < 0:
+        return None
+    data, at = body[at + 4 : at + 4 + length], at + 4 + length
+    if kind == _SET_DATA:
+        change = Change("set_data", path, data, _INT.unpack_from(body, at)[0])
+    elif body.startswith(WORLD_ALL, at) and at + len(WORLD_ALL) + 5 <= len(body):
+        change = Change("create", path, data, None, session if body[at + len(WORLD_ALL)] else 0)
+    else:
+        return None
+    return Commit(zxid, time_ms, session, cxid, kind, (change,), body)
+
+
+def decode_records(zxid: int, body: bytes) -> Commit:
+    """The same as `decode`, by the records of the protocol."""
     entry = txn.decode(body)
     header = entry.header
     changes = _changes(header.type, header.session, entry.record)

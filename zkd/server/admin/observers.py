@@ -4,7 +4,7 @@
 
 Each observer has a thread, so one that blocks or fails holds up nobody else. A thread sleeps until
 `committed` tells it of more, reads a batch from the log, hands it over and moves its cursor. The
-cursor is written after a batch once CURSOR_INTERVAL_S have passed, before the thread sleeps, before
+cursor is written after a batch once CURSOR_INTERVAL_S have passed, after IDLE_S of sleep, before
 it repeats a batch, and at the end: after a crash what was handled since comes again. An exception
 from the observer repeats the same batch after a pause that doubles up to BACK_OFF_MAX_S; so does a
 log that cannot be read. If the log no longer has what comes next, or holds a transaction that
@@ -35,6 +35,8 @@ BATCH_MAX: Final = 1000
 BATCH_BYTES: Final = 4 << 20
 """A batch ends with the transaction that makes it so large, whatever their number."""
 CURSOR_INTERVAL_S: Final = 1.0
+IDLE_S: Final = 0.05
+"""The cursor is saved after so long without a transaction, not after each commit of the log."""
 BACK_OFF_S: Final = 0.1
 BACK_OFF_MAX_S: Final = 30.0
 METRICS_LIMIT_S: Final = 0.5
@@ -294,14 +296,16 @@ class _Task:
 
     def _await_more(self) -> bool:
         """True if there is a transaction to hand over, False to stop. Saves an idle cursor."""
+
+        def is_awake() -> bool:
+            return self._stopping or self._committed > self._zxid
+
         with self._wake:
-            if self._stopping:
-                return False
-            if self._committed > self._zxid:
-                return True
+            if self._wake.wait_for(is_awake, IDLE_S):
+                return not self._stopping
         self._save()
         with self._wake:
-            self._wake.wait_for(lambda: self._stopping or self._committed > self._zxid)
+            self._wake.wait_for(is_awake)
             return not self._stopping
 
     def _step(self) -> None:
