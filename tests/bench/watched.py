@@ -2,14 +2,16 @@
 
     python -m tests.bench.watched --rounds 9
 
-The watcher asks each second for the console's overview, series, top lists, sessions and slow
-requests, which is more than any one page of the console does, and for all metrics. It runs on the
-same machine, but does not parse the answers. `--watches` adds a client with that many watches.
+The watcher scrapes each second as Prometheus does, and asks as five open pages of the console do:
+for the charts each second, and for overview, top lists, sessions and slow requests every third. It
+runs on the same machine, but does not parse the answers. `--watches` adds a client with that many
+watches. Rates vary by more than the cost, so the admin process's processor time is printed too.
 """
 
 from __future__ import annotations
 
 import http.client
+import statistics
 import sys
 import threading
 import time
@@ -23,9 +25,11 @@ from kazoo.client import KazooClient
 from tests.bench import compare, servers
 from tests.bench.generator import BenchError, Timing, build, parse_case, run
 from tests.harness.ports import free_port
+from tests.harness.process_tree import descendants, title
 
 CASES = ("get@64x1", "get@8x100", "set@64x1", "set@8x100")
-ROUTES = ("overview", "series?since_ms={since_ms}", "top", "sessions", "slow")
+ROUTES = (("overview", "slow"), ("top",), ("sessions",))
+"""Those of each second, in rotation."""
 AS_PROMETHEUS = {"Accept": "application/openmetrics-text;version=1.0.0", "Accept-Encoding": "gzip"}
 
 
@@ -48,8 +52,9 @@ def watching(admin_port: int, metrics_port: int) -> Iterator[None]:
         while not ended.wait(max(0.0, due - time.monotonic())):
             due += 1
             get(metrics_port, "/metrics")
-            for route in ROUTES:
-                get(admin_port, "/api/v1/" + route.format(since_ms=int(time.time() - 2) * 1000))
+            series = f"series?since_ms={int(time.time() - 2) * 1000}"
+            for route in (series, *ROUTES[int(due) % len(ROUTES)]):
+                get(admin_port, f"/api/v1/{route}")
 
     with ThreadPoolExecutor(1) as thread:
         work = thread.submit(poll)
@@ -74,6 +79,11 @@ def idle_watches(hosts: str, count: int) -> Iterator[None]:
         client.close()
 
 
+def processor_s(pid: int) -> float:
+    """The processor time of all threads of a process, also of those that have ended."""
+    return time.clock_gettime(~pid << 3 | 2)  # the clock of clock_getcpuclockid(3)
+
+
 @click.command(help=__doc__.split("\n\n", 1)[0])
 @click.option("--case", "cases", multiple=True, metavar="WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]]")
 @click.option("--rounds", default=7, show_default=True)
@@ -91,21 +101,27 @@ def main(cases: tuple[str, ...], rounds: int, seconds: float, warmup: float, wat
         "metricsProvider.httpHost": "127.0.0.1",
         "metricsProvider.httpPort": str(ports[1]),
     }
-    rows = []
+    rows, notes = [], []
     with (
         servers.running("zkd", servers.zkd_command(), settings) as server,
         idle_watches(server.servers, watches),
     ):
+        admin = next(pid for pid in descendants(int(server.pids)) if "admin" in title(pid))
         for case in map(parse_case, cases or CASES):
             row = compare.Row(case, {"alone": [], "watched": []})
+            shares: dict[str, list[float]] = {name: [] for name in row.runs}
             for number in range(rounds):
                 for name in ("alone", "watched")[:: -1 if number % 2 else 1]:
+                    used_s, at = processor_s(admin), time.monotonic()
                     with watching(*ports) if name == "watched" else nullcontext():
                         result = run(server.servers, case, timing, pids=server.pids)
+                    shares[name].append((processor_s(admin) - used_s) / (time.monotonic() - at))
                     row.runs[name].append(result)
                     click.echo(f"{case!s:26} {name:8} {result.ops_per_s:10.0f} ops/s", err=True)
             rows.append(row)
-    click.echo(compare.table(rows, "alone", "watched") + "\n")
+            alone, watched = (1000 * statistics.median(found) for found in shares.values())
+            notes.append(f"{case}: admin process {alone:.1f} ms/s alone, {watched:.1f} watched")
+    click.echo("\n\n".join((compare.table(rows, "alone", "watched"), *notes, "")))
     click.echo(compare.footer(timing, rounds, began))
     sys.exit(1 if any(row.bad for row in rows) else 0)
 
