@@ -1,4 +1,4 @@
-"""A scrape that reuses earlier text equals the one that prometheus-client writes anew."""
+"""A scrape that reuses earlier text equals the one that prometheus-client writes."""
 
 from __future__ import annotations
 
