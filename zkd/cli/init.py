@@ -18,7 +18,7 @@ from zkd.config import ConfigError
 from zkd.errors import OperatorError
 from zkd.ownership import give_to_owner, make_folder
 from zkd.storage.aside import Folders, put_aside, take_back
-from zkd.storage.files import LOG_NAME, MEMBERS_NAME, OLD_LOG_NAME, TREES
+from zkd.storage.files import IDENTITY_NAME, LOG_NAME, MEMBERS_NAME, OLD_LOG_NAME, TREES
 from zkd.storage.renaming import take_new_names
 from zkd.storage.restore import files_of, later_snapshots, locked
 
@@ -27,7 +27,7 @@ MARK = "initialize"
 """An empty file that allows an empty member of an ensemble to vote with db.autocreate=false."""
 _APACHE = "version-2"
 _DATA = (LOG_NAME, OLD_LOG_NAME, TREES, _APACHE)
-_KNOWN = (MEMBERS_NAME, "diverged.json")
+_KNOWN = (IDENTITY_NAME, MEMBERS_NAME, "diverged.json")
 """What a member remembers of its ensemble."""
 
 

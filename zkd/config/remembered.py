@@ -11,14 +11,12 @@ lists    the lists of members by which majorities were counted last, each with t
 from __future__ import annotations
 
 import json
-import os
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from zkd.config.servers import Membership, parse_membership
 from zkd.errors import OperatorError
-from zkd.ownership import adopt
-from zkd.storage.files import MEMBERS_NAME, sync_folder
+from zkd.storage.files import MEMBERS_NAME, replace_durably
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,15 +86,8 @@ def write(data_dir: Path, remembered: Remembered) -> None:
         "seen": None if remembered.seen is None else remembered.seen.text(),
         "lists": [(epoch, membership.text()) for epoch, membership in remembered.lists],
     }
-    fresh = path.with_name(f".{MEMBERS_NAME}.new")
     try:
-        with fresh.open("w") as file:
-            json.dump(kept, file, indent=1)
-            file.flush()
-            os.fsync(file.fileno())
-        adopt(fresh)
-        fresh.replace(path)
-        sync_folder(data_dir)
+        replace_durably(path, json.dumps(kept, indent=1))
     except OSError as error:
         what = f"the members of the ensemble cannot be written: {error.strerror or error}"
         mend = "free some space there, and let the server's user write; it tries again by itself"

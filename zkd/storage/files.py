@@ -30,6 +30,7 @@ from pathlib import Path
 
 from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.errors import OperatorError
+from zkd.ownership import adopt
 
 LOG_NAME = "transactions.db"
 """In dataLogDir: the log."""
@@ -49,7 +50,8 @@ HISTORY_NAME = "history"
 SAVED = ".saved"
 """Ends the name of a database that is being written in the place of a lost one."""
 MEMBERS_NAME = "members.json"
-SMALL: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME)
+IDENTITY_NAME = "identity.json"
+SMALL: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME, IDENTITY_NAME)
 """In dataDir: files that the next start needs, a few bytes each."""
 LIVE = (
     *(f"{LOG_NAME}*", MARK_NAME, f"{TREES}*", LOCK_NAME, RESERVE_NAME, *SMALL),
@@ -308,3 +310,15 @@ def sync_file(path: Path) -> None:
         os.fsync(fd)
     finally:
         os.close(fd)
+
+
+def replace_durably(path: Path, text: str) -> None:
+    """Replace a small file: after a power loss it has the old text or the new. Raises OSError."""
+    fresh = path.with_name(f".{path.name}.new")
+    with fresh.open("w") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    adopt(fresh)
+    fresh.replace(path)
+    sync_folder(path.parent)

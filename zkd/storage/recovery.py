@@ -23,6 +23,7 @@ from zkd.storage.agreement import GO_ON, MEND_LOG, MEND_TREE, missing, tree_faul
 from zkd.storage.check import EMPTY_LOG, last_durable, tree_digest
 from zkd.storage.errors import DiskFull, LogBehind, LogCorrupt, TreeDamaged
 from zkd.storage.files import (
+    IDENTITY_NAME,
     LOG_NAME,
     MARK_NAME,
     SAVED,
@@ -183,6 +184,7 @@ def _refuse_strangers(data_dir: Path, log_dir: Path, settings: StorageSettings) 
                 f"bring the data back; for a new server create the file {permit}",
             )
         permit.unlink()
+    (data_dir / IDENTITY_NAME).unlink(missing_ok=True)  # it named the data that are gone
 
 
 def _refuse_lost_log(log: LogWriter, mark: Mark, data_dir: Path, vfs: str) -> None:

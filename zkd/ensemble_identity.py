@@ -1,0 +1,151 @@
+"""The identity of an ensemble: whose data a directory, a snapshot or a backup holds.
+
+A standalone server is an ensemble of one. docs/development/zab.md, "Identity", says how the members
+agree on an identity; `zkd/storage/identity.py` keeps it on disk.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+EPOCH_JUMP: Final = 1024
+"""A restore or a recovery skips this many epochs, for elections that its source has missed."""
+
+EPOCH_MAX: Final = 2**31 - 1
+
+REMEMBERED: Final = 32
+"""The number of earlier IDs that an identity keeps."""
+
+_ID: Final = re.compile(r"[0-9a-f]{16}")
+
+
+@dataclass(frozen=True, slots=True)
+class EnsembleIdentity:
+    """The identity that data carry. The default is for data that have none yet."""
+
+    id: str = ""
+    """16 hexadecimal digits; empty until the data first serve."""
+    settled: bool = False
+    """A majority of the voters has stored `id`, so it cannot change. Until then it is provisional
+    and says nothing about other data."""
+    epoch: int = 0
+    """The epoch of the leader that proposed a provisional `id`; 0 if no leader did."""
+    former: tuple[str, ...] = ()
+    """The IDs that a restore or a recovery has ended, the oldest first."""
+    copy_of: tuple[str, ...] = ()
+    """The IDs of the ensemble from which `zkd ensemble fork` has separated these data."""
+    floor: int = 0
+    """New transactions get an epoch above this one, so that zxids do not go back."""
+
+    @property
+    def known(self) -> str:
+        """The ID if it is settled, otherwise an empty string."""
+        return self.id if self.settled else ""
+
+    def named(self, new_id: str, *, settled: bool, epoch: int = 0) -> EnsembleIdentity:
+        """This identity with an ID."""
+        return replace(self, id=new_id, settled=settled, epoch=0 if settled else epoch)
+
+    def renewed(
+        self, highest_zxid: int, replaced: Iterable[EnsembleIdentity] = ()
+    ) -> EnsembleIdentity:
+        """The identity of these data after a restore or a recovery. It gets its ID when the data
+        first serve. `replaced`: the identities of the later data that are given up. `highest_zxid`:
+        the highest zxid that any of them is known to have reached."""
+        ended = (self, *replaced)
+        former = _last(name for one in ended for name in (*one.former, one.known))
+        floor = max(highest_zxid >> 32, *(one.floor for one in ended)) + EPOCH_JUMP
+        return EnsembleIdentity(former=former, copy_of=self.copy_of, floor=floor)
+
+    def forked(self) -> EnsembleIdentity:
+        """The identity of a copy that becomes an ensemble of its own."""
+        originals = _last((*self.copy_of, *self.former, self.known))
+        return EnsembleIdentity(copy_of=originals, floor=self.floor)
+
+    def continues(self, other: EnsembleIdentity) -> bool:
+        """Whether these data belong to the ensemble `other`, or to its successor by restores and
+        recoveries. False if `other` has no settled ID."""
+        return bool(other.known) and other.known in (self.known, *self.former)
+
+    def excludes(self, other: EnsembleIdentity) -> bool:
+        """Whether servers with these two identities must stay apart."""
+        if self.settled and other.settled:
+            return self.id != other.id
+        if self.id in other._left or other.id in self._left:
+            return True
+        return self._is_unrelated_to(other) or other._is_unrelated_to(self)
+
+    @property
+    def _left(self) -> frozenset[str]:
+        return frozenset((*self.former, *self.copy_of))
+
+    def _is_unrelated_to(self, other: EnsembleIdentity) -> bool:
+        """Restored or forked data belong only with data that have left the same ensemble."""
+        if self.settled or not self._left or not (other.settled or other._left):
+            return False
+        if self.former:
+            return set(self.former).isdisjoint(other.former)
+        return set(self.copy_of).isdisjoint(other.copy_of)
+
+    def fields(self) -> dict[str, Any]:
+        """The fields that differ from their defaults, for JSON."""
+        found = {name: getattr(self, name) for name in self.__slots__}
+        return {name: value for name, value in found.items() if value}
+
+    def text(self) -> str:
+        """One line of JSON."""
+        return json.dumps(self.fields(), separators=(",", ":"))
+
+    @classmethod
+    def from_fields(cls, found: object) -> EnsembleIdentity:
+        """The reverse of `fields`. Unknown fields are ignored. Raises ValueError."""
+        if not isinstance(found, dict):
+            raise ValueError("an identity is a JSON object")  # noqa: TRY004 (bad input)
+        own = _ids([found["id"]] if found.get("id") else [])
+        if found.get("settled") and not own:
+            raise ValueError("a settled identity has an ID")
+        return cls(
+            own[0] if own else "",
+            found.get("settled") is True,
+            _epoch(found.get("epoch", 0)),
+            _ids(found.get("former", ())),
+            _ids(found.get("copy_of", ())),
+            _epoch(found.get("floor", 0)),
+        )
+
+    @classmethod
+    def parse(cls, text: str | bytes) -> EnsembleIdentity:
+        """The reverse of `text`. Raises ValueError."""
+        try:
+            return cls.from_fields(json.loads(text))
+        except RecursionError:
+            raise ValueError("an identity is not nested") from None
+
+    def __str__(self) -> str:
+        if self.id:
+            return self.id if self.settled else f"{self.id} (provisional)"
+        if self.former:
+            return f"none yet (successor of {self.former[-1]})"
+        return f"none yet (fork of {self.copy_of[-1]})" if self.copy_of else "none yet"
+
+
+def _last(names: Iterable[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(name for name in names if name))[-REMEMBERED:]
+
+
+def _ids(found: object) -> tuple[str, ...]:
+    if not isinstance(found, list | tuple) or len(found) > REMEMBERED:
+        raise ValueError(f"an identity has lists of at most {REMEMBERED} IDs")
+    if not all(isinstance(name, str) and _ID.fullmatch(name) for name in found):
+        raise ValueError("an ensemble ID has 16 hexadecimal digits")
+    return tuple(found)
+
+
+def _epoch(found: object) -> int:
+    if not isinstance(found, int) or not 0 <= found < EPOCH_MAX:
+        raise ValueError(f"an epoch is a number from 0 to {EPOCH_MAX - 1}")
+    return found

@@ -1,0 +1,64 @@
+"""The ensemble's identity on disk: `identity.json` in dataDir, and a key in a snapshot's `meta`."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from zkd.ensemble_identity import EnsembleIdentity
+from zkd.errors import OperatorError
+from zkd.storage.files import IDENTITY_NAME, replace_durably
+
+META_KEY: Final = "ensemble"
+"""The key of a snapshot's `meta` that holds `EnsembleIdentity.text()`."""
+
+
+def new_id() -> str:
+    """A random ensemble ID."""
+    return secrets.token_hex(8)
+
+
+def read(data_dir: Path) -> EnsembleIdentity:
+    """The identity of a data directory, empty if it has none. Raises OperatorError."""
+    path = data_dir / IDENTITY_NAME
+    try:
+        return EnsembleIdentity.parse(path.read_bytes())
+    except (FileNotFoundError, NotADirectoryError):
+        return EnsembleIdentity()
+    except OSError as error:
+        what = f"cannot be read: {error.strerror or error}"
+        raise OperatorError(what, str(path), "let the server's user read it") from error
+    except ValueError as error:
+        mend = "copy the file from another member of the ensemble, or remove it"
+        raise OperatorError(f"is damaged: {error}", str(path), mend) from error
+
+
+def write(data_dir: Path, identity: EnsembleIdentity) -> None:
+    """Replace the identity of a data directory, durably. Raises OperatorError."""
+    path = data_dir / IDENTITY_NAME
+    try:
+        replace_durably(path, identity.text() + "\n")
+    except OSError as error:
+        what = f"the identity of the ensemble cannot be written: {error.strerror or error}"
+        mend = "free some space there, and let the server's user write"
+        raise OperatorError(what, str(path), mend) from error
+
+
+def settle(data_dir: Path) -> EnsembleIdentity:
+    """Give the data of a standalone server an ID, unless they have one. Raises OperatorError."""
+    identity = read(data_dir)
+    if not identity.settled:
+        identity = identity.named(new_id(), settled=True)
+        write(data_dir, identity)
+    return identity
+
+
+def of_snapshot(meta: Mapping[str, object], where: str) -> EnsembleIdentity:
+    """The identity in a snapshot's `meta`, empty if it has none. Raises OperatorError."""
+    try:
+        return EnsembleIdentity.parse(str(meta.get(META_KEY, "{}")))
+    except ValueError as error:
+        what = f"the identity of the ensemble is damaged: {error}"
+        raise OperatorError(what, where, "use another snapshot") from error
