@@ -138,3 +138,16 @@ def test_missed_events_count_after_an_election(interrupted: bool, counted: int) 
 def test_counters_begin_at_0() -> None:
     counters = Counters()
     assert sum(counters.slow_reads) == counters.fast_reads == counters.samples == 0
+
+
+@pytest.mark.parametrize("epoch", [1, 1024])
+@pytest.mark.parametrize("writes_before", [0, 5])
+def test_the_first_commit_of_an_epoch_counts_as_one_transaction(
+    front: InOneProcess, epoch: int, writes_before: int
+) -> None:
+    client = front.client()
+    for _ in range(writes_before):
+        client.ask(wire.SET_DATA, wire.set_data("/", b"", -1))
+    front.peer.zxid = epoch << 32
+    assert client.ask(wire.SET_DATA, wire.set_data("/", b"", -1))[0] == 0
+    assert metrics(front)["write_final_proc_time_ms"][0] == writes_before + 2

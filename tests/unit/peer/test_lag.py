@@ -60,3 +60,8 @@ def test_a_leader_that_cannot_take_this_server_is_asked_less_often() -> None:
     retry_delay.kept()
     retry_delay.connected(3)
     assert retry_delay.pause_s(3) == FIRST_S
+
+
+def test_a_follower_that_has_acknowledged_nothing_of_the_epoch_lags_by_its_proposals() -> None:
+    joined = link(1, 1, 1025 << 32 | 2, 1 << 32 | 7, None)
+    assert [one.txns for one in behind([joined], lambda conn: 0, 0)] == [2]

@@ -51,7 +51,7 @@ class CommitMetrics:
         front-end's clients, and `drained` sessions were answered."""
         self.batches -= 1
         took_ms = (monotonic() - began) * 1000
-        count = max(count & 0xFFFF_FFFF, own)  # the counter of a zxid
+        count = max(count, own, 1)
         self._waited.add(count)
         self._own.add(own)
         self._drained.add(drained)

@@ -79,6 +79,7 @@ from zkd.server.frontend.tenants import Tenants
 from zkd.server.frontend.to_peer import ToPeer
 from zkd.server.frontend.traces import Traces
 from zkd.server.frontend.word_answers import WordAnswers
+from zkd.storage.log import count_between
 from zkd.tree import effects as fx
 
 if TYPE_CHECKING:
@@ -278,7 +279,8 @@ class FrontEnd:
                 self._events_counted = replica.events
         if replica.applied != before and self.commit_metrics.batches:
             own = len(counters.done_ops) - done
-            self.commit_metrics.applied(self._now, replica.applied - before, own, answered)
+            count = count_between(before, replica.applied)
+            self.commit_metrics.applied(self._now, count, own, answered)
         if to_peer.throttle.line:
             to_peer.release()
         if to_peer.paused or to_peer.sated:
@@ -534,7 +536,7 @@ class FrontEnd:
 
     def _tick_metrics(self, now: float) -> None:
         late_s = max(0.0, now - self._tick_due - TIMER_S)
-        lag = max(0, max(self.board) - self.replica.applied) & 0xFFFF_FFFF
+        lag = count_between(self.replica.applied, max(self.board))
         self.request_metrics.tick(late_s)
         self.shared.traces.tick(now)
         self.metrics.tick(late_s, lag)

@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from zkd.storage.log import count_between
+
 if TYPE_CHECKING:
     from zkd.metrics.registry import Metrics
     from zkd.zab.learner_link import LearnerLink
@@ -35,7 +37,7 @@ def behind(links: Iterable[LearnerLink], queued: Callable[[int], int], now_ms: i
     for link in links:
         if link.sid is None:
             continue
-        txns = 0 if link.observer else max(0, (link.sent - link.acked) & 0xFFFFFFFF)
+        txns = 0 if link.observer else count_between(link.acked, link.sent)
         waiting_ms = now_ms - link.oldest[1] if link.oldest is not None else 0
         found.append(Behind(link.sid, txns, waiting_ms, queued(link.conn)))
     return found

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.bus.txns import BODY, ZXID
 from zkd.jute.quorum import Kind
 from zkd.server.peer.member.latencies import Latencies
+from zkd.storage.log import count_between
 from zkd.zab.votes import ServerState
-from zkd.zab.zxid import epoch_of
 
 if TYPE_CHECKING:
     from zkd.metrics.moments import Marks
@@ -153,7 +153,7 @@ class MemberMetrics:
         self._marks["committed"].add(zxid, now)
         if self._serves is None:
             return  # what was there before
-        count = zxid - before if epoch_of(zxid) == epoch_of(before) else zxid & 0xFFFFFFFF
+        count = count_between(before, zxid)
         if self._serves is not ServerState.LEADING:
             self._commits_received.value += count
             self.latencies.committed(zxid)
