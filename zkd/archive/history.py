@@ -13,6 +13,7 @@ from zkd.archive.changes import Change, ChangeFinder
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import Segment, time_of
 from zkd.archive.timeline import Span, Timeline
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage.log import MAX_ZXID
@@ -42,6 +43,11 @@ class Point:
     timeline: Timeline
     zxid: int
 
+    @property
+    def ensemble(self) -> EnsembleIdentity:
+        """Whose data these are; the empty identity if that is not known."""
+        return self.timeline.ensemble
+
     def time_ms(self) -> int | None:
         """The time of its transaction; None if only its tree is known. Raises OperatorError."""
         body = self.timeline.transaction(self.zxid)
@@ -60,6 +66,22 @@ class History:
         """The ranges in which all transactions are known, by their beginnings."""
         found = [span for timeline in self.timelines for span in timeline.spans()]
         return sorted(found, key=lambda span: span.first_ms)
+
+    def highest_zxid(self) -> int:
+        """The highest zxid that a timeline is known to have reached, also if files are missing."""
+        return max((timeline.end() for timeline in self.timelines), default=0)
+
+    def given_up(self, point: Point) -> list[EnsembleIdentity]:
+        """The identities that a restore to a point ends besides the point's own: those of all
+        timelines that restores and recoveries connect with it. For `EnsembleIdentity.renewed`."""
+        own = point.ensemble
+        line = {own.known, *own.former} - {""}
+        found = dict.fromkeys(timeline.ensemble for timeline in self.timelines)
+        return [
+            one
+            for one in found
+            if one != own and (not line or not line.isdisjoint((one.known, *one.former)))
+        ]
 
     # -- changes -------------------------------------------------------------------------------
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Final
 
 from zkd.archive.packing import Damaged
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
 
 FORMAT: Final = 1
@@ -36,15 +37,17 @@ class Origin:
 @dataclass(frozen=True, slots=True)
 class Manifest:
     """The timeline has every transaction up to `zxid`, and there was no later one until `time_ms`
-    (ms since 1970). Both are 0 where that is not known."""
+    (ms since 1970). Both are 0 where that is not known. `ensemble`: whose data these are."""
 
     origin: Origin
     zxid: int = 0
     time_ms: int = 0
+    ensemble: EnsembleIdentity = field(default_factory=EnsembleIdentity)
 
     def encode(self) -> bytes:
         """A line of JSON."""
-        return json.dumps({"format": FORMAT, **asdict(self)}).encode() + b"\n"
+        fields = {"format": FORMAT, **asdict(self), "ensemble": self.ensemble.fields()}
+        return json.dumps(fields).encode() + b"\n"
 
     @classmethod
     def decode(cls, text: bytes, where: str) -> Manifest:
@@ -57,7 +60,8 @@ class Manifest:
             origin = Origin(
                 str(given["host"]), str(given["data_dir"]), int(given["server"]), members
             )
-            return cls(origin, int(found["zxid"]), int(found["time_ms"]))
+            ensemble = EnsembleIdentity.from_fields(found.get("ensemble", {}))
+            return cls(origin, int(found["zxid"]), int(found["time_ms"]), ensemble)
         except (ValueError, KeyError, TypeError) as error:
             raise Damaged("this file is incomplete or damaged", where) from error
 

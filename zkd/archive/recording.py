@@ -48,11 +48,12 @@ def recorded(timeline: ServerTimeline) -> int:
 
 
 def begin(timeline: ServerTimeline, origin: Origin) -> None:
-    """Make the folder and the manifest, unless they exist. Raises OperatorError, OSError."""
+    """Make the folder and the manifest, unless they exist and name the server's present identity.
+    Raises OperatorError, OSError."""
     make_folder(timeline.store.path)
-    if not timeline.has_manifest:
-        put_manifest(timeline.store, timeline.name, Manifest(origin))
-        timeline.has_manifest = True
+    if timeline.described is None or timeline.described.ensemble != timeline.ensemble:
+        timeline.described = Manifest(origin, ensemble=timeline.ensemble)
+        put_manifest(timeline.store, timeline.name, timeline.described)
 
 
 def record(timeline: ServerTimeline, origin: Origin, upto: int) -> Iterator[SegmentFile]:
@@ -72,7 +73,8 @@ def seal(timeline: ServerTimeline, origin: Origin) -> None:
     make_folder(timeline.store.path)
     for _ in record(timeline, origin, timeline.committed):
         pass
-    put_manifest(timeline.store, timeline.name, Manifest(origin, *timeline.quiet_until()))
+    manifest = Manifest(origin, *timeline.quiet_until(), timeline.ensemble)
+    put_manifest(timeline.store, timeline.name, manifest)
 
 
 def base_of(timeline: Timeline) -> TreeFile | None:

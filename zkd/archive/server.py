@@ -23,8 +23,9 @@ from zkd.archive.packing import PIECE_BYTES, packed
 from zkd.archive.segment import SEGMENT_BYTES, Segment, time_of
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import Span, Timeline
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
-from zkd.storage import database
+from zkd.storage import database, identity
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
 from zkd.storage.generation import remove_tree
 from zkd.storage.log import MAX_ZXID, LogMeta, LogReader
@@ -68,6 +69,7 @@ class ServerTimeline(Timeline):
     def _open(self, committed: int | None) -> None:
         self.opened_ms = time.time_ns() // 1_000_000
         self.meta = self.log.meta()
+        self._ensemble = identity.read(self.data_dir)
         with closing(open_tree(self.data_dir, self.log_dir, cache_bytes=CACHE_BYTES)) as tree:
             self.is_complete = committed is not None or not is_member(tree.db)
             """Whether all that the server had acknowledged at `opened_ms` is included."""
@@ -81,6 +83,10 @@ class ServerTimeline(Timeline):
             super().__init__(store, _name(self.meta, attempt), names)
             if self._agrees_with_log():
                 return
+
+    @property
+    def ensemble(self) -> EnsembleIdentity:
+        return self._ensemble
 
     def _agrees_with_log(self) -> bool:
         """Whether the log continues the files. It does not if an older copy has replaced it."""

@@ -17,6 +17,7 @@ from zkd.archive.names import ManifestFile, SegmentFile, TreeFile, parse
 from zkd.archive.packing import Damaged, packed, unpacked
 from zkd.archive.segment import Segment, time_of, zxid_of
 from zkd.archive.store import Missing, Store
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.storage.log import MAX_ZXID
 
 MANIFEST_BYTES_MAX: Final = 1 << 20
@@ -66,6 +67,19 @@ class Timeline:
             text = stream.read(MANIFEST_BYTES_MAX)
         return Manifest.decode(text, self.store.place(name))
 
+    @cached_property
+    def described(self) -> Manifest | None:
+        """Its manifest; None if that is missing or damaged."""
+        try:
+            return self.manifest
+        except (Damaged, Missing):
+            return None
+
+    @property
+    def ensemble(self) -> EnsembleIdentity:
+        """Whose data these are; the empty identity if that is not known."""
+        return EnsembleIdentity() if self.described is None else self.described.ensemble
+
     # -- what it covers ------------------------------------------------------------------------
 
     def pieces(self) -> list[Span]:
@@ -75,11 +89,12 @@ class Timeline:
 
     def quiet_until(self) -> tuple[int, int]:
         """A zxid, and the time in ms until which no transaction followed it; zeros if unknown."""
-        try:
-            manifest = self.manifest
-        except Damaged:  # the other files are enough for all moments up to the last transaction
-            manifest = None
+        manifest = self.described
         return (0, 0) if manifest is None else (manifest.zxid, manifest.time_ms)
+
+    def end(self) -> int:
+        """The highest zxid that it is known to have reached, also if files are missing."""
+        return max(self.quiet_until()[0], *(piece.last for piece in self.pieces()), 0)
 
     def spans(self) -> list[Span]:
         """The ranges in which all transactions are known, the oldest first."""

@@ -121,7 +121,7 @@ class Sender:
             server.callers.update(self._recent_callers())
             done.timeline = name = _timeline_for(server, catalog)
             if ManifestFile(name).name not in catalog:
-                put_manifest(catalog, name, Manifest(self._origin))
+                put_manifest(catalog, name, Manifest(self._origin, ensemble=server.ensemble))
             catalog.claim(name)
             if name != self._timeline:
                 self._finish_earlier(server, catalog, done)
@@ -139,7 +139,8 @@ class Sender:
             if not is_reached:
                 what = "the server has changed its data during the backup"
                 raise OperatorError(what, str(config.data_dir), "try again")
-            self._put_manifest(catalog, done, now_ms if server.is_complete else None, last)
+            complete_ms = now_ms if server.is_complete else None
+            self._put_manifest(server, catalog, done, complete_ms, last)
         return False
 
     # -- transactions --------------------------------------------------------------------------
@@ -217,12 +218,17 @@ class Sender:
     # -- the end of a round --------------------------------------------------------------------
 
     def _put_manifest(
-        self, catalog: Catalog, done: Round, complete_ms: int | None, last: bool
+        self,
+        server: ServerTimeline,
+        catalog: Catalog,
+        done: Round,
+        complete_ms: int | None,
+        last: bool,
     ) -> None:
         zxid, written = self._manifest
         every_s = IDLE_MANIFEST_EVERY_S if zxid == done.zxid else MANIFEST_EVERY_S
         if last or time.monotonic() - written >= every_s:
-            manifest = Manifest(self._origin, done.zxid, complete_ms or 0)
+            manifest = Manifest(self._origin, done.zxid, complete_ms or 0, server.ensemble)
             put_manifest(catalog, done.timeline, manifest)
             self._manifest = (done.zxid, time.monotonic())
         if catalog.bytes_put:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -18,6 +18,7 @@ from zkd.archive.server import ServerTimeline
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.config.origin import origin_of
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
 from zkd.storage.check import Progress
 from zkd.storage.reader import TreeReader
@@ -35,12 +36,18 @@ COMPARED_NODES: Final = 10_000
 @dataclass(frozen=True, slots=True)
 class PastTree:
     """A tree in a temporary file. `where`: what it was made of. `time_ms`: of its last transaction.
-    `origin`: the server that it comes from. Both are None where they are not known."""
+    `origin`: the server that it comes from. Both are None where they are not known.
+
+    `ensemble`, `highest_zxid` and `given_up` are what a history knows for the identity of restored
+    data: `ensemble.renewed(highest_zxid, given_up)`."""
 
     reader: TreeReader
     where: str
     time_ms: int | None = None
     origin: Origin | None = None
+    ensemble: EnsembleIdentity = field(default_factory=EnsembleIdentity)
+    highest_zxid: int = 0
+    given_up: tuple[EnsembleIdentity, ...] = ()
 
     def __str__(self) -> str:
         when = "" if self.time_ms is None else f", {time_text(self.time_ms)}"
@@ -72,7 +79,8 @@ def from_history(
         place = point.timeline, point.zxid, Path(scratch)
         path = write_tree_at(*place, tree_settings(server), below=below, progress=progress)
         with closing(TreeReader(path)) as reader:
-            yield PastTree(reader, history.where, point.time_ms(), origin)
+            line = point.ensemble, history.highest_zxid(), tuple(history.given_up(point))
+            yield PastTree(reader, history.where, point.time_ms(), origin, *line)
 
 
 @contextmanager
