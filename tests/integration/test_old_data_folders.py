@@ -5,15 +5,13 @@ Each opens whole: every znode with its data, stat and ACL, and every session.
 
 from __future__ import annotations
 
-import json
-import tarfile
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.harness import wire
-from tests.harness.trees import CONFIG, read_tree
+from tests.harness.old_releases import expected, tree_of, unpacked
 from tests.harness.waiting import until
 from tests.harness.wire import Client
 from zkd import cli, testing
@@ -21,28 +19,8 @@ from zkd.cli.server_status import inquire
 from zkd.testing.members import Ensemble, Member
 from zkd.testing.throwaway import Server
 
-FOLDERS = Path(__file__).parents[1] / "vectors" / "folders"
 OLD = {"log.db", "log.db-wal", "log.db-shm", "log.mark"}
 MINE = "/mine"
-
-
-def unpacked(name: str, target: Path) -> dict[str, Any]:
-    """Put the folder of one archive at `target`; what its clients have seen."""
-    with tarfile.open(FOLDERS / f"{name}.tar.xz") as archive:
-        seen: dict[str, Any] = json.load(archive.extractfile("seen.json"))  # type: ignore[arg-type]
-        if hasattr(tarfile, "data_filter"):  # Python 3.12, and later releases of 3.11
-            archive.extraction_filter = tarfile.data_filter
-        archive.extractall(target.parent)
-    (target.parent / "data").rename(target)
-    return seen
-
-
-def tree_of(server: Server) -> dict[str, Any]:
-    return {
-        path: [None if node.data is None else node.data.hex(), list(node.stat), node.acl.hex()]
-        for path, node in read_tree((server.host, server.port)).items()
-        if path != CONFIG
-    }
 
 
 def create(server: Server, path: str) -> dict[str, Any]:
@@ -52,10 +30,6 @@ def create(server: Server, path: str) -> dict[str, Any]:
     client.close()
     assert err == 0
     return {path: None}
-
-
-def expected(seen: dict[str, Any]) -> dict[str, Any]:
-    return {path: node for path, node in seen["tree"].items() if path != CONFIG}
 
 
 @pytest.mark.parametrize("name", ["stopped", "killed"])
