@@ -141,7 +141,7 @@ def test_counters_begin_at_0() -> None:
 
 
 @pytest.mark.parametrize("epoch", [1, 1024])
-@pytest.mark.parametrize("writes_before", [0, 5])
+@pytest.mark.parametrize("writes_before", [1, 5])
 def test_the_first_commit_of_an_epoch_counts_as_one_transaction(
     front: InOneProcess, epoch: int, writes_before: int
 ) -> None:
@@ -149,5 +149,7 @@ def test_the_first_commit_of_an_epoch_counts_as_one_transaction(
     for _ in range(writes_before):
         client.ask(wire.SET_DATA, wire.set_data("/", b"", -1))
     front.peer.zxid = epoch << 32
-    assert client.ask(wire.SET_DATA, wire.set_data("/", b"", -1))[0] == 0
-    assert metrics(front)["write_final_proc_time_ms"][0] == writes_before + 2
+    client.request(wire.SET_DATA, wire.set_data("/", b"", -1))
+    ((number, *request),) = front.peer.requests()
+    front.peer.work([(number + 1, *request)])  # another connection's write
+    assert metrics(front)["write_final_proc_time_ms"][0] == writes_before + 1
