@@ -465,12 +465,15 @@ def reconfig(shell: Surroundings, a: Arguments) -> None:
 
 def _members(file: str) -> str:
     """The membership in a dynamic configuration file, as reconfig sends it."""
+    from zkd.config import properties  # slow to import, and no other command needs it
+    from zkd.config.servers import parse_membership
+
     try:
-        lines = Path(file).read_text().splitlines()
+        return parse_membership(properties.decode(Path(file).read_bytes())).text()
     except OSError as error:
         raise ShellError(f"Error processing {file}: {error.strerror}") from None
-    wanted = [line.strip() for line in lines if line.strip() and line.strip()[0] not in "#!"]
-    return ",".join(line for line in wanted if not line.startswith("version"))
+    except ValueError as error:
+        raise ShellError(f"Error processing {file}: {error}") from None
 
 
 @command("addauth", "scheme auth", arguments=1, most=2)

@@ -26,23 +26,32 @@ _CLIENT_KEYS: Final = ("clientport", "clientportaddress")
 _SECURE_KEYS: Final = ("secureclientport", "secureclientportaddress")
 
 
-def static_text(text: str, dynamic: Path, mine: ServerLine | None) -> str:
+def static_text(
+    text: str, dynamic: Path, mine: ServerLine | None, before: ServerLine | None = None
+) -> str:
     """The text of zoo.cfg with a line that names the dynamic file, and without what that file says.
 
     `mine`: this server's line there, whose client ports take the place of `clientPort` and its
-    like. Comments and the ends of lines stay as they are.
+    like. If `mine` has no client port, the ports of the line `before` it become keys again.
+    Comments and the ends of lines stay as they are.
     """
     gone: list[str] = []
     if mine is not None and mine.client is not None:
         gone += _CLIENT_KEYS
     if mine is not None and mine.secure_client is not None:
         gone += _SECURE_KEYS
+    added: list[str] = []
+    if mine is not None and before is not None and not mine.serves_clients:
+        for key, at in (("clientPort", before.client), ("secureClientPort", before.secure_client)):
+            if at is not None:
+                gone += (key.lower(), f"{key.lower()}address")
+                added += (f"{key}={at.port}", f"{key}Address={at.host}")
     end = "\r\n" if "\r\n" in text else "\n"
     whole = without_members(text, gone)
     if whole and not whole.endswith(("\n", "\r")):
         whole += end
     name = str(dynamic).replace("\\", "\\\\")
-    return f"{whole}dynamicConfigFile={name}{end}"
+    return whole + "".join(line + end for line in (*added, f"dynamicConfigFile={name}"))
 
 
 def without_members(text: str, others: Collection[str] = ()) -> str:
@@ -63,15 +72,19 @@ def dynamic_text(membership: Membership) -> str:
     return "".join(f"{line}\n" for line in membership.text().split("\n")[:-1])
 
 
-def write(source: Path, membership: Membership, my_id: int) -> Path:
+def write(
+    source: Path, membership: Membership, my_id: int, before: ServerLine | None = None
+) -> Path:
     """Write the dynamic file of this configuration, and name it in zoo.cfg, which is `source`.
+
+    `before`: this server's line in the present files.
 
     Returns the dynamic file's path. Raises OSError, for example where the server's user may not
     write; zoo.cfg is then as it was.
     """
     dynamic = source.with_name(f"{source.name}.dynamic.{membership.version:x}")
     data = source.read_bytes()
-    text = static_text(properties.decode(data), dynamic, membership.servers.get(my_id))
+    text = static_text(properties.decode(data), dynamic, membership.servers.get(my_id), before)
     replace_file(dynamic, dynamic_text(membership).encode(), source)
     backup = source.with_name(f"{source.name}.bak")
     if not backup.exists():

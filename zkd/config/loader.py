@@ -92,21 +92,27 @@ def _build(settings: Settings, source: Path | None) -> Config | None:
     resolve.fill_in(settings, source, os.environ)
     before = len(settings.findings)
     listed = _membership(settings)
-    membership = _in_force(settings, listed) if listed.servers else listed
+    kept = _remembered(settings) if listed.servers else None
+    membership = remembered.in_force(listed, kept)
+    agreed = kept is not None and membership is kept.active and membership.version > 0
     # What a member lacks is nothing to tell where its lines could not be read.
     whole = all(finding.level is not Level.ERROR for finding in settings.findings[before:])
     my_id = _my_id(settings) if membership.servers else None
     standalone = values.get("standalone_enabled", True)
     distributed = whole and resolve.check_membership(
-        settings, membership, standalone_enabled=standalone, my_id=my_id, listed=listed
+        settings,
+        membership,
+        standalone_enabled=standalone,
+        my_id=my_id,
+        listed=listed,
+        agreed=agreed,
     )
-    mine = None
-    if my_id is not None:
-        mine = membership.servers.get(my_id) or listed.servers.get(my_id)
-    has_address = mine is not None and (mine.client or mine.secure_client) is not None
-    resolve.check(settings, distributed, has_address or not whole)
+    mine = None if my_id is None else _with_client_port(settings, my_id, membership, listed)
+    resolve.check(settings, distributed, mine is not None or not whole)
     needs.judge(settings, membership, distributed=distributed or not whole)
-    listening = _listening(settings, mine, listed=remembered.alike(membership, listed))
+    listening = _listening(
+        settings, mine, listed=remembered.alike(membership, listed), agreed=agreed
+    )
     if any(finding.level is Level.ERROR for finding in settings.findings):
         return None
     return Config(
@@ -171,16 +177,28 @@ def _membership(settings: Settings) -> Membership:
     return reader.membership(settings, wanted, version=version_of(dynamic))
 
 
-def _in_force(settings: Settings, listed: Membership) -> Membership:
-    """The members that the files list, or what a reconfiguration has made of them."""
+def _remembered(settings: Settings) -> remembered.Remembered | None:
+    """What dataDir/members.json says; None if there is no such file, or if it is damaged."""
     folder: Path | None = settings.values.get("data_dir")
-    if folder is None:
-        return listed
     try:
-        return remembered.in_force(listed, remembered.read(folder))
+        return None if folder is None else remembered.read(folder)
     except OperatorError as error:
         settings.add(Level.ERROR, "dataDir", f"{error.where} {error.what}", error.mend)
-        return listed
+        return None
+
+
+def _with_client_port(
+    settings: Settings, my_id: int, membership: Membership, listed: Membership
+) -> ServerLine | None:
+    """This server's line, if it names a client port. The line in the files counts if a
+    reconfiguration has removed this server, or has left it without any client port."""
+    line = membership.servers.get(my_id)
+    if line is not None and line.serves_clients:
+        return line
+    if line is not None and {"clientPort", "secureClientPort"} & settings.raw.keys():
+        return None
+    line = listed.servers.get(my_id)
+    return line if line is not None and line.serves_clients else None
 
 
 def version_of(dynamic: Path) -> int:
@@ -213,9 +231,12 @@ def _my_id(settings: Settings) -> int | None:
     return int(first)
 
 
-def _listening(settings: Settings, mine: ServerLine | None, *, listed: bool) -> dict[str, Any]:
+def _listening(
+    settings: Settings, mine: ServerLine | None, *, listed: bool, agreed: bool
+) -> dict[str, Any]:
     """Addresses of the client ports: the server's line wins, and must not contradict the keys if
-    it is `listed` beside them, and not that of a reconfiguration."""
+    it is `listed` beside them. A line that the ensemble has `agreed` on wins over the command line,
+    which a reconfiguration cannot rewrite."""
     values = settings.values
     out: dict[str, Any] = {}
     for prefix, key, attribute, endpoint in (
@@ -231,7 +252,8 @@ def _listening(settings: Settings, mine: ServerLine | None, *, listed: bool) -> 
         port: int = values.get(attribute, -1)
         if endpoint is not None and mine is not None:
             open_to_all = address in ("", "0.0.0.0", "::")
-            if (listed and port != -1) and (
+            overruled = agreed and settings.where.get(key) == COMMAND_LINE
+            if (listed and not overruled and port != -1) and (
                 port != endpoint.port or (not open_to_all and address != endpoint.host)
             ):
                 what = f"{key} is {address or '*'}:{port}, but line server.{mine.id} has {endpoint}"

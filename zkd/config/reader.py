@@ -249,7 +249,6 @@ def _limits(key: Key) -> str:
 
 def membership(settings: Settings, lines: Iterable[GivenKey], *, version: int = 0) -> Membership:
     """The server, group and weight lines; faults go to the findings."""
-    several = bool(settings.values.get("multi_address_enabled", False))
     servers: dict[int, ServerLine] = {}
     groups: dict[int, tuple[int, ...]] = {}
     weights: dict[int, int] = {}
@@ -261,7 +260,8 @@ def membership(settings: Settings, lines: Iterable[GivenKey], *, version: int = 
             _check_repetition(settings, earlier.get((head, number)), line)
             earlier[head, number] = line
             if head == "server":
-                servers[number] = parse_server(number, line.text, multi_address=several)
+                servers[number] = parse_server(number, line.text)
+                settings.where[f"server.{number}"] = line.where
             elif head == "group":
                 groups[number] = parse_group(line.text)
             elif head == "weight":

@@ -1,18 +1,25 @@
 """The configuration that a `reconfig` request makes of the present one.
 
-Its rules are those of Apache ZooKeeper (`PrepRequestProcessor`, `QuorumPeer.QuorumServer`,
-`QuorumPeerConfig.parseDynamicConfig`). Everything here is pure and raises ValueError with a
-sentence that names the mistake.
+The request has the forms of Apache ZooKeeper (`PrepRequestProcessor`, `QuorumPeer.QuorumServer`,
+`QuorumPeerConfig.parseDynamicConfig`). The result must be one with which every member can start:
+
+    it has none of the `faults` for which a server refuses its files
+    its text is read back as the same configuration, by zkd and by Apache ZooKeeper
+
+Everything here is pure and raises ValueError with a sentence that names the mistake. Clients
+without any right get this far, so the time is linear in the request, whose size is limited.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+import re
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from ipaddress import ip_address
 from typing import Final
 
 from zkd.config.servers import (
+    WILDCARDS,
     Membership,
     ServerLine,
     faults,
@@ -20,7 +27,14 @@ from zkd.config.servers import (
     parse_server,
 )
 
-_EVERYWHERE: Final = ("localhost", "0.0.0.0", "::")
+TEXT_MAX: Final = 60_000
+"""The characters of a request, and of a configuration: the supervisor sends a configuration to its
+processes in one message of at most 64 KiB."""
+_LONG_MAX: Final = (1 << 63) - 1
+_NUMBER: Final = re.compile(r"[+-]?[0-9]{1,19}")
+_HOST: Final = re.compile(r"(?:[\w%:-]{1,63}\.)*[\w%:-]{1,63}\.?", re.ASCII)
+"""A name or an address. None of these characters has a meaning in a properties file's value."""
+_HOST_MAX: Final = 254
 
 
 def next_configuration(
@@ -31,15 +45,18 @@ def next_configuration(
     version: int,
     *,
     standalone_enabled: bool,
+    multi_address: bool = True,
 ) -> Membership:
     """The next configuration, with this version.
 
     `members`: all its lines, divided by commas or line ends; the other two do not count then.
     Otherwise servers are taken out of and put into the present one: `leaving` has their numbers,
-    `joining` their lines (`server.4=...;2181`), divided by commas.
+    `joining` their lines (`server.4=...;2181` or `4=...;2181`), divided by commas.
     """
     if members is not None:
-        after = replace(parse_membership(members.replace(",", "\n")), version=version)
+        after = parse_membership(_limited(members).replace(",", "\n"))
+        groups = {gid: tuple(sorted(sids)) for gid, sids in after.groups.items()}
+        after = replace(after, groups=groups, version=version)
     else:
         if present.groups or present.weights:
             raise ValueError(
@@ -47,65 +64,85 @@ def next_configuration(
                 "only the servers that join and leave"
             )
         servers = dict(present.servers)
-        for sid in _numbers(leaving):
-            servers.pop(sid, None)
-        for line in _joiners(joining):
-            _check_addresses(line, servers)
-            servers[line.id] = line
+        for part in _parts(leaving):
+            servers.pop(_number(part, f"'{part}' is not the number of a server that leaves"), None)
+        _join(servers, map(_joiner, _parts(joining)))
         after = Membership(dict(sorted(servers.items())), version=version)
     _check_voters(after, standalone_enabled=standalone_enabled)
+    for fault in faults(after, standalone_enabled=standalone_enabled, multi_address=multi_address):
+        raise ValueError(fault)
+    _check_readable(after, present)
     return after
 
 
+def _limited(text: str) -> str:
+    if len(text) > TEXT_MAX:
+        raise ValueError(f"the lines have {len(text)} characters, at most {TEXT_MAX} are allowed")
+    return text
+
+
 def _parts(text: str | None) -> list[str]:
-    return [part.strip() for part in (text or "").split(",") if part.strip()]
+    return [part.strip() for part in _limited(text or "").split(",") if part.strip()]
 
 
-def _numbers(leaving: str | None) -> Iterator[int]:
-    for part in _parts(leaving):
-        if not (part.isascii() and part.isdigit()):
-            raise ValueError(f"'{part}' is not the number of a server that leaves")
-        yield int(part)
+def _number(text: str, mistake: str) -> int:
+    """A number as Java's `Long.parseLong` reads it."""
+    if not _NUMBER.fullmatch(text) or abs(int(text)) > _LONG_MAX:
+        raise ValueError(mistake)
+    return int(text)
 
 
-def _joiners(joining: str | None) -> Iterator[ServerLine]:
-    for part in _parts(joining):
-        key, equals, value = part.partition("=")
-        head, _, number = key.strip().rpartition(".")
-        if not equals or head != "server" or not (number.isascii() and number.isdigit()):
-            raise ValueError(f"'{part}' is not a line server.N=host:port:port[:role];clientPort")
-        line = parse_server(int(number), value.strip(), multi_address=True)
-        if line.client is None:
-            raise ValueError(f"server.{number} has no client port: add ;PORT to its line")
-        yield line
+def _joiner(part: str) -> ServerLine:
+    """As in Apache ZooKeeper, whatever precedes the last dot of the key is not read."""
+    mistake = f"'{part}' is not a line server.N=host:port:port[:role];clientPort"
+    key, equals, value = part.partition("=")
+    sid = _number(key.strip().rpartition(".")[2], mistake)
+    if not equals or sid < 0:
+        raise ValueError(mistake)
+    line = parse_server(sid, value.strip())
+    if line.client is None:
+        raise ValueError(f"server.{sid} has no client port: add ;PORT to its line")
+    return line
 
 
-def _check_addresses(line: ServerLine, servers: Mapping[int, ServerLine]) -> None:
-    """Two servers cannot have one port of one host. Loopback and wildcard addresses do not count:
-    they are other addresses on each host."""
-    mine = set(_ports(line))
-    for other in servers.values():
-        if other.id != line.id and (shared := mine & set(_ports(other))):
-            host, port = min(shared)
-            raise ValueError(f"server.{line.id} and server.{other.id} both have {host}:{port}")
+def _join(servers: dict[int, ServerLine], joiners: Iterable[ServerLine]) -> None:
+    """Put lines into `servers`. A joiner cannot have a port of a host that another server has."""
+    owners: dict[tuple[str, int], set[int]] = {}
+    for line in servers.values():
+        for place in _places(line):
+            owners.setdefault(place, set()).add(line.id)
+    for line in joiners:
+        for place in _places(servers[line.id]) if line.id in servers else ():
+            owners[place].discard(line.id)
+        for host, port in _places(line):
+            having = owners.setdefault((host, port), set())
+            if others := having - {line.id}:
+                what = f"server.{line.id} and server.{min(others)} both have {host}:{port}"
+                raise ValueError(what)
+            having.add(line.id)
+        servers[line.id] = line
 
 
-def _ports(line: ServerLine) -> Iterator[tuple[str, int]]:
-    for address in line.addresses:
-        yield from _unless_local(address.host, (address.quorum_port, address.election_port))
-    for client in (line.client, line.secure_client):
-        if client is not None:
-            yield from _unless_local(client.host, (client.port,))
+def _places(line: ServerLine) -> Iterator[tuple[str, int]]:
+    """The hosts and ports of a line, without loopback and wildcard addresses: these are other
+    addresses on each host."""
+    for host, port in (*_peer_ports(line), *_client_ports(line)):
+        try:
+            address = ip_address(host)
+        except ValueError:
+            if host.lower() != "localhost":
+                yield host.lower(), port
+        else:
+            if not (address.is_loopback or address.is_unspecified):
+                yield str(address), port
 
 
-def _unless_local(host: str, ports: Iterable[int]) -> Iterator[tuple[str, int]]:
-    try:
-        local = ip_address(host).is_loopback or host in _EVERYWHERE
-    except ValueError:
-        local = host.lower() in _EVERYWHERE
-    if not local:
-        for port in ports:
-            yield host.lower(), port
+def _peer_ports(line: ServerLine) -> list[tuple[str, int]]:
+    return [(a.host, port) for a in line.addresses for port in (a.quorum_port, a.election_port)]
+
+
+def _client_ports(line: ServerLine) -> list[tuple[str, int]]:
+    return [(one.host, one.port) for one in (line.client, line.secure_client) if one is not None]
 
 
 def _check_voters(after: Membership, *, standalone_enabled: bool) -> None:
@@ -114,5 +151,37 @@ def _check_voters(after: Membership, *, standalone_enabled: bool) -> None:
     if voters < least:
         way_out = " (one is enough with standaloneEnabled=false)" if standalone_enabled else ""
         raise ValueError(f"{voters} participants would be left, at least {least} must be{way_out}")
-    for fault in faults(after, standalone_enabled=standalone_enabled):
-        raise ValueError(fault)
+
+
+def _check_readable(after: Membership, present: Membership) -> None:
+    """Refuse what a member could not read or listen on. Lines that stay as they are pass, so a
+    faulty one does not prevent other changes."""
+    _limited(after.text())
+    tls_is_read = any(line.secure_client for line in present.servers.values())
+    for sid, line in after.servers.items():
+        if line != present.servers.get(sid):
+            _check_line(line, tls_is_read=tls_is_read)
+    grouped = (sid for sids in after.groups.values() for sid in sids)
+    for number in (*after.groups, *grouped, *after.weights, sum(after.weights.values())):
+        if number > _LONG_MAX:
+            raise ValueError(f"{number} is too large for a group or weight line")
+
+
+def _check_line(line: ServerLine, *, tls_is_read: bool) -> None:
+    """`tls_is_read`: a present line has a TLS port, so all members can read such lines."""
+    if line.id > _LONG_MAX:
+        raise ValueError(f"{line.id} is too large for the number of a server")
+    if line.secure_client is not None and not tls_is_read:
+        raise ValueError(
+            f"server.{line.id} has a TLS port in its line, which Apache ZooKeeper before 3.10 "
+            "cannot read: leave it out, and set secureClientPort in that server's zoo.cfg"
+        )
+    taken = _peer_ports(line)
+    for host, _ in (*taken, *_client_ports(line)):
+        if len(host) > _HOST_MAX or not _HOST.fullmatch(host):
+            raise ValueError(f"server.{line.id}: '{host}' is neither a host name nor an address")
+    for host, port in _client_ports(line):
+        for other, same in taken:
+            if port == same and (host.lower() == other.lower() or WILDCARDS & {host, other}):
+                raise ValueError(f"server.{line.id} has port {port} twice")
+        taken.append((host, port))

@@ -299,14 +299,30 @@ def check_membership(
     standalone_enabled: bool,
     my_id: int | None,
     listed: Membership,
+    agreed: bool,
 ) -> bool:
-    """Check the server lines; True if this server is a member of an ensemble. `listed`: those of
-    the files, which may still have a server that a reconfiguration has removed."""
+    """Check the server lines; True if this server is a member of an ensemble.
+
+    `listed`: the lines of the files, which may still have a server that a reconfiguration has
+    removed. `agreed`: the ensemble has committed `membership`. It is used then even if this
+    server's settings do not allow it, because the leader's settings may differ.
+    """
     voters = membership.voters()
+    several = bool(settings.values.get("multi_address_enabled", False))
+    found = list(faults(membership, standalone_enabled=standalone_enabled, multi_address=several))
+    unusable = list(faults(membership, standalone_enabled=False)) if agreed else found
+    if agreed and membership.observers():
+        standalone_enabled = False
     distributed = bool(membership.servers) and (not standalone_enabled or len(voters) > 1)
     if membership.servers or not standalone_enabled:
-        for fault in faults(membership, standalone_enabled=standalone_enabled):
-            settings.add(Level.ERROR, "server", fault)
+        for fault in found:
+            key = fault.partition(":")[0] if fault.startswith("server.") else "server"
+            if fault in unusable:
+                settings.add(Level.ERROR, key, fault)
+            else:
+                what = f"{fault}; the ensemble has committed this configuration, so it is used"
+                mend = "give all members the same settings, or change the members with reconfig"
+                settings.add(Level.WARNING, key, what, mend)
     if not membership.servers:
         return distributed
     if not distributed and len(voters) == 1:

@@ -21,6 +21,8 @@ from zkd.config import properties
 
 PARTICIPANT = "participant"
 OBSERVER = "observer"
+WILDCARDS = frozenset({"0.0.0.0", "::", "0:0:0:0:0:0:0:0"})
+"""Hosts that stand for all addresses of a machine. Apache ZooKeeper writes `::` in full."""
 _FORM = "host:port:port[:role][|...][;[host:]clientPort][;[host:]secureClientPort]"
 
 
@@ -57,10 +59,15 @@ class ServerLine:
     client: Endpoint | None = None
     secure_client: Endpoint | None = None
 
+    @property
+    def serves_clients(self) -> bool:
+        """Whether the line names a client port, with or without TLS."""
+        return self.client is not None or self.secure_client is not None
+
     def __str__(self) -> str:
         hosts = sorted(self.addresses, key=lambda address: address.host)
         text = "|".join(map(str, hosts)) + ":" + self.role
-        if self.client or self.secure_client:
+        if self.serves_clients:
             text += f";{self.client or ''}"
         if self.secure_client:
             text += f";{self.secure_client}"
@@ -118,8 +125,8 @@ def split_host(text: str) -> list[str]:
     return [text[1:end], *(rest[1:].split(":") if rest else [])]
 
 
-def parse_server(sid: int, text: str, *, multi_address: bool = False) -> ServerLine:
-    """Read the value of `server.<sid>`; several addresses only with `multi_address`."""
+def parse_server(sid: int, text: str) -> ServerLine:
+    """Read the value of `server.<sid>`."""
     parts = text.split(";")
     if len(parts) > 3 or not parts[0].strip():
         raise ValueError(f"'{text}' does not have the form {_FORM}")
@@ -130,8 +137,6 @@ def parse_server(sid: int, text: str, *, multi_address: bool = False) -> ServerL
         addresses.append(address)
         if role:
             roles.add(role)
-    if len(addresses) > 1 and not multi_address:
-        raise ValueError("several addresses need multiAddress.enabled=true")
     if len(roles) > 1:
         raise ValueError("the addresses of one server have different roles")
     return ServerLine(
@@ -196,8 +201,7 @@ def parse_version(text: str) -> int:
 def parse_membership(text: str) -> Membership:
     """Read the text of a configuration: server, group, weight and version lines, nothing else.
 
-    Several addresses of a server are taken whatever this server's own settings say: what the
-    ensemble has agreed on counts. Of a key that comes twice the last one counts, as in Java.
+    Of a key that comes twice the last one counts, as in Java.
     """
     servers: dict[int, ServerLine] = {}
     groups: dict[int, tuple[int, ...]] = {}
@@ -214,7 +218,7 @@ def parse_membership(text: str) -> Membership:
         elif head not in ("server", "group", "weight") or not _is_number(number):
             raise ValueError(f"'{entry.key}' is not a line of a configuration")
         elif head == "server":
-            servers[int(number)] = parse_server(int(number), value, multi_address=True)
+            servers[int(number)] = parse_server(int(number), value)
         elif head == "group":
             groups[int(number)] = parse_group(value)
         else:
@@ -231,8 +235,14 @@ def _is_number(text: str) -> bool:
     return text.isascii() and text.isdigit()
 
 
-def faults(membership: Membership, *, standalone_enabled: bool) -> Iterable[str]:
-    """What makes a set of lines unusable, each as a sentence."""
+def faults(
+    membership: Membership, *, standalone_enabled: bool, multi_address: bool = True
+) -> Iterable[str]:
+    """Why a server with these settings cannot use a configuration, each fault as a sentence.
+
+    The start of a server and `reconfig` both ask here, so a leader commits no configuration that
+    it would refuse in its files.
+    """
     voters, observers = membership.voters(), membership.observers()
     if not voters and not standalone_enabled:
         yield "standaloneEnabled=false needs at least one server line of a participant"
@@ -240,13 +250,35 @@ def faults(membership: Membership, *, standalone_enabled: bool) -> Iterable[str]
         yield "there are observers but no participants"
     elif len(voters) == 1 and standalone_enabled and observers:
         yield "there are observers but only one participant, which would run standalone"
-    seen: dict[int, int] = {}
-    for gid, ids in membership.groups.items():
-        for sid in ids:
-            if sid in seen:
-                yield f"server {sid} is in group {seen[sid]} and in group {gid}"
-            seen[sid] = gid
-    if membership.groups or membership.weights:
-        for line in voters:
-            if line.id not in seen:
-                yield f"server {line.id} is in no group, although there are group or weight lines"
+    for line in membership.servers.values():
+        if len(line.addresses) > 1 and not multi_address:
+            yield f"server.{line.id}: several addresses need multiAddress.enabled=true"
+    yield from group_faults(membership)
+
+
+def group_faults(membership: Membership) -> list[str]:
+    """Why the group and weight lines define no quorum, each fault as a sentence.
+
+    These are Apache ZooKeeper's checks, and one more: with negative weights, two quorums need not
+    have a server in common.
+    """
+    found: list[str] = []
+    group_of: dict[int, int] = {}
+    for group, sids in membership.groups.items():
+        for sid in sids:
+            if sid in group_of:
+                found.append(f"server {sid} is in group {group_of[sid]} and in group {group}")
+            group_of[sid] = group
+    for sid, weight in membership.weights.items():
+        if weight < 0:
+            found.append(f"server {sid} has the weight {weight}, which is negative")
+    if not membership.groups and not membership.weights:
+        return found
+    voters = {line.id for line in membership.voters()}
+    for sid in sorted(voters - group_of.keys()):
+        found.append(f"server {sid} is in no group, although there are group or weight lines")
+    for sid in sorted(group_of.keys() - voters - membership.weights.keys()):
+        found.append(
+            f"server {sid} in group {group_of[sid]} is no participant and has no weight line"
+        )
+    return found

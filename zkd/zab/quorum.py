@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Protocol
 
-from zkd.config.servers import Membership
+from zkd.config.servers import Membership, group_faults
 from zkd.zab.zxid import LOWEST
 
 
@@ -170,36 +170,9 @@ class Hierarchical:
         return None
 
 
-def faults_of(membership: Membership) -> list[str]:
-    """Why the group and weight lines give no verifier, each fault a sentence; none without them.
-
-    Apache ZooKeeper's, and one of ours: with negative weights two quorums need not meet.
-    """
-    faults: list[str] = []
-    group_of: dict[int, int] = {}
-    for group, sids in membership.groups.items():
-        for sid in sids:
-            if sid in group_of:
-                faults.append(f"server {sid} is in group {group_of[sid]} and in group {group}")
-            group_of[sid] = group
-    for sid, weight in membership.weights.items():
-        if weight < 0:
-            faults.append(f"server {sid} has the weight {weight}, which is negative")
-    if not membership.groups and not membership.weights:
-        return faults
-    voters = {line.id for line in membership.voters()}
-    for sid in sorted(voters - group_of.keys()):
-        faults.append(f"server {sid} is in no group, but there are group or weight lines")
-    for sid in sorted(group_of.keys() - voters - membership.weights.keys()):
-        faults.append(
-            f"server {sid} in group {group_of[sid]} is no participant and has no weight line"
-        )
-    return faults
-
-
 def verifier_of(membership: Membership) -> Majority | Hierarchical:
     """The verifier of a configuration; ValueError with all its faults in one sentence."""
-    faults = faults_of(membership)
+    faults = group_faults(membership)
     if faults:
         raise ValueError("; ".join(faults))
     voters = frozenset(line.id for line in membership.voters())

@@ -8,12 +8,19 @@ from zkd.config.servers import parse_membership
 THREE = parse_membership(
     "server.1=a:2888:3888;2181\nserver.2=b:2888:3888;2181\nserver.3=c:2888:3888;2181\nversion=100"
 )
+TWO = "server.1=a:1:2,server.2=b:1:2"
 GROUPS = parse_membership("server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2\nversion=5")
 
 
 def after(joining=None, leaving=None, members=None, present=THREE, standalone=True):
     made = next_configuration(
-        present, joining, leaving, members, 0x200, standalone_enabled=standalone
+        present,
+        joining,
+        leaving,
+        members,
+        0x200,
+        standalone_enabled=standalone,
+        multi_address=False,
     )
     assert made.version == 0x200
     return made.text().split("\n")[:-1]
@@ -56,7 +63,7 @@ def test_an_ensemble_of_one_needs_a_setting():
     ("request_", "mistake"),
     [
         ({"joining": "some thing"}, "'some thing' is not a line server.N="),
-        ({"joining": "4=d:1:2;3"}, "is not a line server.N="),
+        ({"joining": "-4=d:1:2;3"}, "is not a line server.N="),
         ({"joining": "server.x=d:1:2;3"}, "is not a line server.N="),
         ({"joining": "server.4=d:2888:3888"}, "server.4 has no client port"),
         ({"joining": "server.4=d:2888:3888:observr;2181"}, "'observr' is neither"),
@@ -67,6 +74,23 @@ def test_an_ensemble_of_one_needs_a_setting():
         ({"members": ""}, "0 participants"),
         ({"leaving": "1", "present": GROUPS}, "groups or weights"),
         ({"members": "server.1=a:1:2,server.2=b:1:2,group.1=1"}, "server 2 is in no group"),
+        ({"members": f"{TWO},group.1=1:2:4"}, "server 4 in group 1 is no participant"),
+        ({"members": f"{TWO},server.3=c:1:2:observer,group.1=1:2:3"}, "3 in group 1 is no part"),
+        ({"members": f"{TWO},group.1=1:2,weight.1={2**63}"}, "too large"),
+        ({"members": f"{TWO},group.{2**63}=1:2"}, "too large"),
+        ({"members": f"{TWO},server.{2**63}=c:1:2"}, "too large"),
+        ({"members": f"{TWO},server.3=c\\n:1:2"}, "neither a host name nor an address"),
+        ({"joining": f"server.{2**63}=d:1:2;3"}, "is not a line server.N="),
+        ({"joining": "server.4=d:1:2|e:1:2:observer;3"}, "need multiAddress.enabled=true"),
+        ({"joining": "server.4=d:1:2;3;4"}, "TLS port"),
+        ({"joining": "server.4=d:1:2;2"}, "port 2 twice"),
+        ({"joining": "server.4=d\ne:1:2;3"}, "neither a host name nor an address"),
+        ({"joining": "server.4=d\\u:1:2;3"}, "neither a host name nor an address"),
+        ({"joining": "server.4=d#served:1:2;3"}, "neither a host name nor an address"),
+        ({"joining": f"server.4=d:1:2;{'d' * 64}:3"}, "neither a host name nor an address"),
+        ({"joining": "4=[fd00::1]:1:2;3,5=[fd00:0::1]:2:4;3"}, "both have fd00::1:2"),
+        ({"joining": ",".join(f"{n}=h{n}:1:2;3" for n in range(2000))}, "at most 60000"),
+        ({"leaving": "7," * 40_000}, "at most 60000"),
     ],
 )
 def test_a_mistake_is_named(request_, mistake):
@@ -78,3 +102,23 @@ def test_servers_of_one_machine_share_loopback_and_wildcard_addresses():
     text = "server.1=127.0.0.1:1:2;9\nserver.2=localhost:3:4;9\nserver.3=[::1]:5:6;9"
     added = after("server.4=127.0.0.1:1:2;0.0.0.0:9", present=parse_membership(text))
     assert len(added) == 4
+
+
+@pytest.mark.parametrize("key", ["4", " 4 ", "+4", "Server.4", "a.b.4"])
+def test_a_joiner_needs_only_its_number(key):
+    assert after(f"{key}=d:1:2;3")[3] == "server.4=d:1:2:participant;0.0.0.0:3"
+
+
+def test_a_server_takes_the_ports_that_another_one_has_given_up():
+    assert len(after("1=d:2888:3888;2181,4=a:2888:3888;2181")) == 4
+
+
+def test_a_tls_port_is_allowed_where_all_members_have_read_one():
+    present = parse_membership("server.1=a:1:2;3;4\nserver.2=b:1:2;3;4")
+    assert after("3=c:1:2;3;4", present=present)[2].endswith(";0.0.0.0:3;0.0.0.0:4")
+
+
+def test_a_faulty_line_that_was_committed_does_not_prevent_its_removal():
+    present = parse_membership(f"{THREE.text()}\nserver.4=a b:1:2\nserver.5=c:1:2|d:1:2:observer")
+    assert len(after(leaving="5", present=present)) == 4
+    assert len(after(leaving="4,5", present=present)) == 3

@@ -51,7 +51,7 @@ A = PeerAddress("a", 2888, 3888)
     ],
 )
 def test_a_server_line_is_read(text: str, line: ServerLine) -> None:
-    assert parse_server(1, text, multi_address=True) == line
+    assert parse_server(1, text) == line
 
 
 @pytest.mark.parametrize(
@@ -76,12 +76,15 @@ def test_a_server_line_is_read(text: str, line: ServerLine) -> None:
 )
 def test_a_server_line_that_is_none_is_refused(text: str, reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
-        parse_server(1, text, multi_address=True)
+        parse_server(1, text)
 
 
 def test_several_addresses_need_the_switch() -> None:
-    with pytest.raises(ValueError, match=r"multiAddress\.enabled"):
-        parse_server(1, "a:2888:3888|b:2889:3889")
+    membership = Membership({1: parse_server(1, "a:2888:3888|b:2889:3889")})
+    assert list(faults(membership, standalone_enabled=False, multi_address=True)) == []
+    assert list(faults(membership, standalone_enabled=False, multi_address=False)) == [
+        "server.1: several addresses need multiAddress.enabled=true"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -95,9 +98,9 @@ def test_several_addresses_need_the_switch() -> None:
     ],
 )
 def test_the_canonical_form_is_the_references(text: str, canonical: str) -> None:
-    line = parse_server(1, text, multi_address=True)
+    line = parse_server(1, text)
     assert str(line) == canonical
-    assert str(parse_server(1, canonical, multi_address=True)) == canonical
+    assert str(parse_server(1, canonical)) == canonical
 
 
 def test_hosts_and_ports_are_split() -> None:
@@ -125,6 +128,7 @@ def member(sid: int, role: str = "participant") -> ServerLine:
         (Membership({1: member(1)}, {1: (1,), 2: (1,)}), True, "in group 1 and in group 2"),
         (Membership({1: member(1), 2: member(2)}, {1: (1,)}), True, "server 2 is in no group"),
         (Membership({1: member(1)}, {}, {1: 2}), True, "server 1 is in no group"),
+        (Membership({1: member(1)}, {1: (1, 4)}), False, "server 4 in group 1 is no participant"),
     ],
 )
 def test_unusable_memberships_are_named(

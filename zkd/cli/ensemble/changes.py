@@ -65,7 +65,7 @@ def read_line(text: str, client_port: int, sid: int | None = None) -> ServerLine
     if wrong := _PORT_AS_ROLE.search(value):
         right = f"{value[: wrong.start(1)]};{value[wrong.end(1) :]}"
         raise ValueError(f"there is a semicolon before the client port: '{right}'")
-    line = parse_server(int(number), value.strip(), multi_address=True)
+    line = parse_server(int(number), value.strip())
     return with_client_port(line, client_port)
 
 

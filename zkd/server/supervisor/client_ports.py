@@ -89,9 +89,10 @@ def _port(config: Config, host: str, port: int, key: str) -> Sequence[socket.soc
 def _resolve(host: str, port: int, key: str) -> tuple[socket.AddressFamily, tuple[object, ...]]:
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    except socket.gaierror as e:
+    except (socket.gaierror, UnicodeError) as e:
+        reason = e.strerror if isinstance(e, OSError) else "this is not a host name"
         raise OperatorError(
-            what=f"cannot resolve {key}Address: {e.strerror}",
+            what=f"cannot resolve {key}Address: {reason}",
             where=host,
             mend=f"give an address of this machine, or remove {key}Address",
         ) from None

@@ -73,7 +73,9 @@ class Configurations:
         if config.source is None or not known or membership == config.listed:
             return  # a server that is not in the configuration would not begin with such files
         try:
-            path = dynamic_files.write(config.source, membership, config.my_id or 0)
+            sid = config.my_id or 0
+            before = config.listed.servers.get(sid)
+            path = dynamic_files.write(config.source, membership, sid, before)
         except OSError as error:
             self._log.info(
                 "config.files_unchanged", reason=str(error), members=str(config.data_dir)

@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 
 UNCHECKED: Final = frozenset({Op.CREATE_SESSION, Op.CLOSE_SESSION})
 """Requests that need not come from the session's owner."""
+REASON_MAX: Final = 400
+"""The characters of a refusal in the log: a reason quotes the request."""
 
 
 class Leader(Primary):
@@ -57,9 +59,11 @@ class Leader(Primary):
         zxid: int,
         *,
         standalone_enabled: bool = True,
+        multi_address: bool = False,
     ) -> None:
         """`local`: the clients with local sessions, if there may be any; `zxid`: before the first
-        one of this epoch; `standalone_enabled`: an ensemble has at least two participants."""
+        one of this epoch; `standalone_enabled`: an ensemble has at least two participants;
+        `multi_address`: a server may have several addresses."""
         super().__init__(log, frontends, sessions, validator, metrics)
         self.leads = True
         self._driver = driver
@@ -67,6 +71,7 @@ class Leader(Primary):
         self._local = local
         self._first = zxid
         self._standalone_enabled = standalone_enabled
+        self._multi_address = multi_address
         self._asked: deque[LearnerRequest | RevalidateAsked] = deque()
         """What learners want, in the order in which it came."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, int]] = {}
@@ -162,13 +167,18 @@ class Leader(Primary):
             raise ClientRefusal(Err.RECONFIG_IN_PROGRESS)
         if expected not in (-1, present.version):
             raise ClientRefusal(Err.BAD_VERSION)
-        alone = self._standalone_enabled
         try:
             after = next_configuration(
-                present, joining, leaving, members, zxid, standalone_enabled=alone
+                present,
+                joining,
+                leaving,
+                members,
+                zxid,
+                standalone_enabled=self._standalone_enabled,
+                multi_address=self._multi_address,
             )
         except ValueError as fault:
-            self.log.warning("reconfig.refused", reason=str(fault))
+            self.log.warning("reconfig.refused", reason=str(fault)[:REASON_MAX])
             raise ClientRefusal(Err.BAD_ARGUMENTS) from fault
         if not core.has_synced(after):
             reason = "no quorum of the new configuration is connected and up to date"

@@ -59,6 +59,7 @@ class Roles:
             parts.metrics,
             core.next_zxid - 1,
             standalone_enabled=self._config.standalone_enabled,
+            multi_address=self._config.multi_address_enabled,
         )
 
     def learner(self) -> Learner:
