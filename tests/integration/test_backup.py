@@ -318,18 +318,28 @@ def test_put_alone_is_enough(backups: Backups) -> None:
     assert backups.json("verify")["good"]
 
 
+def _is_running(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
+@pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGKILL], ids=["SIGTERM", "SIGKILL"])
 def test_a_backup_that_was_killed_is_finished_by_the_next_one(
-    backups: Backups, tmp_path: Path
+    backups: Backups, tmp_path: Path, ending: signal.Signals
 ) -> None:
+    """Its command ends with it."""
     stall = tmp_path / "stall"
-    half = f"head -c 50 > {backups.to}/{{name}}; echo $$ > {stall}; exec sleep 60"
+    half = f"head -c 50 > {backups.to}/{{name}}; echo $$ > {stall}; exec sleep 200"
     put = f"case {{name}} in *tree*) [ -e {stall} ] || {{ {half}; }};; esac; "
     backups.use_commands("get", "list", "delete", put=f"{put}cat > {backups.to}/{{name}}")
     with backups.started() as process:
         until(lambda: stall.exists() and stall.read_text())
         assert "another zkd backup" in backups.run()[1]
-        process.kill()
-        os.kill(int(stall.read_text()), signal.SIGKILL)
+        process.send_signal(ending)
+        assert process.wait(60) != 0
+        until(lambda: not _is_running(int(stall.read_text())))
     assert [len(data) for name, data in backups.files().items() if "tree" in name] == [50]
     assert "there is no backup" in backups.run("list")[1]
     backups.grow()

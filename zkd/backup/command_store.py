@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Final
 
+from zkd.archive.names import parse
 from zkd.archive.store import Store
 from zkd.backup.shell_command import ShellCommand
 from zkd.backup.state import State
 from zkd.errors import OperatorError
+
+_WORD: Final = re.compile(r"""[^\s/"',]+""")
+"""A word in the output of backup.list, which may be a list of paths, a table or JSON."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +47,8 @@ class CommandStore(Store):
         if self.commands.list is None:
             return sorted(self._state.sent())
         with self.commands.list.output() as printed:
-            lines = [line.decode(errors="replace").split() for line in printed]
-        listed = {words[-1].rpartition("/")[2] for words in lines if words}
+            words = (word for line in printed for word in _WORD.findall(line.decode("latin-1")))
+            listed = {word for word in words if parse(word) is not None}
         unfinished = {path.name for path in self._state.unsent()} - self._state.sent().keys()
         return sorted(listed - unfinished)
 

@@ -1,4 +1,8 @@
-"""One run of an operator's shell command, which is ended if it makes no progress for too long."""
+"""One run of an operator's shell command.
+
+The command has a session of its own, so signals for zkd do not reach it. It is ended if it makes no
+progress for too long, and if this process ends for any reason.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,14 @@ NAME: Final = "{name}"
 _POLL_S: Final = 0.05
 _ERROR_BYTES: Final = 600
 """How much of the end of a command's standard error a message shows."""
+GRACE_S: Final = 2
+"""The time between SIGTERM and SIGKILL, in which a command can release its locks."""
+_GUARD: Final = (
+    "read group && ! read finished && kill -s TERM -- -$group && "
+    f"sleep {GRACE_S} && kill -s KILL -- -$group"
+)
+"""A script that reads a process group, and ends the group if its input closes without a second
+line. The kernel closes the input when this process ends, also by SIGKILL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,32 +49,58 @@ class ShellCommand:
         """Start the command for the file `name`, and yield its standard output.
 
         `source`: an open file for its standard input. Reading raises OperatorError if the command
-        hangs, and at the end if it has failed. A command that is not read to its end is killed.
+        hangs, and at the end if it has failed. A command that is not read to its end is ended.
         """
+        text = self.text.replace(NAME, shlex.quote(name))
+        with (
+            self._start(_GUARD, subprocess.PIPE, subprocess.DEVNULL) as guard,
+            self._start(text, source or subprocess.DEVNULL, subprocess.PIPE) as process,
+        ):
+            try:
+                _send_line(guard, str(process.pid))
+                yield io.BufferedReader(_Output(self, name, process, source))
+            finally:
+                if process.returncode is None:
+                    _end_group(process)
+                _send_line(guard, "finished")
+
+    def _start(self, text: str, stdin: BinaryIO | int, output: int) -> subprocess.Popen[bytes]:
         try:
-            process = subprocess.Popen(
-                self.text.replace(NAME, shlex.quote(name)),
+            return subprocess.Popen(
+                text,
                 shell=True,
-                stdin=source or subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
+                bufsize=0,
+                stdin=stdin,
+                stdout=output,
+                stderr=output,
                 start_new_session=True,
             )
         except (OSError, ValueError) as error:
             raise OperatorError(f"the command cannot be started: {error}", self.key) from None
-        with process:
-            try:
-                yield io.BufferedReader(_Output(self, name, process, source))
-            finally:
-                if process.returncode is None:
-                    with contextlib.suppress(ProcessLookupError):
-                        os.killpg(process.pid, signal.SIGKILL)
 
     def run(self, name: str, source: BinaryIO | None = None) -> None:
         """Run the command to its end and discard its output. Raises OperatorError."""
         with self.output(name, source) as printed:
             while printed.read(io.DEFAULT_BUFFER_SIZE):
                 continue
+
+
+def _send_line(guard: subprocess.Popen[bytes], line: str) -> None:
+    assert guard.stdin is not None
+    with contextlib.suppress(BrokenPipeError):  # systemd signals all processes of a unit
+        guard.stdin.write(f"{line}\n".encode())
+
+
+def _end_group(process: subprocess.Popen[bytes]) -> None:
+    """Send SIGTERM to the processes of a command, and SIGKILL to those that outlast GRACE_S."""
+    deadline = time.monotonic() + GRACE_S
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.killpg(process.pid, signal.SIGTERM)
+        while time.monotonic() < deadline:
+            time.sleep(_POLL_S)
+            process.poll()
+            os.killpg(process.pid, 0)
+        os.killpg(process.pid, signal.SIGKILL)
 
 
 class _Output(io.RawIOBase):

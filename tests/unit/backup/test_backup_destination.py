@@ -73,10 +73,29 @@ def test_output_of_a_command_that_then_fails_is_an_error(tmp_path: Path) -> None
         stream.read()
 
 
-def test_names_are_the_ends_of_the_lines(tmp_path: Path) -> None:
-    listed = r"printf '2026-01-01 12 a.zst\r\n\nzkd/b.json\n'"
-    store = configured_store(config(tmp_path, get="cat {name}", list=listed))
-    assert store.names() == ["a.zst", "b.json"]
+@pytest.mark.parametrize(
+    "line",
+    [
+        "2026-01-01 12 %s\r",
+        "zkd/%s",
+        "4f1c09aa  2026-01-01 00:00:00  zk1  zkd  /%s  142 B",
+        '[{"paths":["/%s"],"tags":["zkd"]}]',
+    ],
+)
+def test_a_name_is_found_anywhere_in_a_line(tmp_path: Path, line: str) -> None:
+    names = ["0a1b2c3d-tree-0000000000000009-1798225000000.zst", "0a1b2c3d.json"]
+    others = [".0a1b2c3e.json", "0a1b2c3e.json.part", "0a1b2c3e.json~", "notes.txt"]
+    (tmp_path / "listed").write_text("".join(line % name + "\n" for name in names + others))
+    store = configured_store(config(tmp_path, get="cat {name}", list=f"cat {tmp_path}/listed"))
+    assert store.names() == names
+
+
+def test_a_command_that_is_ended_may_clean_up_first(tmp_path: Path) -> None:
+    cleans = f"trap 'sleep 0.1; touch {tmp_path}/unlocked; exit' TERM"
+    get = f"{cleans}; echo {{name}}; while :; do sleep 0.05; done"
+    with configured_store(config(tmp_path, get=get)).open("file") as stream:
+        assert stream.readline() == b"file\n"
+    assert (tmp_path / "unlocked").exists()
 
 
 def test_a_backup_ages_from_its_last_success(

@@ -40,7 +40,7 @@ class BackupSettings:
         "backup.list",
         TEXT,
         "",
-        "Shell command that prints the names of all files, each at the end of a line.",
+        "Shell command that prints the names of all files; other words in its output are ignored.",
         default_text="none: the files that this server has sent",
     )
     backup_delete: str = own(
