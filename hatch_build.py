@@ -121,6 +121,7 @@ zkd/tree/state.py
 zkd/tree/tenant_usage.py
 zkd/tree/watches.py
 zkd/zab/catch_up.py
+zkd/zab/disk_watch.py
 zkd/zab/disputes.py
 zkd/zab/election.py
 zkd/zab/establish.py

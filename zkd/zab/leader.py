@@ -77,6 +77,8 @@ class Leader(Establishing):
     retires = False
     """By its own list it cannot lead: an operator has removed it, or taken its weight."""
     _handing: HandOver | None = None
+    _steps_back: str | None = None
+    """Why it must leave, also if no successor is found."""
 
     def _serve(self) -> None:
         state = self.state
@@ -370,6 +372,9 @@ class Leader(Establishing):
         one: `HandOverRefused` if it comes to nothing. `round_`: of an election that has not
         been."""
         state = self.state
+        if self._steps_back is not None and self._handing is not None:
+            state.out.append(HandOverRefused("the leader is already stepping back"))
+            return
         if to == state.sid or not (to is None or self._electable(to)):
             why = "is already the leader" if to == state.sid else "is not a voter that can lead"
             state.out.append(HandOverRefused(f"server {to} {why}"))
@@ -391,6 +396,23 @@ class Leader(Establishing):
         other one would have to retire in turn."""
         if heirs and self.phase is Phase.BROADCAST and self._handing is None:
             self.hand_over(None, round_, heirs=heirs, strict=True)
+
+    def step_back(self, reason: str, round_: int, heirs: frozenset[int]) -> None:
+        """Leave the lead to a quorum without this server: by a hand-over, or else an election."""
+        if self._steps_back is not None:
+            return
+        self._steps_back, self._handing = reason, None
+        if self.phase is Phase.BROADCAST:
+            self.hand_over(None, round_, stays=False, heirs=heirs)
+        if self._handing is None:
+            self._end(reason)
+
+    def blocks_others(self) -> bool:
+        """Whether this server is saving its epoch, and the others would be a quorum without it."""
+        state = self.state
+        return self.phase in (Phase.PROMISING, Phase.ADOPTING) and all(
+            verifier.contains_quorum(verifier.voters - {state.sid}) for verifier in state.verifiers
+        )
 
     def _ask_to_go_along(self, link: LearnerLink) -> None:
         if self._electable(link.sid):
@@ -453,6 +475,9 @@ class Leader(Establishing):
         if self.phase is not Phase.BROADCAST:
             return
         if self._handing is not None and now > self._handing.deadline_ms:
+            if self._steps_back is not None:
+                self._end(self._steps_back)
+                return
             if not self.retires:
                 self.state.out.append(HandOverRefused(self._handing.missing()))
             self._handing = None

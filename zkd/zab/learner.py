@@ -89,6 +89,10 @@ class Learner(CatchUp):
         self._must_serve()
         self._send((Kind.HAND_OVER, 0, (to or 0).to_bytes(8, "big"), None))
 
+    def step_back(self, reason: str) -> None:
+        """Leave the leader, because this server cannot keep up with it."""
+        self._lose(reason)
+
     def _activate(self, packet: Packet) -> None:
         """A reconfiguration is committed; for an observer its transaction comes along."""
         kind, zxid, data, authinfo = packet

@@ -19,6 +19,7 @@ from zkd.zab import election as electing
 from zkd.zab import establish as leading
 from zkd.zab import inputs as i
 from zkd.zab import invariants
+from zkd.zab.disk_watch import REASON, DiskWatch
 from zkd.zab.election import Election
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import History
@@ -65,6 +66,7 @@ class Peer:
             standing.sid, committed, state.last_seen, settings.election, state.lists
         )
         self.role: Leader | Learner | None = None
+        self.disk = DiskWatch()
         self.halted: str | None = None
         self._appointed: Vote | None = None
         """The last leader has named the next one."""
@@ -148,10 +150,13 @@ class Peer:
         elif isinstance(event, i.Tick):
             if role is not None:
                 role.tick()
+            self._watch_disk()
             if isinstance(role, Leader) and role.retires and state.now_ms >= self._retires_at_ms:
                 role.retire(self.election.round + 1, self.election.heirs())
             self._elect(self.election.tick(state.now_ms, event.delivered))
         elif isinstance(event, i.Notified):
+            if role is None and self.disk.stalled:
+                return  # an answer would name the role that this server has left
             heard = self.election.received(event.from_sid, event.notification, state.now_ms)
             self._elect(heard)
         elif isinstance(event, i.Oracle):
@@ -259,6 +264,18 @@ class Peer:
         else:
             role.hand_over(event.to)
 
+    def _watch_disk(self) -> None:
+        """Leave a role that the disk does not let this server fill."""
+        state, role = self.state, self.role
+        blocked = role.blocks_others() if isinstance(role, Leader) else role is None
+        self.disk.tick(state, blocked=blocked and not state.settled)
+        if not self.disk.stalled or role is None or role.over is not None:
+            return
+        if isinstance(role, Leader):
+            role.step_back(REASON, self.election.round + 1, self.election.heirs())
+        else:
+            role.step_back(REASON)
+
     # ---- between roles
 
     def _turn(self) -> None:
@@ -320,6 +337,7 @@ class Peer:
 
     def _look(self) -> None:
         state, vote = self.state, self._appointed
+        self.disk.answered()
         if vote is not None:
             self._appointed = None
             if vote.leader == state.sid:

@@ -34,6 +34,7 @@ from zkd.server.peer import statistics
 from zkd.server.peer.member import lag, read_only, settings, status
 from zkd.server.peer.member.configurations import Configurations
 from zkd.server.peer.member.disk import Disk, LogHistory
+from zkd.server.peer.member.disk_stall import DiskStall
 from zkd.server.peer.member.divergence import Divergence
 from zkd.server.peer.member.driver import Driver
 from zkd.server.peer.member.leader import Leader
@@ -147,6 +148,7 @@ class MemberProcess:
         self.leader_move = LeaderMove(
             loop, parts.log, self.driver, lambda: self.service.leads, self.over.set
         )
+        self.disk_stall = DiskStall(parts.log, config.data_log_dir)
         self.preference = Preference()
         self.refusal = Refusal(parts.log, config)
         self.roles = Roles(config, parts, sessions, self.driver, self.service, self.member_metrics)
@@ -545,6 +547,7 @@ class MemberProcess:
         self.loop.call_later(LOOK_S, self._look)
         self.child.alive(now, self._about)
         self.roles.local_clients.expire(now)
+        self.disk_stall.look(self.driver.core, now)
         self._perhaps_read_only(now)
         self.frontends.admit_overdue(now)
         if self.config.oracle_path is not None and now >= self._ask_oracle_at:
@@ -629,6 +632,8 @@ class MemberProcess:
     def _hindrance(self) -> str:
         if self._full:
             return DISK_FULL
+        if self.disk_stall.reason:
+            return self.disk_stall.reason
         lost = self._looking and monotonic() - self._looking_since > REFUSED_S
         return self.child.progress or ("" if lost else self.refusal.reason)
 

@@ -1,0 +1,42 @@
+"""Reports that a member has stepped back because of its disk (`zkd/zab/disk_watch.py`)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from zkd.zab.disk_watch import REASON
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from zkd.logs import Log
+    from zkd.zab.peer import Peer
+
+
+class DiskStall:
+    """Logs the beginning and the end of each stall once."""
+
+    def __init__(self, log: Log, log_dir: Path) -> None:
+        self._log = log
+        self._log_dir = log_dir
+        self._since: float | None = None
+
+    @property
+    def reason(self) -> str:
+        """Why this server does not serve; empty if its disk is not the cause."""
+        return "" if self._since is None else REASON
+
+    def look(self, core: Peer | None, now: float) -> None:
+        """Compare with the core. Without a core storage is restarting, and a stall continues."""
+        if core is None:
+            return
+        if core.disk.stalled and self._since is None:
+            self._since = now
+            self._log.error(
+                "member.disk_stalled",
+                where=str(self._log_dir),
+                mend="is the disk sound (dmesg, iostat)? The member joins again when it answers",
+            )
+        elif not core.disk.stalled and self._since is not None:
+            self._log.info("member.disk_answers", seconds=round(now - self._since, 1))
+            self._since = None
