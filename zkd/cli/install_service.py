@@ -2,7 +2,8 @@
 
 The units are those of `systemd/`. What differs for a configuration (where it lies, where its data
 is) goes into a drop-in beside them, so that a newer zkd can replace the units and an operator's own
-drop-ins stay.
+drop-ins stay. If a package has installed the units, only the drop-ins are written: a copy in /etc
+would hide the package's unit and its upgrades.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ SHIPPED_PROGRAM = "/usr/bin/zkd"
 CONFIGURATIONS = Path("/etc/zkd")
 STATE = Path("/var/lib/zkd")
 _UNITS = Path("/etc/systemd/system")
+_PACKAGE_UNITS = (Path("/lib/systemd/system"), Path("/usr/lib/systemd/system"))
 _OTHERS = {
     "zkd.sysusers": Path("/etc/sysusers.d/zkd.conf"),
     "zkd.tmpfiles": Path("/etc/tmpfiles.d/zkd.conf"),
@@ -47,6 +49,8 @@ class Service:
     backs_up: bool = False
     """Whether the configuration names a destination for backups."""
     backup_folder: Path | None = None
+    is_packaged: bool = False
+    """Whether a package has installed units that run `program`."""
 
     @property
     def name(self) -> str:
@@ -59,7 +63,7 @@ class Service:
 
     def files(self) -> Iterator[tuple[Path, str]]:
         """Where each file goes, and its text."""
-        for source in sorted(shipped().iterdir()):
+        for source in () if self.is_packaged else sorted(shipped().iterdir()):
             target = _OTHERS.get(source.name, _UNITS / source.name)
             yield target, source.read_text().replace(SHIPPED_PROGRAM, str(self.program))
         # With "-" the unit starts while the folder is missing, so the command can report that.
@@ -85,11 +89,11 @@ class Service:
     def next_steps(self) -> list[str]:
         """The commands that bring the service to life, for root's shell."""
         config = shlex.quote(str(self.config))
-        steps = [
-            f"systemd-sysusers {_OTHERS['zkd.sysusers']}",
-            f"systemd-tmpfiles --create {_OTHERS['zkd.tmpfiles']}",
-            f"chgrp zkd {config} && chmod 640 {config}",
-        ]
+        steps = []
+        if not self.is_packaged:
+            steps.append(f"systemd-sysusers {_OTHERS['zkd.sysusers']}")
+            steps.append(f"systemd-tmpfiles --create {_OTHERS['zkd.tmpfiles']}")
+        steps.append(f"chgrp zkd {config} && chmod 640 {config}")
         for folder in map(shlex.quote, map(str, self.data)):
             steps.append(f"install -d -m 700 -o zkd -g zkd {folder} && chown -R zkd: {folder}")
         if self.backup_folder is not None:
@@ -144,7 +148,29 @@ def plan(config: Path, program: Path | None, root: Path) -> Service:
         require_absolute(backup_folder)
         _refuse_hidden(backup_folder, "the backups", "set backup.to below /srv or /mnt")
     backs_up = backup_folder is not None or bool(keys.get("backup.put"))
-    return Service(config, program, tuple(others), backs_up, backup_folder)
+    is_packaged = _is_packaged(program, root)
+    return Service(config, program, tuple(others), backs_up, backup_folder, is_packaged)
+
+
+def _is_packaged(program: Path, root: Path) -> bool:
+    """Whether the units of a package lie below `root`, and run this program."""
+    has_units = any((_below(root, folder) / "zkd.service").is_file() for folder in _PACKAGE_UNITS)
+    link = _below(root, Path(SHIPPED_PROGRAM))
+    if link.is_symlink() and (target := link.readlink()).is_absolute():
+        link = _below(root, target)
+    is_same = str(program) == SHIPPED_PROGRAM or link.resolve() == _below(root, program).resolve()
+    return has_units and is_same
+
+
+def _hiding(service: Service, root: Path) -> list[str]:
+    """The files in /etc that hide those of the package, without the links of masked units."""
+    names = sorted(source.name for source in shipped().iterdir()) if service.is_packaged else []
+    copies = (_below(root, _OTHERS.get(name, _UNITS / name)) for name in names)
+    return [str(path) for path in copies if path.is_file() and not path.is_symlink()]
+
+
+def _below(root: Path, path: Path) -> Path:
+    return root / path.relative_to("/")
 
 
 def _refuse_hidden(path: Path, what: str, mend: str) -> None:
@@ -178,7 +204,8 @@ def _write(path: Path, text: str) -> None:
 def install_service(file: Path, root: Path, program: Path | None, as_json: bool) -> None:
     """Write the systemd units for the server of CONFIG, and show the next commands.
 
-    /etc/zkd/zoo.cfg becomes the service `zkd`, any other NAME.cfg becomes `zkd@NAME`.
+    /etc/zkd/zoo.cfg becomes the service `zkd`, any other NAME.cfg becomes `zkd@NAME`. If the Debian
+    package has installed the units, only their drop-ins are written.
     """
     service = plan(file.absolute(), program, root.absolute())
     written = []
@@ -186,6 +213,12 @@ def install_service(file: Path, root: Path, program: Path | None, as_json: bool)
         target = root.absolute() / path.relative_to("/")
         _write(target, text)
         written.append(str(target))
+    if hiding := _hiding(service, root.absolute()):
+        click.echo(
+            "warning: these files hide those of the package; remove them unless you have edited "
+            f"them:\n    rm {shlex.join(hiding)}",
+            err=True,
+        )
     if as_json:
         result = {"service": service.name, "written": written, "next": service.next_steps()}
         click.echo(json.dumps(result))

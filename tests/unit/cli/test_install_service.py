@@ -102,3 +102,31 @@ def test_the_backup_units_may_write_to_the_destination(
     drop_ins = {path.parent.name: path.read_text() for path in (tmp_path / UNITS).glob("*.d/*")}
     assert set(drop_ins) == {"zkd-backup@zoo.service.d", "zkd-backup-follow@zoo.service.d"}
     assert all('ReadWritePaths="-/srv/my backup"\n' in text for text in drop_ins.values())
+
+
+def test_the_units_of_the_package_get_only_drop_ins(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def run(program: str) -> tuple[list[str], str]:
+        words = ["/etc/zkd/zoo.cfg", "--root", str(tmp_path), "--program", program, "--json"]
+        assert cli.main(["install-service", *words]) == 0
+        printed = capsys.readouterr()
+        written = json.loads(printed.out)["written"]
+        return [str(Path(name).relative_to(tmp_path / "etc")) for name in written], printed.err
+
+    for folder in ("lib/systemd/system", "usr/bin", "etc/zkd"):
+        (tmp_path / folder).mkdir(parents=True)
+    (tmp_path / "lib/systemd/system/zkd.service").touch()
+    (tmp_path / "usr/bin/zkd").symlink_to("../lib/zkd/bin/zkd")
+    keys = "dataDir=/var/lib/zkd\nclientPort=2181\nbackup.to=/srv/backup\n"
+    (tmp_path / "etc/zkd/zoo.cfg").write_text(keys)
+    drop_ins = [
+        f"systemd/system/{unit}@zoo.service.d/configuration.conf"
+        for unit in ("zkd-backup", "zkd-backup-follow")
+    ]
+    assert run("/usr/lib/zkd/bin/zkd") == (drop_ins, "")
+    assert 'ReadWritePaths="-/srv/backup"' in (tmp_path / "etc" / drop_ins[0]).read_text()
+    assert "systemd/system/zkd.service" in run("/opt/zkd/bin/zkd")[0]  # it needs its own units
+    written, warning = run("/usr/bin/zkd")
+    assert written == drop_ins
+    assert f" {tmp_path / UNITS}/zkd.service " in warning
