@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -28,6 +29,8 @@ from zkd.archive.segment import Segment
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import Timeline, put_segment, timelines
 from zkd.backup.retention import covered
+from zkd.backup.status import BACKUP, VERIFY, configured_name
+from zkd.backup.status import read as read_status
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.log import LogWriter
 from zkd.storage.reader import TreeReader
@@ -316,6 +319,59 @@ def test_put_alone_is_enough(backups: Backups) -> None:
     assert "backup.get is not set" in backups.run("verify")[1]
     backups.options = ["--to", str(backups.to)]
     assert backups.json("verify")["good"]
+
+
+def test_an_edited_command_is_reported_and_continued_under_a_name(
+    run_zkd: RunZkd, zookeeper: Server, tmp_path: Path
+) -> None:
+    keys = [f"--set=backup.keep.{key}=0" for key in ("transactions", "daily", "weekly")]
+    backups = Backups(run_zkd, zookeeper, tmp_path / "backup")
+
+    def run(password: int, *words: str) -> str:
+        backups.use_commands("delete", put=f"P={password}; cat > {backups.to}/{{name}}")
+        status, printed = backups.run(*keys, *words)
+        assert status == 0, printed
+        return printed
+
+    assert "warning" not in run(1)
+    name = re.findall(r"set (backup\.name=\w+)", run(2))
+    assert (len(name), len(backups.timeline().trees)) == (1, 2)
+    assert "warning" not in run(2, "--set", *name)
+    assert len(backups.timeline().trees) == 1
+    assert "a snapshot" not in run(2, "--set", *name)
+    assert "a snapshot" in run(3, "--set", *name)  # without a list it may be another place
+    assert len(backups.timeline().trees) == 1
+
+
+def test_only_the_configured_destination_has_a_status(run_zkd: RunZkd, tmp_path: Path) -> None:
+    def by_hand(to: Path, *words: str) -> int:
+        return run_zkd("backup", *words, "--data", str(server.data_dir), "--to", str(to))[0]
+
+    def errors() -> list[bool | None]:
+        found = [read_status(server.data_dir, name) for name in (BACKUP, VERIFY)]
+        return [None if one is None else bool(one.error) for one in found]
+
+    own, other = tmp_path / "mount" / "own", tmp_path / "other"
+    with testing.server({"backup.to": str(own)}) as server:
+        until(lambda: configured_name(server.data_dir))
+        assert (by_hand(other), by_hand(other, "verify"), errors()) == (0, 0, [None, None])
+        assert (by_hand(own), by_hand(other), errors()) == (2, 0, [True, None])
+        own.mkdir(parents=True)
+        assert (by_hand(own), by_hand(tmp_path / "ty" / "po"), errors()) == (0, 2, [False, None])
+        edited = tmp_path / "zoo.cfg"  # the server has not been restarted since
+        keys = f"dataDir={server.data_dir}\nclientPort={server.port}\n"
+        edited.write_text(f"{keys}backup.to={tmp_path}/missing\n")
+        assert (run_zkd("backup", str(edited))[0], by_hand(own), errors()) == (2, 0, [True, None])
+
+
+def test_a_read_only_destination_names_the_command_that_opens_it_to_the_units(
+    backups: Backups,
+) -> None:
+    backups.to.mkdir()
+    with mounted(backups.to, 4):
+        subprocess.run(["mount", "-o", "remount,ro", backups.to], check=True)
+        status, printed = backups.run()
+    assert (status, "Read-only" in printed, "zkd install-service" in printed) == (2, True, True)
 
 
 def _is_running(pid: int) -> bool:

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import os
+import re
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from zkd.archive.store import FolderStore
 from zkd.backup.command_store import Commands, CommandStore
 from zkd.backup.shell_command import NAME, ShellCommand
-from zkd.backup.state import State
+from zkd.backup.state import State, name_for
 from zkd.config import Config
 from zkd.errors import OperatorError
+
+_STATE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +58,13 @@ def is_configured(config: Config) -> bool:
     return config.backup_to is not None or bool(config.backup_put or config.backup_get)
 
 
+def state_of(config: Config) -> State:
+    """What the server remembers of the destination of the keys backup.*, which are not checked."""
+    if config.backup_to is not None:
+        return State(config.data_dir, name_for(os.path.normpath(config.backup_to)))
+    return State(config.data_dir, config.backup_name or name_for(config.backup_put))
+
+
 def destination_of(config: Config) -> Destination:
     """The destination of the keys backup.*. OperatorError if there is none, or a key is wrong."""
     where = str(config.source or "")
@@ -69,14 +80,18 @@ def destination_of(config: Config) -> Destination:
         _command("backup.list", config.backup_list, config.backup_timeout),
         _command("backup.delete", config.backup_delete, config.backup_timeout),
     )
+    state = state_of(config)
     if config.backup_to is None:
-        state = State(config.data_dir, config.backup_put)
+        if not _STATE_NAME.fullmatch(state.name):
+            mend = "use up to 64 letters, digits, - and _, beginning with a letter or a digit"
+            raise OperatorError("backup.name is not a valid name", where, mend)
         return Destination(CommandStore("the destination of backup.put", commands, state), state)
     if given := commands.put or commands.get or commands.list or commands.delete:
         raise OperatorError(f"backup.to and {given.key} are both set", where, "remove one of them")
+    if config.backup_name:
+        raise OperatorError("backup.to and backup.name are both set", where, "remove backup.name")
     require_absolute(config.backup_to)
-    folder = Path(os.path.normpath(config.backup_to))
-    return Destination(FolderStore(folder), State(config.data_dir, str(folder)))
+    return Destination(FolderStore(Path(os.path.normpath(config.backup_to))), state)
 
 
 def require_absolute(folder: Path) -> None:

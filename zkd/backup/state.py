@@ -2,7 +2,8 @@
 
 `lock` is held by the running backup. `sent` has a line `NAME SIZE` for each file that a command has
 stored, and `NAME -` for each that it has removed. `outbox` has the files that are being sent.
-`timelines` has the name of each timeline there that belongs to this server.
+`timelines` has the name of each timeline there that belongs to this server. `command` has the
+`name_for` the command backup.put of the last good round.
 """
 
 from __future__ import annotations
@@ -27,13 +28,18 @@ class Locked(OperatorError):
     """Another process backs this server up to the same destination."""
 
 
+def name_for(text: str) -> str:
+    """The name of a destination without backup.name, from its path or its command backup.put."""
+    return hashlib.sha256(os.fsencode(text)).hexdigest()[:12]
+
+
 class State:
     """The folder of one destination. Only the holder of `locked` may change it."""
 
-    def __init__(self, data_dir: Path, destination: str) -> None:
-        """`destination`: any text that differs between destinations."""
-        digest = hashlib.sha256(os.fsencode(destination)).hexdigest()
-        self.folder = data_dir / FOLDER / digest[:12]
+    def __init__(self, data_dir: Path, name: str) -> None:
+        """`name`: backup.name, or the result of `name_for`."""
+        self.name = name
+        self.folder = data_dir / FOLDER / name
         self.scratch = self.folder / "scratch"
         """For temporary files; it is emptied when the lock is taken."""
         self._outbox = self.folder / "outbox"
@@ -79,6 +85,32 @@ class State:
         for path in (self._timelines, self._sent, *self.unsent()):
             path.unlink(missing_ok=True)
 
+    def others(self) -> list[State]:
+        """The states of the server's other destinations."""
+        folders = (path for path in self.folder.parent.iterdir() if path.is_dir())
+        names = sorted({path.name for path in folders} - {self.name})
+        return [State(self.folder.parents[1], name) for name in names]
+
+    def absorb(self, other: State) -> None:
+        """Take over and remove another state of the same destination. The caller holds both locks.
+        If this is interrupted, it can be repeated."""
+        for timeline in other.timelines():
+            self.record_timeline(timeline)
+        self._write_sent(self.sent() | other.sent())
+        for path in other.unsent():
+            path.replace(self._outbox / path.name)
+        shutil.rmtree(other.folder)
+
+    def command(self) -> str | None:
+        """The `name_for` the command backup.put of the last good round; None if it is unknown."""
+        with contextlib.suppress(FileNotFoundError):
+            return (self.folder / "command").read_text(errors="replace")
+        return None
+
+    def record_command(self, name: str) -> None:
+        """Record the `name_for` the command backup.put after a good round."""
+        self._write(self.folder / "command", [name.encode()])
+
     def sent(self) -> dict[str, int]:
         """The size in bytes of each file that was sent and not removed, by its name."""
         sizes: dict[str, int] = {}
@@ -102,8 +134,10 @@ class State:
     def compact(self) -> None:
         """Rewrite `sent` with one line for each file that still exists."""
         if self._sent.exists():
-            lines = (f"{name} {size}\n".encode() for name, size in self.sent().items())
-            self._write(self._sent, lines)
+            self._write_sent(self.sent())
+
+    def _write_sent(self, sizes: dict[str, int]) -> None:
+        self._write(self._sent, (f"{name} {size}\n".encode() for name, size in sizes.items()))
 
     def spool(self, name: str, chunks: Iterable[bytes]) -> Path:
         """Write a whole file into the outbox, durably; its path."""

@@ -1,6 +1,7 @@
 """The results of the last backup and the last verification: two JSON files in dataDir/backup.
 
-`zkd backup` writes them, and the admin process makes metrics of them.
+`zkd backup` writes them, and the admin process makes metrics of them. A third file names the
+destination of the server's configuration. While it exists, other destinations have no status.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from zkd import ownership
 FOLDER: Final = "backup"
 BACKUP: Final = "last-backup.json"
 VERIFY: Final = "last-verify.json"
+CONFIGURED: Final = "configured.txt"
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,23 +52,40 @@ def read(data_dir: Path, name: str) -> Status | None:
 def record_success(data_dir: Path, name: str, good_s: float, seconds: float) -> None:
     """Record a good attempt that took so many seconds."""
     before = read(data_dir, name) or Status(good_s)
-    _write(data_dir / FOLDER / name, Status(before.first_s, good_s, seconds))
+    _write(data_dir / FOLDER / name, json.dumps(asdict(Status(before.first_s, good_s, seconds))))
 
 
 def record_failure(data_dir: Path, name: str, error: str) -> None:
     """Record a failed attempt; the time of the last good one stays."""
     before = read(data_dir, name) or Status(time.time())
-    _write(data_dir / FOLDER / name, replace(before, error=error))
+    _write(data_dir / FOLDER / name, json.dumps(asdict(replace(before, error=error))))
 
 
-def _write(path: Path, status: Status) -> None:
+def configured_name(data_dir: Path) -> str | None:
+    """The `State.name` of the server's own destination; None if none is recorded."""
+    try:
+        return (data_dir / FOLDER / CONFIGURED).read_text(errors="replace").strip() or None
+    except OSError:
+        return None
+
+
+def record_configured(data_dir: Path, name: str | None) -> None:
+    """Record the `State.name` of the server's own destination, or that the server has none."""
+    if name is None:
+        with contextlib.suppress(OSError):
+            (data_dir / FOLDER / CONFIGURED).unlink()
+    elif name != configured_name(data_dir):
+        _write(data_dir / FOLDER / CONFIGURED, name)
+
+
+def _write(path: Path, line: str) -> None:
     """Replace the file. If that fails the old status stays, and its age raises the alert."""
     fresh = path.with_name(f"{path.name}.{os.getpid()}")
     with contextlib.suppress(OSError):
         try:
             if path.parent.parent.is_dir():
                 ownership.make_folder(path.parent)
-            fresh.write_text(json.dumps(asdict(status)) + "\n")
+            fresh.write_text(line + "\n")
             ownership.adopt(fresh)
             fresh.replace(path)
         finally:

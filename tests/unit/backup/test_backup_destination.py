@@ -25,6 +25,8 @@ def config(folder: Path, **keys: str) -> Config:
         ({}, "no destination for backups is configured"),
         ({"to": "s3://bucket"}, "not an absolute path"),
         ({"to": "/srv", "put": "cat > {name}"}, "backup.to and backup.put are both set"),
+        ({"to": "/srv", "name": "vault"}, "backup.to and backup.name are both set"),
+        ({"put": "cat > {name}", "name": "../vault"}, "backup.name is not a valid name"),
         ({"put": "cat > file"}, "has no {name}"),
         ({"put": "cat > {name}"}, "backup.get is not set"),
     ],

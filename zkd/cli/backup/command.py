@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import signal
@@ -19,6 +20,7 @@ from zkd import ownership
 from zkd.archive.store import FolderStore
 from zkd.backup import status
 from zkd.backup.command_store import CommandStore
+from zkd.backup.edited_commands import EditedCommands
 from zkd.backup.sending import Round, Sender
 from zkd.backup.state import Locked
 from zkd.cli import explain
@@ -102,6 +104,8 @@ class _Job:
     ) -> None:
         self._target, self._sender = target, sender
         self._snapshot, self._start_over, self._take_over = snapshot, start_over, take_over
+        self._edited = EditedCommands(target.config, target.destination)
+        self._has_warned = False
 
     @contextmanager
     def locked(self) -> Iterator[None]:
@@ -110,20 +114,28 @@ class _Job:
         try:
             try:
                 with target.destination.state.locked(target.destination.store.where):
+                    self._edited.adopt_unnamed()
+                    if not self._has_warned:
+                        for warning in self._edited.warnings():
+                            click.echo(warning, err=True)
+                        self._has_warned = True
                     yield
             except (OSError, apsw.Error) as error:
                 raise _explained(error, target.config.data_dir) from error
         except OperatorError as error:
+            shown = _with_remedy_for_units(error, target.config.source)
             if target.is_monitored and not isinstance(error, Locked):
-                status.record_failure(target.config.data_dir, status.BACKUP, str(error))
-            raise
+                status.record_failure(target.config.data_dir, status.BACKUP, str(shown))
+            raise shown from error.__cause__
 
     def round(self, *, last: bool) -> Round:
         """Do one round, within `locked`."""
         if self._start_over:
             self._target.destination.state.forget()
             self._start_over = False
-        done = self._sender.send(last=last, tree=self._snapshot, take_over=self._take_over)
+        tree = self._snapshot or self._edited.needs_snapshot()
+        done = self._sender.send(last=last, tree=tree, take_over=self._take_over)
+        self._edited.record_good_round()
         self._snapshot = self._take_over = False
         if self._target.is_monitored and done.complete_ms is not None:
             data_dir = self._target.config.data_dir
@@ -137,6 +149,18 @@ def _explained(error: OSError | apsw.Error, data_dir: Path) -> OperatorError:
     what = getattr(error, "strerror", None) or error
     return OperatorError(
         f"the backup has failed: {what}", where, mend if isinstance(error, PermissionError) else ""
+    )
+
+
+def _with_remedy_for_units(error: OperatorError, file: Path | None) -> OperatorError:
+    """The units of systemd see a directory as read-only unless a drop-in names it."""
+    if getattr(error.__cause__, "errno", None) != errno.EROFS:
+        return error
+    return OperatorError(
+        error.what,
+        error.where,
+        f"under systemd, run `zkd install-service {file or 'CONFIG'}` and `systemctl daemon-reload`"
+        " as root, which lets the units write there; otherwise mount the volume for writing",
     )
 
 

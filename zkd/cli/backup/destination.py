@@ -14,8 +14,9 @@ from zkd import config as configuration
 from zkd import rights
 from zkd.archive.store import Store
 from zkd.archive.timeline import Timeline, timelines
+from zkd.backup import status
 from zkd.backup.command_store import CommandStore
-from zkd.backup.destination import Destination, destination_of, is_configured
+from zkd.backup.destination import Destination, destination_of, is_configured, state_of
 from zkd.cli.console import committed_of
 from zkd.cli.files import Command, folders_of
 from zkd.config import Config
@@ -40,7 +41,7 @@ def configured_store(config: Config) -> Store:
 @dataclass(frozen=True, slots=True)
 class Target:
     """A server and a destination. `is_monitored`: the server's metrics are about this destination,
-    because the configuration names no other one."""
+    because the server's configuration names no other one."""
 
     config: Config
     destination: Destination
@@ -104,6 +105,8 @@ def _target(
         raise click.UsageError("give --to or commands, not both")
     overrides = {} if data is None else folders_of(data)
     configured = configuration.load(file, overrides)
+    if to is not None or commands["backup.put"] not in (None, "", configured.backup_put):
+        overrides["backup.name"] = ""
     for pair in settings:
         key, equals, value = pair.partition("=")
         if not equals or not key.strip():
@@ -115,5 +118,12 @@ def _target(
         overrides["backup.to"] = ""
     overrides |= {key: text for key, text in commands.items() if text}
     config = configuration.load(file, overrides)
-    is_same = (config.backup_to, config.backup_put) == (configured.backup_to, configured.backup_put)
-    return Target(config, destination_of(config), is_same or not is_configured(configured))
+    destination = destination_of(config)
+    if is_configured(configured):
+        own: str | None = state_of(configured).name
+        status.record_configured(configured.data_dir, own)
+    else:
+        own = status.configured_name(config.data_dir)
+    reads_elsewhere = configured.backup_get and config.backup_get not in ("", configured.backup_get)
+    is_monitored = own in (None, destination.state.name) and not reads_elsewhere
+    return Target(config, destination, is_monitored)

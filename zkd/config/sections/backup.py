@@ -50,6 +50,14 @@ class BackupSettings:
         "Shell command that removes the file {name}.",
         default_text="none: no file is ever removed",
     )
+    backup_name: str = own(
+        "backup.name",
+        TEXT,
+        "",
+        "Name of the destination of backup.put, under which the server remembers what it has sent; "
+        "with it the command can be edited.",
+        default_text="none: an edited backup.put is a new destination",
+    )
     backup_timeout: int = own(
         "backup.timeout",
         duration("s"),

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.backup import status as backup_status
+from zkd.backup.destination import state_of
 from zkd.escape import printable
 from zkd.metrics.loop_stalls import Stalls
 from zkd.metrics.registry import Dump, Metrics, families, merge
@@ -52,6 +53,9 @@ class AdminMetrics:
         self._metrics.gauge_set("zkd_observer_lag_txns", observer_lags)
         self._metrics.gauge_set("zkd_certificate_expiry_seconds", certificate_seconds_left)
         configured = config.backup_to is not None or bool(config.backup_put)
+        backup_status.record_configured(
+            config.data_dir, state_of(config).name if configured else None
+        )
         for metric, read in backup_status.gauges(config.data_dir, configured=configured).items():
             self._metrics.gauge(metric, read)
         self.stalls = Stalls(self._metrics, config, log)
