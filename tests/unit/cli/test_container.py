@@ -207,3 +207,10 @@ def test_the_manifest_has_a_valid_configuration_that_fits_its_memory(start, tmp_
     assert (config.warnings, config.admin_server_address) == ((), "127.0.0.1")
     limit = int(container["resources"]["limits"]["memory"].removesuffix("Gi")) * 2**30
     assert limit >= 4 * config.cache_bytes
+
+
+def test_with_bitnamis_variables_a_member_waits_for_its_own_name(start) -> None:
+    assert start(ZOO_SERVERS=THREE, ZOO_MY_ID="1").election_port_bind_retry == 3
+    assert start(ZOO_SERVERS=THREE, ZOO_SERVER_ID="1").election_port_bind_retry == 0
+    flag = "-Dzookeeper.electionPortBindRetry=7"
+    assert start(ZOO_SERVERS=THREE, ZOO_SERVER_ID="1", JVMFLAGS=flag).election_port_bind_retry == 7

@@ -25,6 +25,10 @@ DEFAULTS = {
 }
 """The values of the official image, where zkd has another default or none."""
 
+BITNAMI_DEFAULTS = {"electionPortBindRetry": "0"}
+"""What Bitnami's image always sets: a member waits until its own name resolves. `ZOO_SERVER_ID`,
+which only that image has, selects these values."""
+
 KEYS = {
     # Bitnami's names are first, so the official name of the same key wins.
     "ZOO_PORT_NUMBER": "clientPort",
@@ -135,7 +139,8 @@ def settings(environ: Mapping[str, str], my_id: str = "1") -> list[GivenKey]:
     Of two values for a key, ZOO_CFG_EXTRA wins over a variable, and that over a Java flag. Raises
     OperatorError for a variable that cannot be split; values are checked when the file is read.
     """
-    defaults = (GivenKey(key, text, DEFAULT) for key, text in DEFAULTS.items())
+    usual = DEFAULTS | (BITNAMI_DEFAULTS if value_of(environ, "ZOO_SERVER_ID") else {})
+    defaults = (GivenKey(key, text, DEFAULT) for key, text in usual.items())
     extra = _pairs(environ, "ZOO_CFG_EXTRA", "KEY=VALUE")
     found = merged([*defaults, *flags(environ), *_single(environ), *_servers(environ), *extra])
     lines = [one.text for name, one in found.items() if re.fullmatch(r"server\.[0-9]+", name)]
