@@ -6,7 +6,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from zkd.config.servers import OBSERVER, ServerLine
+from zkd.config import wildcards
+from zkd.config.servers import OBSERVER, Membership, PeerAddress, ServerLine
 from zkd.tree.settings import TreeSettings
 
 if TYPE_CHECKING:
@@ -38,6 +39,27 @@ def own_line(config: Config) -> ServerLine:
     line = _find_own_line(config)
     assert line is not None, "a member has a line"
     return line
+
+
+def own_addresses(config: Config) -> tuple[PeerAddress, ...]:
+    """Where this server listens for other servers."""
+    return wildcards.bound(own_line(config), config.listed).addresses
+
+
+def reachable(config: Config) -> Membership:
+    """The configuration in force, with the hosts by which this server connects to the others."""
+    return wildcards.with_names(config.membership, config.listed)
+
+
+def serves_observers(config: Config) -> bool:
+    """Whether this server is an observer master while it follows."""
+    return config.observer_master_port > 0 and not is_observer(config)
+
+
+def fixed_at_start(config: Config) -> tuple[object, ...]:
+    """What this server's processes derive from its line when they start. A reconfiguration
+    restarts them only if this changes."""
+    return set(own_addresses(config)), _waits_for_its_disk(config), serves_observers(config)
 
 
 def is_observer(config: Config) -> bool:

@@ -95,6 +95,12 @@ def _build(settings: Settings, source: Path | None) -> Config | None:
     kept = _remembered(settings) if listed.servers else None
     membership = remembered.in_force(listed, kept)
     agreed = kept is not None and membership is kept.active and membership.version > 0
+    if agreed and not remembered.is_like(listed, membership):
+        what = (
+            f"the ensemble has committed other server lines (version {membership.version:x}); "
+            "they are used in place of those in the files"
+        )
+        settings.add(Level.NOTE, "server", what, "change the members with zkd ensemble")
     # What a member lacks is nothing to tell where its lines could not be read.
     whole = all(finding.level is not Level.ERROR for finding in settings.findings[before:])
     my_id = _my_id(settings) if membership.servers else None

@@ -1,8 +1,9 @@
 """What a member of an ensemble remembers of its ensemble: `members.json` in dataDir.
 
 active   the configuration that this server uses
-files    what zoo.cfg and its dynamic file said when `active` was written: if they say something
-         else at the next start, an operator has edited them
+files    what zoo.cfg and its dynamic file said when `active` was written
+given    what they said when an operator, or a template, wrote them last. zkd rewrites the files
+         after a reconfiguration, so only a list that is neither `files` nor `given` is an edit
 seen     a newer configuration that was proposed and is not known to be committed, or none
 lists    the lists of members by which majorities were counted last, each with the epoch that
          began with it (zkd/zab/lists.py)
@@ -14,7 +15,8 @@ import json
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from zkd.config.servers import Membership, parse_membership
+from zkd.config.servers import WILDCARDS, Membership, parse_membership
+from zkd.config.wildcards import with_names
 from zkd.errors import OperatorError
 from zkd.storage.files import MEMBERS_NAME, replace_durably
 
@@ -27,6 +29,8 @@ class Remembered:
     files: Membership
     seen: Membership | None = None
     lists: tuple[tuple[int, Membership], ...] = ()
+    given: Membership | None = None
+    """None in the files of release 0.2."""
 
 
 def in_force(files: Membership, kept: Remembered | None) -> Membership:
@@ -35,9 +39,43 @@ def in_force(files: Membership, kept: Remembered | None) -> Membership:
     replaces."""
     if kept is None or files.version > kept.active.version:
         return files
-    if not alike(files, kept.files):
-        return replace(files, version=kept.active.version)
-    return kept.active
+    if alike(files, kept.files) or _is_outdated(files, kept) or _is_active(files, kept):
+        return kept.active
+    return replace(files, version=kept.active.version)
+
+
+def last_given(files: Membership, kept: Remembered | None) -> Membership:
+    """The list that an operator has written last: `files`, unless zkd has written them."""
+    if kept is None or kept.given is None:
+        return files
+    if files == kept.files or _is_outdated(files, kept):
+        return kept.given
+    unrecorded = files.version == kept.active.version != kept.files.version
+    return kept.given if unrecorded and _is_active(files, kept) else files
+
+
+def _is_outdated(files: Membership, kept: Remembered) -> bool:
+    """Whether files from before a reconfiguration have been put back: the operator's last ones, or
+    an earlier dynamic file. Release 0.2 did not record the operator's list, so there any list
+    counts that has replaced a dynamic file. A list without any present member is never outdated."""
+    if files == kept.given:
+        return True
+    earlier = files.version < kept.files.version and (files.version > 0 or kept.given is None)
+    present = {(line.id, line.addresses) for line in kept.files.servers.values()}
+    return earlier and any(
+        (line.id, line.addresses) in present and line.addresses[0].host not in WILDCARDS
+        for line in files.servers.values()
+    )
+
+
+def _is_active(files: Membership, kept: Remembered) -> bool:
+    """Whether the files have the lines that the ensemble has committed, apart from wildcards."""
+    return kept.active.version > 0 and is_like(files, kept.active)
+
+
+def is_like(one: Membership, other: Membership) -> bool:
+    """Whether two configurations are `alike`, where a wildcard matches any host."""
+    return alike(with_names(one, other), with_names(other, one))
 
 
 def alike(one: Membership, other: Membership) -> bool:
@@ -59,12 +97,13 @@ def read(data_dir: Path) -> Remembered | None:
         ) from error
     try:
         kept = json.loads(text)
-        seen = kept["seen"]
+        seen, given = kept["seen"], kept.get("given")
         return Remembered(
             parse_membership(kept["active"]),
             parse_membership(kept["files"]),
             None if seen is None else parse_membership(seen),
             tuple((int(epoch), parse_membership(text)) for epoch, text in kept["lists"]),
+            None if given is None else parse_membership(given),
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise OperatorError(
@@ -85,6 +124,7 @@ def write(data_dir: Path, remembered: Remembered) -> None:
         "files": remembered.files.text(),
         "seen": None if remembered.seen is None else remembered.seen.text(),
         "lists": [(epoch, membership.text()) for epoch, membership in remembered.lists],
+        "given": None if remembered.given is None else remembered.given.text(),
     }
     try:
         replace_durably(path, json.dumps(kept, indent=1))

@@ -23,12 +23,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from zkd.config.servers import PARTICIPANT, Membership, ServerLine, parse_membership
+from zkd.config.servers import PARTICIPANT, WILDCARDS, Membership, ServerLine, parse_membership
 from zkd.zab.quorum import Verifier, counts_alike, verifier_of
 
 _MARK: Final = "#served"
 _PROPOSED: Final = "#proposed"
-_ANYWHERE: Final = frozenset({"0.0.0.0", "::", "0:0:0:0:0:0:0:0"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +94,7 @@ def moved(sid: int, membership: Membership, lists: Iterable[Served]) -> bool:
 def _places(line: ServerLine | None) -> frozenset[tuple[str, int]]:
     """Hosts and quorum ports; none if the line does not say which host, as a server's own may."""
     places = [(a.host, a.quorum_port) for a in line.addresses] if line is not None else []
-    return frozenset() if any(host in _ANYWHERE for host, _ in places) else frozenset(places)
+    return frozenset() if any(host in WILDCARDS for host, _ in places) else frozenset(places)
 
 
 # ---- as text

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, ServerLine, parse_membership
+from zkd.config.wildcards import named
 from zkd.jute import records as rec
 from zkd.jute import txn
 from zkd.jute.codec import Malformed
@@ -63,11 +64,11 @@ def is_participant(sid: int, membership: Membership) -> bool:
 
 def stays_leader(sid: int, before: Membership, after: Membership) -> bool:
     """Whether a leader can lead under the next configuration: as a participant whose quorum port
-    has the same address."""
+    has the same address, or was on a wildcard address and gets a host."""
     line, old = after.servers.get(sid), before.servers.get(sid)
     if line is None or line.role != PARTICIPANT:
         return False
-    return old is None or _quorum_ports(line) == _quorum_ports(old)
+    return old is None or _quorum_ports(line) == _quorum_ports(named(old, after))
 
 
 def _quorum_ports(line: ServerLine) -> set[tuple[str, int]]:

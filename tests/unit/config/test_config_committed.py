@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import random
 from pathlib import Path
 
@@ -10,11 +11,13 @@ import pytest
 
 from zkd import logs
 from zkd.config import Config, ConfigError, Level, load
+from zkd.config.derived import fixed_at_start, own_addresses, reachable
 from zkd.config.reconfiguration import next_configuration
 from zkd.config.servers import Membership, parse_membership
 from zkd.server.peer.member.configurations import Configurations
 from zkd.zab.lists import Served, lists_in, text_with
 from zkd.zab.quorum import verifier_of
+from zkd.zab.reconfiguration import stays_leader
 
 KEYS = "initLimit=5\nsyncLimit=2\nreconfigEnabled=true\n"
 THREE = "".join(f"server.{n}=zk{n}:2888:3888;2181\n" for n in (1, 2, 3))
@@ -117,3 +120,140 @@ def test_whatever_reconfig_accepts_of_damaged_lines_is_read_back(tmp_path: Path,
             lines = text.rpartition("\n")[0]
             keys = "" if after.servers[1].serves_clients else "clientPort=2181\n"
             assert load(template(tmp_path, keys + lines)).membership.servers == after.servers
+
+
+# ---- files that are written again
+
+REPLACED = THREE.replace("3=zk3", "4=zk4")
+
+
+def start(path: Path) -> list[int]:
+    """The members with which the server begins."""
+    config = load(path)
+    assert Configurations(config, logs.get("peer")).committed == config.membership
+    return sorted(config.membership.servers)
+
+
+def test_the_same_template_does_not_take_back_a_reconfiguration(tmp_path: Path) -> None:
+    commit(load(template(tmp_path)), REPLACED)
+    assert start(tmp_path / "zoo.cfg") == [1, 2, 4]
+    for later in (1, 2):
+        assert start(template(tmp_path)) == [1, 2, 4]
+        assert any(
+            "committed other server" in one.what for one in load(template(tmp_path)).warnings
+        )
+        commit(load(template(tmp_path)), REPLACED, VERSION + later)
+
+
+def test_a_template_with_another_list_is_an_edit(tmp_path: Path) -> None:
+    commit(load(template(tmp_path)), REPLACED)
+    five = THREE.replace("3=zk3", "5=zk5")
+    assert start(template(tmp_path, five)) == [1, 2, 5]
+    commit(load(template(tmp_path, five)), five)
+    assert start(template(tmp_path)) == [1, 2, 3]
+
+
+def test_a_template_that_has_caught_up_is_no_edit_after_the_next_change(tmp_path: Path) -> None:
+    commit(load(template(tmp_path)), REPLACED)
+    assert start(template(tmp_path, REPLACED)) == [1, 2, 4]
+    commit(load(tmp_path / "zoo.cfg"), THREE.replace("3=zk3", "5=zk5"), VERSION + 1)
+    assert start(template(tmp_path, REPLACED)) == [1, 2, 5]
+
+
+def test_the_dynamic_file_can_be_edited_back_to_the_first_list(tmp_path: Path) -> None:
+    path = template(tmp_path)
+    commit(load(path), REPLACED)
+    path.with_name(f"zoo.cfg.dynamic.{VERSION:x}").write_text(THREE)
+    assert start(path) == [1, 2, 3]
+
+
+def test_an_earlier_dynamic_file_does_not_take_back_a_reconfiguration(tmp_path: Path) -> None:
+    path = template(tmp_path)
+    commit(load(path), THREE, VERSION - 1)
+    earlier = path.read_text()
+    commit(load(path), REPLACED)
+    path.write_text(earlier)
+    assert start(path) == [1, 2, 4]
+
+
+@pytest.mark.parametrize("templated", [True, False])
+def test_the_template_is_recognised_after_an_upgrade(tmp_path: Path, templated: bool) -> None:
+    """Release 0.2 has not recorded it. From the second start on another list is an edit."""
+    path = template(tmp_path)
+    commit(load(path), REPLACED)
+    forget_given(tmp_path)
+    for _ in range(2):
+        assert start(template(tmp_path) if templated else path) == [1, 2, 4]
+    assert start(template(tmp_path, THREE.replace("3=zk3", "5=zk5"))) == [1, 2, 5]
+
+
+def test_a_copy_of_release_0_2_with_other_servers_does_not_use_the_original_ones(
+    tmp_path: Path,
+) -> None:
+    commit(load(template(tmp_path, OWN)), THREE)
+    forget_given(tmp_path)
+    config = load(template(tmp_path, OWN.replace("zk", "test")))
+    assert config.membership.servers[2].addresses[0].host == "test2"
+
+
+def forget_given(folder: Path) -> None:
+    """Leave members.json as release 0.2 has written it."""
+    kept = json.loads((folder / "members.json").read_text())
+    del kept["given"]
+    (folder / "members.json").write_text(json.dumps(kept))
+
+
+# ---- wildcards
+
+OWN = THREE.replace("zk1", "0.0.0.0")
+LEADERS = THREE.replace("zk3", "0.0.0.0")
+
+
+@pytest.mark.parametrize("templated", [True, False])
+def test_a_member_listens_on_its_wildcard_and_never_dials_the_leaders(
+    tmp_path: Path, templated: bool
+) -> None:
+    path = template(tmp_path, OWN)
+    fixed = fixed_at_start(load(path))
+    committed = commit(load(path), LEADERS)
+    for later in (1, 2):
+        config = load(template(tmp_path, OWN) if templated else path)
+        assert config.membership == committed
+        assert fixed_at_start(config) == fixed
+        assert [one.host for one in own_addresses(config)] == ["0.0.0.0"]
+        for servers in (
+            reachable(config).servers,
+            Configurations(config, logs.get("peer")).servers(),
+        ):
+            assert [servers[sid].addresses[0].host for sid in (2, 3)] == ["zk2", "zk3"]
+        committed = commit(config, LEADERS, VERSION + later)
+
+
+def test_a_template_with_its_own_wildcard_shows_the_committed_lines(tmp_path: Path) -> None:
+    committed = commit(load(template(tmp_path, OWN)), REPLACED)
+    assert load(template(tmp_path, REPLACED.replace("zk1", "0.0.0.0"))).membership == committed
+
+
+def test_a_leader_stays_when_its_wildcard_becomes_a_name() -> None:
+    assert stays_leader(1, parse_membership(OWN), parse_membership(THREE))
+    assert not stays_leader(1, parse_membership(OWN), parse_membership(THREE.replace("2888", "9")))
+
+
+@pytest.mark.parametrize(
+    ("keys", "line", "restarts"),
+    [
+        ("", "0.0.0.0:2888:3888", False),
+        ("", "zk1:2888:3888:observer", False),
+        ("", "zk1:2888:3889:observer", True),
+        ("", "[fd00::1]:2888:3888:observer", True),
+        ("syncEnabled=false\n", "0.0.0.0:2888:3888", True),
+        ("observerMasterPort=2191\n", "0.0.0.0:2888:3888", True),
+    ],
+)
+def test_a_new_line_restarts_an_observer_only_if_it_must(
+    tmp_path: Path, keys: str, line: str, restarts: bool
+) -> None:
+    path = template(tmp_path, keys + OWN.replace("3888", "3888:observer", 1))
+    before = fixed_at_start(load(path))
+    commit(load(path), THREE.replace("zk1:2888:3888", line))
+    assert (fixed_at_start(load(path)) != before) == restarts

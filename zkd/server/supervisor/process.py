@@ -28,7 +28,7 @@ from zkd import config as configuration
 from zkd import descriptors, failpoints, installation, logs, rights
 from zkd.cgroup import ControlGroup
 from zkd.config import memory
-from zkd.config.derived import own_line
+from zkd.config.derived import fixed_at_start, own_line
 from zkd.errors import OperatorError
 from zkd.logs import timeline_file
 from zkd.logs.timeline_feed import Feed
@@ -292,8 +292,8 @@ class Supervisor:
             self.log.warning("reload.needs_restart", keys=fixed)
 
     def _take_members(self) -> None:
-        """Use the ensemble's new configuration here and in every child. Where it has another role
-        or other ports for this server, its processes begin anew with them."""
+        """Use the ensemble's new configuration here and in every child. The processes restart only
+        if they cannot follow it while they run, for example to listen on other ports."""
         self._members_changed = False
         old = self.config
         try:
@@ -303,11 +303,11 @@ class Supervisor:
             return
         if new.membership == old.membership:
             return
-        before, after = own_line(old), own_line(new)
+        before = fixed_at_start(old)
         old.take({"listed": new.listed, "membership": new.membership})
         self._tell_all(members=new.membership.text())
-        if (before.addresses, before.role) != (after.addresses, after.role):
-            self._restart_wanted = f"the ensemble has changed this server's line to {after}"
+        if fixed_at_start(old) != before:
+            self._restart_wanted = f"the ensemble has changed this server's line to {own_line(old)}"
         if client_ports.places(old) != client_ports.places(new):
             self._listen_elsewhere(new)
 

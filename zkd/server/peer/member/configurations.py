@@ -6,10 +6,12 @@ also in the dynamic file beside zoo.cfg, if this server may write there.
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING
 
-from zkd.config import dynamic_files, remembered
+from zkd.config import dynamic_files, remembered, wildcards
 from zkd.config.remembered import Remembered
+from zkd.errors import OperatorError
 from zkd.zab.lists import Served
 
 if TYPE_CHECKING:
@@ -32,16 +34,21 @@ class Configurations:
         """A newer configuration that was proposed and is not known to be committed."""
         self.lists: tuple[Served, ...] = ()
         """By which majorities were counted last."""
+        self._given = remembered.last_given(config.listed, kept)
         if kept is not None:
             self.lists = tuple(Served(membership, epoch) for epoch, membership in kept.lists)
             if self.committed is kept.active:
                 self.seen = kept.seen
+                if self._given != kept.given:
+                    with contextlib.suppress(OperatorError):  # the next change reports it
+                        self._keep()
 
     def servers(self) -> dict[int, ServerLine]:
         """All servers of these configurations; where they differ, the one in use is right."""
         known = [one.membership for one in self.lists]
         known += [self.seen, self.committed] if self.seen is not None else [self.committed]
-        return {sid: line for one in known for sid, line in one.servers.items()}
+        lines = {sid: line for one in known for sid, line in one.servers.items()}
+        return {sid: wildcards.named(line, self._config.listed) for sid, line in lines.items()}
 
     def saw(self, membership: Membership) -> None:
         """Keep a configuration that is not committed yet."""
@@ -63,17 +70,17 @@ class Configurations:
 
     def _keep(self) -> None:
         lists = tuple((one.epoch, one.membership) for one in self.lists)
-        kept = Remembered(self.committed, self._config.listed, self.seen, lists)
+        kept = Remembered(self.committed, self._config.listed, self.seen, lists, self._given)
         remembered.write(self._config.data_dir, kept)
 
     def _write_files(self) -> None:
         """Have zoo.cfg name a dynamic file with these members, as Apache ZooKeeper does."""
-        config, membership = self._config, self.committed
-        known = config.my_id in membership.servers
+        config, sid = self._config, self._config.my_id or 0
+        membership = wildcards.local_view(self.committed, config.listed, sid)
+        known = sid in membership.servers
         if config.source is None or not known or membership == config.listed:
             return  # a server that is not in the configuration would not begin with such files
         try:
-            sid = config.my_id or 0
             before = config.listed.servers.get(sid)
             path = dynamic_files.write(config.source, membership, sid, before)
         except OSError as error:

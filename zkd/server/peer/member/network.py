@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 import apsw
 
 from zkd import logs
+from zkd.config.derived import reachable
 from zkd.config.servers import ServerLine
 from zkd.errors import OperatorError
 from zkd.jute import election as votes
@@ -285,7 +286,7 @@ class Network:
 
     def _addresses(self, sid: int) -> list[Address]:
         """The quorum port of a leader."""
-        line = self._config.membership.servers.get(sid) or self._others.get(sid)
+        line = reachable(self._config).servers.get(sid) or self._others.get(sid)
         return [(a.host, a.quorum_port) for a in line.addresses] if line is not None else []
 
     def close(self, output: o.Close, *, logged: bool = False) -> None:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd import logs
-from zkd.config.derived import is_observer, own_line
+from zkd.config.derived import is_observer, own_addresses, reachable, serves_observers
 from zkd.server.peer.wire import election_port
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
@@ -42,7 +42,7 @@ def core_settings(config: Config) -> Settings:
         diff_syncs_max=config.leader_max_concurrent_diff_syncs,
         epoch_wait_ms=wait_ms if wait_ms >= 0 else None,
         force_snapshot=config.force_snapshot_sync,
-        observer_master=config.observer_master_port > 0 and not is_observer(config),
+        observer_master=serves_observers(config),
         observer_delay_ms=config.observer_election_delay,
         election=election.ElectionSettings(
             min_interval_ms=config.fastleader_min_notification_interval,
@@ -121,7 +121,7 @@ def _tls(config: Config) -> Security:
     stores.accepting()  # fails now if something is wrong with them
 
     def allows(certificate: Mapping[str, Any], address: str) -> bool:
-        lines = config.membership.servers.values()
+        lines = reachable(config).servers.values()
         hosts = (place.host for line in lines for place in line.addresses)
         return any(stands_for(certificate, host) for host in (address, *hosts))
 
@@ -151,13 +151,12 @@ def security(config: Config, loop: asyncio.AbstractEventLoop) -> Security:
 def election_settings(config: Config, secured: Security) -> election_port.ElectionSettings:
     """The election port of this server."""
     assert config.my_id is not None
-    line = own_line(config)
     handshake_ms = config.quorum_cnxn_timeout
     if handshake_ms < 0:
         handshake_ms = config.sync_limit * config.tick_time
     return election_port.ElectionSettings(
         config.my_id,
-        [(address.host, address.election_port) for address in line.addresses],
+        [(address.host, address.election_port) for address in own_addresses(config)],
         multi_address=config.multi_address_enabled,
         listen_on_all=config.quorum_listen_on_all_ips,
         bind_retry=config.election_port_bind_retry,
@@ -197,8 +196,7 @@ def election_addresses(servers: Mapping[int, ServerLine]) -> dict[int, list[Addr
 
 def quorum_addresses(config: Config) -> list[Address]:
     """Where this server listens while it leads."""
-    line = own_line(config)
-    return [(address.host, address.quorum_port) for address in line.addresses]
+    return [(address.host, address.quorum_port) for address in own_addresses(config)]
 
 
 def master_addresses(config: Config) -> list[Address]:
@@ -211,7 +209,7 @@ class Masters:
 
     def __init__(self, config: Config, rng: random.Random) -> None:
         port = config.observer_master_port
-        voters = config.membership.voters() if port and is_observer(config) else []
+        voters = reachable(config).voters() if port and is_observer(config) else []
         self._rng = rng
         self._delay_s = config.observer_reconnect_delay / 1000
         self._all = [
