@@ -132,14 +132,17 @@ zkd/zab/invariants.py
 zkd/zab/leader.py
 zkd/zab/learner.py
 zkd/zab/learner_link.py
+zkd/zab/leases.py
 zkd/zab/local_sessions.py
 zkd/zab/observer_master.py
 zkd/zab/outputs.py
 zkd/zab/peer.py
 zkd/zab/quorum.py
 zkd/zab/reconfiguration.py
+zkd/zab/reports.py
 zkd/zab/sessions.py
 zkd/zab/settings.py
+zkd/zab/sides.py
 zkd/zab/state.py
 zkd/zab/synchronise.py
 zkd/zab/votes.py

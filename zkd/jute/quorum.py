@@ -29,7 +29,7 @@ Packet = tuple[int, int, bytes | None, Authinfo]
 
 
 class Kind:
-    """Packet types. The last two are zkd's own: Apache ZooKeeper warns, and ignores them."""
+    """Packet types. From 0x7A01 on they are zkd's own: Apache ZooKeeper warns, and ignores them."""
 
     REQUEST: Final = 1
     PROPOSAL: Final = 2
@@ -52,6 +52,8 @@ class Kind:
     INFORM_AND_ACTIVATE: Final = 19
     DIFFERS: Final = 0x7A01
     HAND_OVER: Final = 0x7A02
+    SIDE: Final = 0x7A10
+    QUESTION: Final = 0x7A11
 
 
 NAMES: Final[dict[int, str]] = {

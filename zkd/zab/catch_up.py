@@ -310,7 +310,7 @@ class CatchUp:
         if kind == Kind.NEW_LEADER and self.phase is Phase.SYNCING:
             self._new_leader(zxid, data)
         elif kind == Kind.UP_TO_DATE and self.phase is Phase.WAITING:
-            self._up_to_date()
+            self._up_to_date(data)
         elif kind in (Kind.COMMIT_AND_ACTIVATE, Kind.INFORM_AND_ACTIVATE):
             self._activate(packet)
         elif self.phase is not Phase.BROADCAST:
@@ -349,7 +349,7 @@ class CatchUp:
             state.install(self._snapshot, self._held, self.committed, self.epoch)
             self._snapshot, self._held = None, []
 
-    def _up_to_date(self) -> None:
+    def _up_to_date(self, offer: bytes | None) -> None:
         state = self.state
         seen = state.last_seen
         state.commit(self.committed)
@@ -364,17 +364,17 @@ class CatchUp:
             if observer != self.observer or not is_participant(self.leader, seen):
                 self._lose("the new configuration has another leader, or another role for us")
                 return
-        self._serve_observers()
         self._skip_upto = 0
         self._send((Kind.ACK, self.epoch << 32, None, None))
         self._enter(Phase.BROADCAST)
         state.out.append(Serving(self.role, self.epoch))
+        self._serve(offer)
         self._acknowledge()
 
     # ---- the connection
 
     def received(self, conn: int, packets: Sequence[Packet]) -> None:
-        if self.master is not None and conn in self.master.links:
+        if self.master is not None and conn != self.conn:
             self.master.received(conn, packets)
             return
         if not packets or not self._leads_to_leader(conn):
@@ -462,5 +462,5 @@ class CatchUp:
     def _delivered(self) -> None:
         raise NotImplementedError
 
-    def _serve_observers(self) -> None:
+    def _serve(self, offer: bytes | None) -> None:
         raise NotImplementedError

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+from collections import deque
 
 from zkd.jute.quorum import (
     PROTOCOL_VERSION,
@@ -43,6 +44,7 @@ from zkd.zab.outputs import (
 )
 from zkd.zab.quorum import Majority, OracleMajority, Tracker, Verifier
 from zkd.zab.reconfiguration import is_participant
+from zkd.zab.sides import Sides
 from zkd.zab.state import State
 from zkd.zab.synchronise import WithBodies, decide
 from zkd.zab.zxid import epoch_of, is_new_epoch, text
@@ -102,6 +104,9 @@ class Establishing:
         """The last one that was asked: does a quorum follow?"""
         self._followed = 0
         """Up to here a quorum has acknowledged: it has followed since that was proposed."""
+        self.sides = Sides(state, self.links, self.report)
+        self._reports: deque[tuple[int, int | None, int]] = deque()
+        """To be confirmed: the question to wait for, the side connection or None, the tag."""
         self._disputes = Disputes()
         self._track = Tracker(state.verifiers, (state.sid,))
         self._promise_if_quorum()
@@ -413,6 +418,9 @@ class Establishing:
             self._drop(link, reason)
 
     # ---- what the leader that serves makes of it
+
+    def report(self, side: int | None, tag: int) -> None:
+        raise NotImplementedError
 
     def _serve(self) -> None:
         raise NotImplementedError

@@ -41,7 +41,7 @@ class Notified:
 
 @dataclass(frozen=True, slots=True)
 class Connected:
-    """The connection that `Connect` asked for stands; TLS and SASL are done."""
+    """The connection that `Connect` or `ConnectSide` asked for stands; TLS and SASL are done."""
 
     conn: int
 
@@ -67,6 +67,13 @@ class Received:
 
     conn: int
     packets: Sequence[Packet]
+
+
+@dataclass(frozen=True, slots=True)
+class Receiving:
+    """Part of a packet has come: the other side is not silent."""
+
+    conn: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,6 +202,14 @@ class Sync:
 
 
 @dataclass(frozen=True, slots=True)
+class Report:
+    """Have the leader confirm all sessions that this server has heard of by now: `Confirmed(tag)`
+    answers. They are in the touch table, or in the tracker if this server leads."""
+
+    tag: int
+
+
+@dataclass(frozen=True, slots=True)
 class HandOver:
     """Let server `to` lead; None: any other. `HandOverRefused` or a change of roles follows; at a
     server that follows the leader is asked, and says nothing. `stays`: follow it then."""
@@ -227,6 +242,7 @@ Input = (
     | ConnectFailed
     | Accepted
     | Received
+    | Receiving
     | Disconnected
     | Appended
     | EpochsSaved
@@ -242,6 +258,7 @@ Input = (
     | Forward
     | Revalidate
     | Sync
+    | Report
     | HandOver
     | Oracle
     | Configured

@@ -8,6 +8,7 @@
     a sync is answered when a quorum has followed this leader after it came: who leads no more and
     does not know answers none. A PING asks them (Apache's learners answer each, in its turn), or
     the next proposal does
+    a report of sessions is confirmed by the same question, and waits for no commit
 
 Acks come in runs and count up to their last; what a run costs is one look for the quorum's point,
 and one COMMIT output for all its zxids. Nothing a learner sends touches the others.
@@ -40,6 +41,7 @@ from zkd.zab.handover import HandOver
 from zkd.zab.inputs import Txn
 from zkd.zab.learner_link import FORWARDING, LearnerLink, LinkPhase
 from zkd.zab.outputs import (
+    Confirmed,
     HandOverAsked,
     HandOverRefused,
     LearnerRequest,
@@ -112,7 +114,7 @@ class Leader(Establishing):
         link.heard_ms = self.state.now_ms
         if link.sid is not None and not link.observer:
             self._acks[link.sid] = link.acked
-        packet = (Kind.UP_TO_DATE, -1, None, None)
+        packet = (Kind.UP_TO_DATE, -1, self.sides.offer(link), None)
         self.state.out.append(SendPackets(link.conn, (packet,)))
         if self._handing is not None:
             self._ask_to_go_along(link)
@@ -251,18 +253,46 @@ class Leader(Establishing):
             self._syncs.append((self.proposed, self._question + 1, conn, tag))
             self._ask()
 
+    def report(self, side: int | None, tag: int) -> None:
+        """Confirm a report, of this server or of a side connection, when a quorum still follows."""
+        if self.phase is not Phase.BROADCAST:
+            raise DriverFault("a report before the leader serves")
+        self._reports.append((self._question + 1, side, tag))
+        self._ask()
+
     def _ask(self) -> None:
         """One question at a time: syncs that come meanwhile wait for the next one together."""
         wanted = self._syncs[-1][1] if self._syncs else 0
+        if self._reports:
+            wanted = max(wanted, self._reports[-1][0])
         if wanted > self._question == self._quorum_answered():
             self._question += 1
-            self._ping([link for link in self._in_phase(LinkPhase.LIVE) if not link.observer])
+            packet = (Kind.QUESTION, self._question, None, None)
+            for link in self._in_phase(LinkPhase.LIVE):
+                if link.observer:
+                    continue
+                if link.side is None:
+                    self._ping([link])
+                else:
+                    self.state.out.append(SendPackets(link.side, (packet,)))
         self._answer_syncs()
+        if self._reports:
+            self._confirm(self._quorum_answered())
+
+    def _confirm(self, answered: int) -> None:
+        """Confirm the reports that came before this question was asked."""
+        out, reports = self.state.out, self._reports
+        while reports and reports[0][0] <= answered:
+            _, side, tag = reports.popleft()
+            if side is None:
+                out.append(Confirmed(tag))
+            elif side in self.sides.mains:
+                out.append(SendPackets(side, ((Kind.SYNC, tag, None, None),)))
 
     def _quorum_answered(self) -> int:
         """The last question that a quorum has answered."""
         answers = {
-            link.sid: link.answered
+            link.sid: min(link.answered, self._question)
             for link in self._in_phase(LinkPhase.LIVE)
             if link.sid is not None and not link.observer
         }
@@ -295,6 +325,10 @@ class Leader(Establishing):
             self.state.out.append(SendPackets(conn, (packet,)))
 
     def received(self, conn: int, packets: Sequence[Packet]) -> None:
+        if self.sides.takes(conn, packets):
+            if self._syncs or self._reports:
+                self._ask()
+            return
         link = self.links.get(conn)
         if link is None:
             return
@@ -320,6 +354,11 @@ class Leader(Establishing):
                 self._acks[sid] = link.acked
                 self._try_to_commit()
 
+    def receiving(self, conn: int) -> None:
+        link = self.links.get(conn)
+        if link is not None and link.phase is LinkPhase.LIVE:
+            self.received(conn, ())
+
     def _live(self, link: LearnerLink, packet: Packet) -> None:
         kind, zxid, data, authinfo = packet
         if kind == Kind.ACK:
@@ -334,8 +373,8 @@ class Leader(Establishing):
             touches = read_touches(data)
             if touches:
                 self.state.out.append(Touched(link.conn, touches))
-            link.pings_back()
-            if self._syncs:
+            link.pings_back(zxid)
+            if self._syncs or self._reports:
                 self._ask()
         elif kind == Kind.HAND_OVER:
             self._about_handing_over(link, data)
@@ -447,6 +486,7 @@ class Leader(Establishing):
         self.sync(Op.SYNC, conn)
 
     def disconnected(self, conn: int) -> None:
+        self.sides.disconnected(conn)
         link = self.links.get(conn)
         if link is not None:
             self._forget(link)
@@ -499,6 +539,7 @@ class Leader(Establishing):
         if now >= self._next_ping_ms:
             self._next_ping_ms = now + state.settings.tick_ms // 2
             self._ping([link for link in self.links.values() if link.phase in FORWARDING])
+            self.sides.announce(self.committed)
 
     def _ping(self, links: Sequence[LearnerLink]) -> None:
         packet = (Kind.PING, self.proposed, None, None)
@@ -506,5 +547,5 @@ class Leader(Establishing):
             if link.slow(self.state.now_ms, self.state.settings.sync_ms):
                 self._drop(link, "a proposal has waited for its ack longer than syncLimit")
             else:
-                link.pinged(self._question)
+                link.pinged(self._question, self.state.now_ms)
                 self.state.out.append(SendPackets(link.conn, (packet,)))

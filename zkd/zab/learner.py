@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from typing import Final
 
 from zkd.config.servers import OBSERVER, ServerLine
 from zkd.jute.quorum import (
@@ -33,17 +34,19 @@ from zkd.zab.outputs import (
     ReconfigCommitted,
     Revalidated,
     SendAcks,
-    SendPing,
     Synced,
     Warned,
 )
 from zkd.zab.reconfiguration import role_of
+from zkd.zab.reports import Reports
 from zkd.zab.state import State
 from zkd.zab.votes import Vote
 from zkd.zab.zxid import text
 
 _Sync = tuple[int | None, int]
 """The observer's connection, or None and the tag of a client here."""
+_OF_REPORTS: Final = -1
+"""In place of a connection: the sync confirms a report."""
 
 
 class Learner(CatchUp):
@@ -55,14 +58,30 @@ class Learner(CatchUp):
         super().__init__(state, leader, observer=observer, line=line)
         self._syncs: deque[_Sync] = deque()  # in the order they were asked
         self._answered: deque[tuple[int, _Sync]] = deque()  # with the zxid to be delivered first
+        self.reports: Reports | None = None
+        """From the time that this server serves."""
+        self._answered_ms = state.now_ms
+        """When the leader last got a sign of life that it can count on."""
+
+    def _serve(self, offer: bytes | None) -> None:
+        """The proposals under way are not delivered yet, and go to the observers then."""
+        state = self.state
+        assert self.conn is not None
+        self._answered_ms = state.now_ms
+        self.reports = Reports(state, self.conn, offer, self._sync_reports, observer=self.observer)
+        if not self.observer and state.settings.observer_master:
+            self.master = ObserverMaster(state, self.epoch, self._ask, self.reports)
+            delivered = state.positions.delivered
+            self.master.proposed([txn for txn in self._under_way if txn[0] > delivered])
+        self._under_way = []
 
     # ---- broadcast
 
     def _live(self, packet: Packet) -> None:
         kind, zxid, data, _ = packet
         if kind == Kind.PING:
-            assert self.conn is not None
-            self.state.out.append(SendPing(self.conn, zxid))
+            self._answered_ms = self.state.now_ms
+            self._reports().pinged(zxid)
         elif kind == Kind.REVALIDATE:
             session, valid = read_revalidated(data)
             if self.master is None or not self.master.revalidated(session, valid):
@@ -156,7 +175,11 @@ class Learner(CatchUp):
         if not self._syncs:
             self.state.out.append(Warned(f"leader {self.leader}: SYNC that nobody asked for"))
             return
-        self._answered.append((self.committed, self._syncs.popleft()))
+        sync = self._syncs.popleft()
+        if sync[0] == _OF_REPORTS:
+            self._reports().synced()
+            return
+        self._answered.append((self.committed, sync))
         self._answer_syncs()
 
     def _answer_syncs(self) -> None:
@@ -173,15 +196,65 @@ class Learner(CatchUp):
             self.master.delivered()
         self._answer_syncs()
 
-    # ---- observers of this follower
+    # ---- sessions and signs of life
 
-    def _serve_observers(self) -> None:
-        """From now on; the proposals under way are not delivered yet, and go to them then."""
-        if not self.observer and self.state.settings.observer_master:
-            self.master = ObserverMaster(self.state, self.epoch, self._ask)
-            delivered = self.state.positions.delivered
-            self.master.proposed([txn for txn in self._under_way if txn[0] > delivered])
-        self._under_way = []
+    def _reports(self) -> Reports:
+        self._must_serve()
+        assert self.reports is not None
+        return self.reports
+
+    def report(self, tag: int) -> None:
+        self._reports().ask(None, tag)
+
+    def _sync_reports(self, packet: Packet) -> None:
+        self._ask(packet, _OF_REPORTS, True)
+
+    def connected(self, conn: int) -> None:
+        if self.reports is not None and self.reports.connecting:
+            self.reports.connected(conn)
+        else:
+            super().connected(conn)
+
+    def connect_failed(self, reason: str) -> None:
+        if self.reports is not None and self.reports.connecting:
+            self.state.out.append(Warned(f"leader {self.leader}: no side connection: {reason}"))
+            self.reports.connect_failed()
+        else:
+            super().connect_failed(reason)
+
+    def received(self, conn: int, packets: Sequence[Packet]) -> None:
+        if self.reports is not None and conn == self.reports.side:
+            self.reports.received(conn, packets)
+        else:
+            super().received(conn, packets)
+
+    def receiving(self, conn: int) -> None:
+        if conn == self.conn:
+            self.heard_ms = self.state.now_ms
+        elif self.master is not None:
+            self.master.receiving(conn)
+
+    def disconnected(self, conn: int, reason: str) -> None:
+        if self.reports is not None and conn == self.reports.side:
+            self.reports.disconnected()
+        else:
+            super().disconnected(conn, reason)
+
+    def tick(self) -> None:
+        super().tick()
+        if self.phase is not Phase.BROADCAST:
+            return
+        reports, now, settings = self._reports(), self.state.now_ms, self.state.settings
+        if reports.side_lost_ms is not None and now - reports.side_lost_ms > settings.tick_ms:
+            self._lose("the side connection has ended")  # the main one had time for its last words
+            return
+        reports.tick()
+        if self.heard_ms - self._answered_ms >= min(settings.tick_ms, settings.sync_ms // 2):
+            # Data arrive, and the PINGs wait behind them. Every leader ignores this ACK.
+            self._answered_ms = now
+            self._send((Kind.ACK, self.epoch << 32, None, None))
+
+    # ---- observers of this follower
 
     def _ask(self, packet: Packet, conn: int, sync: bool) -> None:
         if sync:

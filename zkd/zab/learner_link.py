@@ -54,10 +54,12 @@ class LearnerLink:
         "observer",
         "oldest",
         "phase",
+        "read",
         "reply_ms",
         "sending",
         "sent",
         "sid",
+        "side",
         "sync",
         "synced_ms",
         "timed",
@@ -83,10 +85,14 @@ class LearnerLink:
         self.sync: int | None = None
         """Kind.SNAP or Kind.DIFF from then on until NEWLEADER is acknowledged: counted among the
         syncs under way."""
-        self.asked: deque[int] = deque()
-        """The question in each PING since UPTODATE that is not answered."""
+        self.asked: deque[tuple[int, int]] = deque()
+        """The question in each PING since UPTODATE that is not answered, and its time."""
         self.answered = 0
         """The last question that is."""
+        self.side: int | None = None
+        """Its side connection (`sides.py`)."""
+        self.read = 0
+        """It is known to have received everything up to this zxid."""
         self.timed = False
         self.oldest: tuple[int, int] | None = None  # zxid, time
         self.newest: tuple[int, int] | None = None
@@ -127,15 +133,16 @@ class LearnerLink:
             if self.oldest is not None and zxid >= self.oldest[0]:
                 self.oldest = None
 
-    def pinged(self, question: int) -> None:
+    def pinged(self, question: int, now_ms: int) -> None:
         """PING is queued. Behind UPTODATE a learner answers each of them, in their order."""
         if self.phase is LinkPhase.LIVE:
-            self.asked.append(question)
+            self.asked.append((question, now_ms))
 
-    def pings_back(self) -> None:
-        """An answer to the oldest PING."""
+    def pings_back(self, zxid: int) -> None:
+        """An answer to the oldest PING, whose zxid it repeats."""
+        self.read = max(self.read, zxid)
         if self.asked:
-            self.answered = self.asked.popleft()
+            self.answered = max(self.answered, self.asked.popleft()[0])
 
     def slow(self, now_ms: int, sync_ms: int) -> bool:
         """Has a proposal waited longer than syncLimit for its ack?"""

@@ -37,6 +37,8 @@ from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.learner_link import FORWARDING, LearnerLink, LinkPhase
 from zkd.zab.outputs import Close, SendHistory, SendInforms, SendPackets, SendSnapshot, Touched
+from zkd.zab.reports import Reports
+from zkd.zab.sides import Sides
 from zkd.zab.state import State
 from zkd.zab.synchronise import decide
 from zkd.zab.zxid import counter_of, epoch_of, text
@@ -50,11 +52,13 @@ Ask = Callable[[Packet, int, bool], None]
 class ObserverMaster:
     """Steps for the observers of a follower that serves; writes to `state.out`."""
 
-    def __init__(self, state: State, epoch: int, ask: Ask) -> None:
+    def __init__(self, state: State, epoch: int, ask: Ask, reports: Reports) -> None:
         self.state = state
         self.epoch = epoch
         self.links: dict[int, LearnerLink] = {}
+        self.sides = Sides(state, self.links, reports.ask)
         self._ask = ask
+        self._reports = reports
         self._informed = state.positions.delivered
         self._bodies: dict[int, bytes] = {}
         self._activations: dict[int, int] = {}  # zxid of a reconfiguration: who leads then
@@ -122,6 +126,8 @@ class ObserverMaster:
         self.links[conn] = LearnerLink(conn, now + settings.init_ms, now)
 
     def received(self, conn: int, packets: Sequence[Packet]) -> None:
+        if self.sides.takes(conn, packets):
+            return
         link = self.links.get(conn)
         if link is None:
             return
@@ -133,6 +139,11 @@ class ObserverMaster:
                     self._handshake(link, packet)
         except (PeerFault, Malformed) as fault:
             self._drop(link, str(fault))
+
+    def receiving(self, conn: int) -> None:
+        link = self.links.get(conn)
+        if link is not None and link.phase is LinkPhase.LIVE:
+            link.reply_ms = self.state.now_ms + self.state.settings.sync_ms
 
     def _handshake(self, link: LearnerLink, packet: Packet) -> None:
         kind, zxid, data, _ = packet
@@ -150,7 +161,7 @@ class ObserverMaster:
             else:
                 self._synchronise(link)
         elif link.phase is LinkPhase.SYNC and kind == Kind.ACK:
-            self._send(link, (Kind.UP_TO_DATE, -1, None, None))
+            self._send(link, (Kind.UP_TO_DATE, -1, self.sides.offer(link), None))
             link.sync = None
             link.enter(LinkPhase.LIVE, self.state.now_ms, self.state.settings.sync_ms)
         else:
@@ -224,6 +235,7 @@ class ObserverMaster:
 
     def disconnected(self, conn: int) -> None:
         self.links.pop(conn, None)
+        self.sides.disconnected(conn)
 
     # ---- time
 
@@ -237,6 +249,7 @@ class ObserverMaster:
             for link in self.links.values():
                 if link.phase in FORWARDING:
                     self._send(link, (Kind.PING, self._informed, None, None))
+            self.sides.announce(max(self._informed, self._reports.leader_committed))
 
     def close(self, reason: str) -> None:
         for link in list(self.links.values()):

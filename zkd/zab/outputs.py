@@ -106,6 +106,13 @@ class Connect:
 
 
 @dataclass(frozen=True, slots=True)
+class ConnectSide:
+    """Open a second connection to where `conn` leads: `Connected` or `ConnectFailed`."""
+
+    conn: int
+
+
+@dataclass(frozen=True, slots=True)
 class Close:
     """Close a quorum connection. Nothing of it is heard any more."""
 
@@ -171,7 +178,7 @@ class SendSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class SendPing:
-    """Answer a PING: PING of the zxid with the touch table, which begins anew."""
+    """Send PING of the zxid with the touch table, and begin a new table."""
 
     conn: int
     zxid: int
@@ -241,6 +248,15 @@ class Synced:
 
     tag: int
     zxid: int
+
+
+@dataclass(frozen=True, slots=True)
+class Confirmed:
+    """The leader has the sessions of this `Report`, and a quorum has followed it since."""
+
+    tag: int
+    late_ms: int = 0
+    """Not 0: it only has those of the reports that are older than this one by so much."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -326,6 +342,7 @@ Output = (
     | Notify
     | ConnectAll
     | Connect
+    | ConnectSide
     | Close
     | SendPackets
     | SendProposals
@@ -342,6 +359,7 @@ Output = (
     | RevalidateAsked
     | Touched
     | Synced
+    | Confirmed
     | Revalidated
     | ConfigurationSeen
     | ConfigurationActivated

@@ -170,6 +170,11 @@ class Peer:
                 role.disconnected(event.conn, event.reason)
         elif isinstance(event, i.Sync):
             self._sync(event)
+        elif isinstance(event, i.Report):
+            self._report(event.tag)
+        elif isinstance(event, i.Receiving):
+            if role is not None:
+                role.receiving(event.conn)
         elif isinstance(event, i.HandOver):
             self._hand_over(event)
         elif not self._dispatch_disk(event):
@@ -253,6 +258,14 @@ class Peer:
             self.role.sync(event.tag, event.data, event.authinfo)
         else:
             raise DriverFault("a sync while this server looks for a leader")
+
+    def _report(self, tag: int) -> None:
+        if isinstance(self.role, Leader):
+            self.role.report(None, tag)
+        elif self.role is not None:
+            self.role.report(tag)
+        else:
+            raise DriverFault("a report while this server looks for a leader")
 
     def _hand_over(self, event: i.HandOver) -> None:
         role = self.role

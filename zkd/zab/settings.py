@@ -32,6 +32,10 @@ class Settings:
     """`zookeeper.forceSnapshotSync`: no learner gets less."""
     observer_master: bool = False
     """Serve observers while following (`observerMasterPort`)."""
+    behind_master: bool = False
+    """This server observes through an observer master."""
+    side_connections: bool = False
+    """Offer and open side connections (`sides.py`); the driver carries out `ConnectSide`."""
     observer_delay_ms: int = 0
     """An observer that has lost its leader waits up to so long before it looks for another, each
     observer another time (`zookeeper.observer.election.DelayMs`)."""

@@ -1,0 +1,168 @@
+"""Leases: how long a member may keep the connection of a session that can own locks.
+
+    until = min(heard + 9/10 timeout, confirmed + 2/3 timeout)
+
+`heard` is the last sign of life of the client that the leader is known to have received: that
+leader does not expire the session before `heard + timeout`. `confirmed` is a time after which a
+quorum still followed the leader: a later leader gives each session its full timeout, so it expires
+none before `confirmed + timeout`. A confirmation vouches for the time at which it was asked for,
+however late it arrives. It does not renew a lease whose session may have expired meanwhile.
+
+A client that returns with a session waits for a confirmation first: a leader that has been replaced
+would give it any session that it once knew.
+
+Keys are the driver's numbers of connections. Times are milliseconds of a clock that never goes
+back, given by the caller. The driver's duties: docs/development/zab.md.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from heapq import heappop, heappush
+from typing import Final
+
+SILENT_SHARE = 9 / 10
+"""Of the timeout. The rest is for clocks of different speed and for the way to the client."""
+UNCONFIRMED_SHARE = 2 / 3
+"""Of the timeout. Clients give up a server that does not answer after the same time."""
+ASKS: Final = 16
+"""Confirmations that are asked for within the shortest timeout."""
+NEVER: Final = 1 << 61
+
+
+class Lease:
+    """The lease of one connection."""
+
+    __slots__ = ("began_ms", "heard_ms", "shortest_ms", "timeout_ms")
+
+    def __init__(self, timeout_ms: int, shortest_ms: int, began_ms: int) -> None:
+        self.timeout_ms = timeout_ms
+        self.shortest_ms = shortest_ms
+        self.began_ms = began_ms
+        self.heard_ms = began_ms
+
+    def silent_ms(self) -> int:
+        """The time at which the present leader is about to expire the session."""
+        return self.heard_ms + int(self.timeout_ms * SILENT_SHARE)
+
+
+class Leases:
+    """The leases of one front-end."""
+
+    def __init__(self) -> None:
+        self._leases: dict[int, Lease] = {}
+        self._due: list[tuple[int, int]] = []
+        """A heap of (time, key). No lease ends before its entry."""
+        self._waiting: dict[int, tuple[int, int]] = {}
+        """Clients that wait for a confirmation: their timeout, and the last `ask` before them."""
+        self._timeouts: dict[int, int] = {}
+        """How many leases and waiting clients have each timeout."""
+        self._shortest_ms = 0
+        self._heard: dict[int, int] = {}
+        self._reported: deque[tuple[int, dict[int, int]]] = deque()
+        """The signs of life that are not confirmed yet, by the time of their report."""
+        self._asked_ms = -1
+        self._confirmed_ms = -1
+
+    def __contains__(self, key: int) -> bool:
+        return key in self._leases
+
+    # ---- connections
+
+    def wait(self, key: int, timeout_ms: int) -> None:
+        """A client has returned with a session. `confirmed` says when it may ask for it."""
+        self._waiting[key] = (timeout_ms, self._asked_ms)
+        self._count(timeout_ms, 1)
+
+    def begin(self, key: int, timeout_ms: int, asked_ms: int, created_with_ms: int = 0) -> None:
+        """The leader has granted a session that was asked for at `asked_ms`. `created_with_ms`: the
+        timeout in the tree, which a new leader uses, if the client has another one now."""
+        self.end(key)
+        shortest_ms = min(timeout_ms, created_with_ms or timeout_ms)
+        self._leases[key] = Lease(timeout_ms, shortest_ms, asked_ms)
+        self._count(shortest_ms, 1)
+        heappush(self._due, (self.until(key), key))
+
+    def end(self, key: int) -> None:
+        """The connection has ended."""
+        if key in self._leases:
+            self._count(self._leases.pop(key).shortest_ms, -1)
+        elif key in self._waiting:
+            self._count(self._waiting.pop(key)[0], -1)
+
+    def _count(self, timeout_ms: int, more: int) -> None:
+        timeouts = self._timeouts
+        count = timeouts[timeout_ms] = timeouts.get(timeout_ms, 0) + more
+        if not count:
+            del timeouts[timeout_ms]
+            if timeout_ms == self._shortest_ms:
+                self._shortest_ms = min(timeouts) if timeouts else 0
+        elif len(timeouts) == 1 or timeout_ms < self._shortest_ms:
+            self._shortest_ms = timeout_ms
+
+    # ---- renewal
+
+    def heard(self, key: int, heard_ms: int) -> None:
+        """A sign of life of the client is on its way to the leader, before the next `ask`."""
+        if key in self._leases:
+            self._heard[key] = heard_ms
+
+    @property
+    def ask_ms(self) -> int:
+        """When the next confirmation is to be asked for."""
+        if not self._timeouts:
+            return NEVER
+        if self._waiting and self._confirmed_ms >= self._asked_ms:
+            return self._asked_ms + 1
+        return self._asked_ms + max(1, self._shortest_ms // ASKS)
+
+    def ask(self, now_ms: int) -> None:
+        """A confirmation is asked for, not before `ask_ms`."""
+        self._asked_ms = now_ms
+        if self._heard:
+            self._reported.append((now_ms, self._heard))
+            self._heard = {}
+
+    def confirmed(self, asked_ms: int, late_ms: int, now_ms: int) -> list[int]:
+        """Take the answer to `ask(asked_ms)`; signs of life may reach the leader `late_ms` after
+        it. Returns the waiting clients that may ask for their sessions now."""
+        self._confirmed_ms = max(self._confirmed_ms, asked_ms)
+        leases, reported = self._leases, self._reported
+        while reported and reported[0][0] <= asked_ms - late_ms:
+            for key, heard_ms in reported.popleft()[1].items():
+                lease = leases.get(key)
+                if lease is not None and now_ms < lease.silent_ms():
+                    lease.heard_ms = max(lease.heard_ms, heard_ms)
+        admitted = [key for key, (_, before_ms) in self._waiting.items() if before_ms < asked_ms]
+        for key in admitted:
+            self.end(key)
+        return admitted
+
+    # ---- the end
+
+    def until(self, key: int) -> int:
+        """The first moment at which the connection must not be served. KeyError without a lease."""
+        lease = self._leases[key]
+        confirmed_ms = max(self._confirmed_ms, lease.began_ms)
+        return min(lease.silent_ms(), confirmed_ms + int(lease.shortest_ms * UNCONFIRMED_SHARE))
+
+    @property
+    def due_ms(self) -> int:
+        """No lease ends before this time."""
+        return self._due[0][0] if self._due else NEVER
+
+    def overdue(self, now_ms: int) -> list[int]:
+        """End the leases whose time is over, and return their keys."""
+        due = self._due
+        over: list[int] = []
+        while due and due[0][0] <= now_ms:
+            key = heappop(due)[1]
+            if key not in self._leases:
+                continue
+            until_ms = self.until(key)
+            if until_ms > now_ms:
+                heappush(due, (until_ms, key))
+            else:
+                self.end(key)
+                over.append(key)
+        return over
