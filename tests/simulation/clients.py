@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import enum
 from collections import deque
+from collections.abc import Sequence
 
 from tests.zab.bodies import Body, Kind, write_body
 from tests.zab.checks import Violation
@@ -30,8 +31,9 @@ class Where(enum.Enum):
 
 
 class Client:
-    def __init__(self, group: Group, number: int) -> None:
+    def __init__(self, group: Group, number: int, timeout_ms: int = TIMEOUT_MS) -> None:
         self.group = group
+        self.timeout_ms = timeout_ms
         self.number = number
         self.session = 0
         self.node: Node | None = None
@@ -45,6 +47,15 @@ class Client:
         self._silent_until_ms = 0
         self.active = True
 
+    @property
+    def attached(self) -> bool:
+        return self.where is Where.ATTACHED
+
+    def restart(self) -> None:
+        """The client's process begins again, without a session and without a zxid."""
+        self._leave()
+        self.session = self.seen = 0
+
     def begin(self) -> None:
         self.group.after(self.group.random.randint(1, 200), self._act)
 
@@ -54,7 +65,7 @@ class Client:
             return
         if self.where is Where.AWAY:
             self._look()
-        elif node is None or not node.front.may_serve():
+        elif node is None or not self._is_served_by(node):
             self._leave()
         elif self.where is Where.ATTACHED:
             self._ask(node)
@@ -63,6 +74,13 @@ class Client:
         group.after(group.random.randint(5, 250), self._act)
 
     # ---- connections
+
+    def _is_served_by(self, node: Node) -> bool:
+        front = node.front
+        return front.may_serve_session(self.session) if self.attached else front.may_serve()
+
+    def _choose(self, able: Sequence[Node]) -> Node:
+        return self.group.random.choice(able)
 
     def _look(self) -> None:
         group = self.group
@@ -75,19 +93,19 @@ class Client:
         ]
         if not able:
             return
-        node = self.node = group.random.choice(able)
+        node = self.node = self._choose(able)
         self._since_ms = group.now
         if self.session:
             self.where = Where.ATTACHING
             group.count("revalidations")
-            node.front.attach(self, TIMEOUT_MS)
+            node.front.attach(self, self.timeout_ms)
             return
         self._sessions += 1
         self.session = node.sid << 56 | self.number << 16 | self._sessions
         self.where = Where.CREATING
         self._cxid = 0
         self._unanswered.append(0)
-        body = Body(Kind.CREATE, self.session, 0, 0, TIMEOUT_MS)
+        body = Body(Kind.CREATE, self.session, 0, 0, self.timeout_ms)
         node.front.ask(self, [(0, Op.CREATE_SESSION, write_body(body))])
 
     def _leave(self) -> None:
@@ -117,7 +135,7 @@ class Client:
 
     def _ask(self, node: Node) -> None:
         group, dice = self.group, self.group.random
-        node.front.touch(self, TIMEOUT_MS)
+        node.front.touch(self, self.timeout_ms)
         what = dice.random()
         if what < 0.65:
             self._write(node, Kind.WRITE, Op.SET_DATA, dice.choice((1, 1, 1, 2, 5, 12)))
@@ -168,3 +186,40 @@ class Client:
             raise Violation("sessions", f"client {self.number} sees time go back")
         self.seen = zxid
         self.group.checks.told = max(self.group.checks.told, zxid)
+
+
+class Holder(Client):
+    """The holder of a lock. It keeps its session as Apache ZooKeeper's client does: it pings after
+    a third of its timeout, and tries the next server at once when its connection is closed."""
+
+    def __init__(self, group: Group, number: int, timeout_ms: int, first: int = 0) -> None:
+        """`first`: the server that it tries first."""
+        super().__init__(group, number, timeout_ms)
+        self._next_sid = first
+        self._pinged_ms = 0
+
+    def _act(self) -> None:
+        group, node = self.group, self.node
+        if not self.active:
+            return
+        third_ms = self.timeout_ms // 3
+        if node is not None:
+            waits_in_vain = not self.attached and group.now - self._since_ms > third_ms
+            if waits_in_vain or not self._is_served_by(node):
+                self._leave()
+            elif self.attached and group.now - max(self._pinged_ms, self._since_ms) >= third_ms:
+                self._pinged_ms = group.now
+                node.front.touch(self, self.timeout_ms)
+        if self.where is Where.AWAY:
+            self._look()
+        group.after(min(self.timeout_ms // 12, 100), self._act)
+
+    def _choose(self, able: Sequence[Node]) -> Node:
+        node = next((node for node in able if node.sid >= self._next_sid), able[0])
+        self._next_sid = node.sid + 1
+        return node
+
+    def write(self, number: int) -> None:
+        """Send so many writes at once."""
+        if self.node is not None and self.attached and self._is_served_by(self.node):
+            self._write(self.node, Kind.WRITE, Op.SET_DATA, number)

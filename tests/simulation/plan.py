@@ -23,6 +23,14 @@ FLUSHED = 30_000
 """From this seed on what a server sends before it closes a connection arrives, as a rule of TCP. In
 the lives below it is lost. Of three lives one has no change of members, one has reconfigurations,
 and one has edited lists."""
+OPERATED = 40_000
+"""From this seed on lives of all three kinds also have wiped, foreign and old volumes, recoveries,
+restores, stalled disks, saturated links and holders of locks, and `guarantees.py` is checked."""
+
+TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
+"""Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
+
+_NOT_SHOWN = ("=0", "=0.0", "=False", "=()", "=")
 
 
 @dataclass(frozen=True)
@@ -77,6 +85,15 @@ class Plan:
     edit: int
     versions: bool  # reconfigurations are enabled, whether there are any or not
     flushes: bool = False  # what was sent before a connection is closed arrives
+    wipe: int = 0
+    foreign: int = 0
+    old_volume: int = 0
+    recover: int = 0
+    restore: int = 0
+    stall_disk: int = 0
+    saturate: int = 0
+    holders: tuple[int, ...] = ()  # the session timeout of each holder of a lock
+    trial: str = ""  # what the healed ensemble has to bear at the end (`trials.py`)
 
     def group(self) -> Group:
         members = membership(self.voters, self.observers)
@@ -94,6 +111,7 @@ class Plan:
         network.late_chance, network.late_ms = self.late
         network.wire = self.wire
         network.flushes = self.flushes
+        group.guarantees.checked = self.seed >= OPERATED
         group.snapshot_ms = self.snapshot_ms
         group.flush_chance, group.purge_chance = self.flush, self.purge
         group.disk_ms = dict.fromkeys(group.nodes, self.disk_ms)
@@ -115,7 +133,7 @@ class Plan:
 
     def __str__(self) -> str:
         fields = [f"{field.name}={getattr(self, field.name)}" for field in dataclasses.fields(self)]
-        return "  ".join(part for part in fields if not part.endswith(("=0", "=0.0", "=False")))
+        return "  ".join(part for part in fields if not part.endswith(_NOT_SHOWN))
 
 
 def grouped(members: Membership) -> Membership:
@@ -130,6 +148,34 @@ def grouped(members: Membership) -> Membership:
 
 
 def plan(seed: int) -> Plan:
+    the_plan = _with_members(seed)
+    if seed < OPERATED:
+        return the_plan
+    dice = random.Random(f"operations {seed}")
+
+    def often(chance: float, most: int) -> int:
+        return dice.randint(1, most) if dice.random() < chance else 0
+
+    the_plan = dataclasses.replace(
+        the_plan,
+        stall_disk=often(0.4, 3),
+        saturate=often(0.4, 3),
+        holders=tuple(dice.choices(TIMEOUTS_MS, k=dice.randint(0, 3))),
+    )
+    if the_plan.oracle:
+        return the_plan
+    return dataclasses.replace(
+        the_plan,
+        wipe=often(0.5, 5),
+        foreign=often(0.4, 4),
+        old_volume=often(0.2, 8),
+        recover=often(0.25, 2),
+        restore=often(0.25, 2),
+        trial=dice.choice(("stalled_disk", "saturated_link", "cut_off")),
+    )
+
+
+def _with_members(seed: int) -> Plan:
     the_plan = dataclasses.replace(_plan(seed), flushes=seed >= FLUSHED)
     if seed >= FLUSHED and seed % 3 == 0:
         return dataclasses.replace(the_plan, reconfigure=0, versions=False)

@@ -2,7 +2,7 @@
 
 While it lives, `checks.py` looks at everything that is told or delivered. Then every fault ends,
 every server is started, and within a bound all of them must serve one history and a write must be
-delivered everywhere.
+delivered everywhere. Some plans end with a trial of the healed ensemble (`trials.py`).
 """
 
 from __future__ import annotations
@@ -14,9 +14,11 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from tests.simulation.clients import Client
+from tests.simulation import trials
+from tests.simulation.clients import Client, Holder
 from tests.simulation.oracle import Oracle
 from tests.simulation.plan import Plan, grouped, plan
+from tests.simulation.volumes import Volumes
 from tests.zab.checks import Violation, is_quorum
 from tests.zab.group import Group, membership_of
 from tests.zab.node import Node
@@ -67,7 +69,7 @@ def run(
     the_plan = dataclasses.replace(plan(seed), **dict.fromkeys(undone, 0))
     result = Result(the_plan)
     group = the_plan.group()
-    group.checks.without = without
+    group.without = without
     if traced:
         group.events = []
     try:
@@ -92,6 +94,12 @@ class Life:
         self.plan = the_plan
         self.dice = group.random
         self.clients = [Client(group, number) for number in range(1, the_plan.clients + 1)]
+        for timeout_ms in the_plan.holders:
+            first = self.dice.choice(sorted(group.nodes))
+            self.clients.append(Holder(group, len(self.clients) + 1, timeout_ms, first))
+        self.volumes = Volumes(group, self.clients)
+        self._quiet_ms = 0
+        """When the last fault that a deed has set for later is over."""
         weights = {
             name: getattr(the_plan, name)
             for name in (
@@ -114,6 +122,13 @@ class Life:
                 "blackout",
                 "reconfigure",
                 "edit",
+                "wipe",
+                "foreign",
+                "old_volume",
+                "recover",
+                "restore",
+                "stall_disk",
+                "saturate",
             )
         }
         self._deeds = [name for name, weight in weights.items() if weight]
@@ -137,9 +152,15 @@ class Life:
             group.run(dice.randint(1, 400))
             (deed,) = dice.choices(self._deeds, self._weights)
             getattr(self, f"_{deed}")()
+            self._grow()
         self._end()
+        if the_plan.trial:
+            self._trial()
 
     # ---- deeds
+
+    def _lasts(self, ms: int) -> None:
+        self._quiet_ms = max(self._quiet_ms, self.group.now + ms)
 
     def _calm(self) -> None:
         pass
@@ -175,6 +196,7 @@ class Life:
                 self.group.at(at_ms, node.crash)
                 at_ms += self.dice.randint(1, 20)
                 self.group.at(at_ms, partial(self.group.restart, node))
+        self._lasts(640)
         self.group.count("crashes twice")
 
     def _blackout(self) -> None:
@@ -194,7 +216,9 @@ class Life:
         dice, sids = self.dice, sorted(self.group.nodes)
         dice.shuffle(sids)
         # One server at a time may lose its log, or find its tree to be wrong.
-        least = 3 if self.plan.forget or self.plan.differ else 1
+        the_plan = self.plan
+        loses = the_plan.forget or the_plan.differ or the_plan.wipe or the_plan.foreign
+        least = 3 if loses else 1
         voters = sids[: dice.randint(least, len(sids))]
         observers = sids[len(voters) :][: dice.randint(0, 2)]
         members = membership_of(voters, observers)
@@ -219,10 +243,10 @@ class Life:
     def _begins_anew(self, members: Membership) -> bool:
         """Servers that have never served are a majority of this list: nothing tells them from those
         of a new ensemble."""
-        fresh = {sid for sid, node in self.group.nodes.items() if not node.disk.current}
-        return is_quorum(members, fresh)
+        return is_quorum(members, self.volumes.without_history())
 
     def _restart(self, sids: Sequence[int], within_ms: int) -> None:
+        self._lasts(within_ms + 300)
         for sid in sids:
             node, at_ms = self.group.nodes[sid], self.group.now + self.dice.randint(0, within_ms)
             self.group.at(at_ms, node.crash)
@@ -262,6 +286,7 @@ class Life:
         self.group.count("stalls")
         self.group.log(node.sid, "stalls", ms)
         node.stall(ms)
+        self._lasts(ms)
 
     def _jump(self) -> None:
         ms = self.dice.choice((-2000, -300, 200, 1000, 5000))
@@ -269,12 +294,14 @@ class Life:
         self.group.count("clock jumps")
         self.group.log(node.sid, "clock jumps", ms)
         node.skew_ms += ms
+        self.group.guarantees.clock_jumps()
+        self._lasts(node.clock_ms - node.skew_ms - self.group.now)
 
     def _forget(self) -> None:
         """A server's log is found to be damaged at its start. One at a time: what a quorum has
         forgotten nobody can know."""
         group = self.group
-        if any(not node.disk.trusted for node in group.nodes.values()):
+        if any(not node.disk.trusted for node in group.nodes.values()) or self.volumes.at_risk():
             return
         node = self._some()
         node.crash()
@@ -344,12 +371,62 @@ class Life:
         disks = [node.disk for node in group.nodes.values()]
         if leader is None or any(disk.doubts or not disk.sound for disk in disks):
             return
+        if self.volumes.at_risk():
+            return
         learners = [node for node in group.nodes.values() if node.serving and node is not leader]
         if self.dice.random() < 0.5:
             learners = learners[:1]
         group.count("trees differ")
         for node in learners:
             node.differ(leader.disk.end() + 1, 1)
+
+    def _wipe(self) -> None:
+        self.volumes.wipe()
+
+    def _foreign(self) -> None:
+        self.volumes.mount_foreign()
+
+    def _old_volume(self) -> None:
+        self.volumes.copy_or_mount_old()
+
+    def _recover(self) -> None:
+        self.volumes.recover()
+
+    def _restore(self) -> None:
+        self.volumes.restore()
+
+    def _grow(self) -> None:
+        """After a recovery the other servers get their votes back, when most have the data."""
+        group, members = self.group, self.volumes.before_recovery
+        if members is None or self._begins_anew(members):
+            return
+        if not self.plan.versions:
+            group.log(0, "all files say", members)
+            group.edit(members)
+            self._restart(sorted(group.nodes), self.dice.choice((20, 1000)))
+        elif not group.reconfigure(members):
+            return
+        group.count("grown after a recovery")
+        self.volumes.before_recovery = None
+
+    def _stall_disk(self) -> None:
+        """The disk of a server hangs for a while, most often the leader's."""
+        group, leader = self.group, self.group.leader()
+        node = leader if leader is not None and self.dice.random() < 0.6 else self._some()
+        ms = self.dice.choice((500, 1500, 4000, 8000))
+        group.count("stalled disks")
+        group.log(node.sid, "has a stalled disk", ms)
+        node.disk_stalled_until_ms = group.now + ms
+
+    def _saturate(self) -> None:
+        """More is written than the link of one quorum connection carries in seconds."""
+        group, dice = self.group, self.dice
+        conns = [conn for node in group.nodes.values() for conn in node.conns.values()]
+        if conns:
+            ms = dice.choice((1500, 3000, 6000))
+            trials.saturate(group, dice.choice(conns), ms)
+            self._lasts(ms)
+            group.write(*[b"bulk"] * dice.choice((5, 30)))
 
     # ---- the end
 
@@ -363,17 +440,33 @@ class Life:
         network = group.network
         network.loss = network.repeats = network.late_chance = 0.0
         network.delay_ms = (1, 20)
+        network.saturated.clear()
+        self.volumes.remove_strangers()
         if self.plan.edit:
             self._edit_for_good()
         for node in group.nodes.values():
             group.restart(node)
-            node.slow_ms = 0
+            node.slow_ms = node.disk_stalled_until_ms = 0
         group.disk_ms = dict.fromkeys(group.nodes, 15)
         for client in self.clients:
             client.active = False
+        self._comes_to_rest()
+
+    def _trial(self) -> None:
+        group = self.group
+        if self._quiet_ms > group.now:
+            group.run(self._quiet_ms - group.now)
+            self._comes_to_rest()
+        group.log(0, "trial:", self.plan.trial)
+        getattr(trials, self.plan.trial)(group)
+        self._comes_to_rest()
+
+    def _comes_to_rest(self) -> None:
+        group = self.group
         group.checks.demand(self._settles(), "progress", self._standing())
         group.checks.demand(self._goes_on(), "progress", f"no write: {self._standing()}")
         group.checks.all_activated_are_committed()
+        group.guarantees.all_have_one_id()
 
     def _edit_for_good(self) -> None:
         """All files say the same, and all servers are restarted."""
@@ -387,6 +480,8 @@ class Life:
 
     def _settled(self) -> bool:
         group = self.group
+        if self.volumes.rolled_back:
+            return group.all_serve() and len({n.delivered for n in group.nodes.values()}) == 1
         return group.all_serve() and all(
             node.applied == group.history for node in group.nodes.values()
         )
@@ -435,8 +530,8 @@ class Life:
             group.write(body)
 
             def done(body: bytes = body) -> bool:
-                written = bool(group.history) and group.history[-1][1] == body
-                return self._settled() and written
+                applied = group.nodes[1].applied
+                return bool(applied) and applied[-1][1] == body and self._settled()
 
             if group.run(PROGRESS_MS, done):
                 return True

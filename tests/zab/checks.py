@@ -14,7 +14,8 @@
                 was activated nowhere
     quiet       no server tells another one its vote more than VOTES_A_SECOND times a second
 
-Each can be left out (`without`): a fault that one finds at its root others may find by its result.
+Each can be left out (`Group.without`): a fault that one finds at its root others may find by its
+result. `guarantees.py` has the rules that also hold when operators exchange volumes.
 """
 
 from __future__ import annotations
@@ -58,7 +59,8 @@ class Checks:
         where operators edit files, the list of the last leader."""
         self._listed_epoch = 0
         self._activated: set[int] = set()
-        self.without: frozenset[str] = frozenset()
+        self._given_version = 0
+        """The version of a configuration that an operator's command has written."""
         self.history: list[Txn] = []
         """The longest that any server has delivered."""
         self.told = 0
@@ -75,8 +77,18 @@ class Checks:
         self._ended: set[int] = set()
 
     def demand(self, held: bool, rule: str, what: str) -> None:
-        if not held and rule not in self.without:
+        if not held and rule not in self.group.without:
             raise Violation(rule, what)
+
+    def begin_with(self, history: list[Txn], membership: Membership) -> None:
+        """A recovery or a restore has left these transactions and these members."""
+        self.history, self.membership = list(history), membership
+        self._given_version = membership.version
+
+    def forget_promises(self, sid: int) -> None:
+        """A server with another volume cannot know what it has promised."""
+        self._promised.pop(sid, None)
+        self._promises = {key: to for key, to in self._promises.items() if key[0] != sid}
 
     @property
     def voters(self) -> frozenset[int]:
@@ -105,7 +117,7 @@ class Checks:
 
     def established(self, node: Node, epoch: int, members: Membership) -> None:
         """By the list of this leader, and by the one before it."""
-        kept = {sid for sid, one in self.group.nodes.items() if one.disk.current >= epoch}
+        kept = {sid for sid, disk in self.group.volumes() if disk.current >= epoch}
         self.demand(
             self._is_quorum(kept), "leaders", f"epoch {epoch} stands, but is kept by {kept} alone"
         )
@@ -143,7 +155,8 @@ class Checks:
         before = self.history[-1][0] if self.history else 0
         self.demand(zxid > before, "history", f"{text(zxid)} after {text(before)}")
         self.history.append(txn)
-        have = {sid for sid, other in self.group.nodes.items() if other.disk.holds(txn)}
+        self.group.guarantees.committed(node, txn)
+        have = {sid for sid, disk in self.group.volumes() if disk.holds(txn)}
         self.demand(
             self._is_quorum(have), "future", f"{text(zxid)} on {node.sid}, durable at {have} alone"
         )
@@ -177,7 +190,7 @@ class Checks:
 
     def activated(self, node: Node, membership: Membership) -> None:
         """A server uses a configuration from now on."""
-        if counter_of(membership.version):
+        if counter_of(membership.version) and membership.version != self._given_version:
             self._activated.add(membership.version)
             self.group.count("configurations activated")
 

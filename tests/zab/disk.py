@@ -11,11 +11,13 @@ answered is never lost. `forget` is the one exception, a disk that loses its log
 from __future__ import annotations
 
 import bisect
+import copy
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from zkd.config.servers import Membership
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.inputs import Txn
@@ -42,7 +44,11 @@ class Order:
 
 
 class Disk:
-    def __init__(self) -> None:
+    def __init__(self, timeline: int = 0) -> None:
+        self.timeline = timeline
+        """Whose data these really are, whatever `identity` says. Each recovery and each restore
+        begins the next timeline; another ensemble has a negative one."""
+        self.identity = EnsembleIdentity()
         self.accepted = self.current = 0
         self.rows: list[Txn] = []
         self.tree: list[Txn] = []
@@ -63,6 +69,13 @@ class Disk:
         self.lost: set[Txn] = set()
         """What was durable once, before `forget`."""
 
+    def copy(self) -> Disk:
+        """A snapshot of the volume: what is durable now."""
+        other = copy.copy(self)
+        other.rows, other.tree, other.lost = list(self.rows), list(self.tree), set(self.lost)
+        other.beside = None
+        return other
+
     # ---- reading
 
     def end(self) -> int:
@@ -73,6 +86,10 @@ class Disk:
 
     def above(self, after: int, upto: int) -> list[Txn]:
         return self.rows[self._at(after) : self._at(upto)]
+
+    def everything(self) -> list[Txn]:
+        """The transactions of the tree, and those of the log above it."""
+        return self.tree + self.above(self.tree_zxid, self.end())
 
     def first(self) -> int | None:
         return self.rows[0][0] if self.rows else None

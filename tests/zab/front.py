@@ -37,6 +37,8 @@ class Client(Protocol):
 
     session: int
 
+    @property
+    def attached(self) -> bool: ...
     def answered(self, cxid: int, zxid: int, body: Body) -> None: ...
     def revalidated(self, valid: bool) -> None: ...
     def synced(self, tag: int) -> None: ...
@@ -82,6 +84,18 @@ class Front:
             return False
         lease_ms = node.peer.lease_ms
         return lease_ms is not None and node.clock_ms <= lease_ms
+
+    def may_serve_session(self, session: int) -> bool:
+        """Whether the connection of this session stays open."""
+        return self.may_serve()
+
+    def answers(self, session: int) -> bool:
+        """Whether a client of this session gets answers to its pings and reads now. A leader closes
+        the connection of its own client when it proposes the expiry."""
+        client = self.clients.get(session)
+        if client is None or not client.attached or not self.may_serve_session(session):
+            return False
+        return self._tracker is None or not self._tracker.is_closing(session)
 
     # ---- clients of this server
 

@@ -2,7 +2,7 @@
 
     node.py     a server and its driver        disk.py     what survives a crash
     network.py  connections and votes          front.py    sessions and requests of clients
-    checks.py   what must hold of all of them
+    checks.py   what must hold of all of them  guarantees.py  what is promised to users
 
 Time is a number. Whoever drives a group lets it pass (`run`), and sets chances of faults, or makes
 them one by one. The same seed and the same calls give the same run, to the last message.
@@ -14,11 +14,13 @@ import heapq
 import itertools
 import random
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 
 from tests.zab.bodies import reconfiguration
-from tests.zab.checks import Checks, Violation
+from tests.zab.checks import Checks
+from tests.zab.disk import Disk
+from tests.zab.guarantees import Guarantees
 from tests.zab.network import Conn, Network
 from tests.zab.node import Node
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
@@ -101,8 +103,15 @@ class Group:
         """What happened, if anybody wants to read it."""
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = itertools.count()
+        self.without: frozenset[str] = frozenset()
+        """The rules that are not checked."""
+        self.timeline = 0
+        """The number of recoveries and restores so far."""
+        self.removed: list[tuple[int, Disk]] = []
+        """The volumes that were taken out of servers."""
         self.network = Network(self)
         self.checks = Checks(self)
+        self.guarantees = Guarantees(self)
         self.nodes = {sid: Node(self, sid) for sid in sids}
 
     @property
@@ -137,6 +146,20 @@ class Group:
     def start(self, *sids: int) -> None:
         for sid in sids or self.nodes:
             self.nodes[sid].start()
+
+    def volumes(self) -> Iterator[tuple[int, Disk]]:
+        """The volumes of the present timeline that each server has, or has had."""
+        for sid, node in self.nodes.items():
+            if node.disk.timeline == self.timeline:
+                yield sid, node.disk
+        yield from ((sid, disk) for sid, disk in self.removed if disk.timeline == self.timeline)
+
+    def mount(self, node: Node, disk: Disk) -> None:
+        """The server stops, and has this volume at its next start."""
+        node.crash()
+        self.removed.append((node.sid, node.disk))
+        node.disk = disk
+        self.checks.forget_promises(node.sid)
 
     def crash_at_persist(self, node: Node) -> None:
         """It comes back after a while."""
@@ -220,10 +243,11 @@ class Group:
     def served(self, node: Node, output: o.Serving) -> None:
         self.log(node.sid, "serves", output)
         self.count("epochs" if output.role is ServerState.LEADING else "serving learners")
+        self.guarantees.served(node, output)
         self.checks.served(node, output)
 
     def halted(self, node: Node, output: o.Halt) -> None:
-        raise Violation("history", f"server {node.sid} halts: {output.reason}")
+        self.checks.demand(False, "history", f"server {node.sid} halts: {output.reason}")
 
     def log(self, sid: int, what: str, of: object) -> None:
         if self.events is not None:

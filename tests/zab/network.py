@@ -5,7 +5,8 @@
     a message of the election may be lost, or come a second time much later
 
 Links are cut by direction. Through a cut nothing passes; connections over it stay open and are
-found dead after a while, as TCP does.
+found dead after a while, as TCP does. On a saturated link each transaction takes its time, and
+whatever follows it on the same connection waits.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 Item = Sequence[Packet] | Stream
 
 _NEVER = 1 << 62
+_DATA = frozenset({Kind.PROPOSAL, Kind.INFORM, Kind.REQUEST})
 
 
 @dataclass
@@ -69,6 +71,8 @@ class Network:
         as in a reset."""
         self.wire = False
         """Packets go through their bytes."""
+        self.saturated: dict[tuple[int, int], tuple[int, int]] = {}
+        """By link: the time that one transaction takes, and until when that is so, in ms."""
         self._last: dict[tuple[int, int], int] = {}
 
     def delay(self) -> int:
@@ -163,8 +167,14 @@ class Network:
         to = conn.other(sender.sid)
         when = max(conn.arrival.get(to, 0), group.now + self.delay())
         conn.arrival[to] = when
+        txn_ms, until_ms = self.saturated.get((sender.sid, to), (0, 0))
         if self._lost():
             self._break(conn, to)
+        elif when < until_ms:
+            for part, txns in _parts(item):
+                when = conn.arrival[to] = min(when + txns * txn_ms, until_ms)
+                group.at(when, self._arrival(conn, sender.sid, to, when, part))
+            return when
         else:
             group.at(when, self._arrival(conn, sender.sid, to, when, item))
         return min(when, group.now + 1000)
@@ -187,6 +197,13 @@ class Network:
         if conn.arrival.get(to, 0) < _NEVER:
             conn.arrival[to] = _NEVER
             self.group.at(self.group.now + self.dead_ms, lambda: self.cut(conn))
+
+
+def _parts(item: Item) -> list[tuple[Item, int]]:
+    """The parts that arrive one by one, each with its size in transactions."""
+    if isinstance(item, Stream):
+        return [(item, len(item.tree) // 10)]
+    return [([packet], packet[0] in _DATA) for packet in item]
 
 
 def through_bytes(packets: Sequence[Packet]) -> list[Packet]:

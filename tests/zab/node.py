@@ -60,6 +60,8 @@ class Node:
         """All of this life, for tests that look."""
         self.slow_ms = 0
         """At least so long takes one thing at the disk."""
+        self.disk_stalled_until_ms = 0
+        """Until then no write ends, and the tree on disk stays as it is."""
         self.skew_ms = 0
         self._clock_ms = 0
         self._stalled_until_ms = 0
@@ -243,7 +245,7 @@ class Node:
             if output.log_is_good:
                 self._outvoted()
             else:
-                group.halted(self, output)
+                self._halted(output)
         elif isinstance(output, o.SaveLists):
             group.log(self.sid, "keeps the lists", output)
             self.disk.lists = output.lists
@@ -289,6 +291,16 @@ class Node:
         self.group.count("leaders outvoted")
         self.disk.sound = False
         self._begin_anew()
+
+    def _halted(self, output: o.Halt) -> None:
+        """Only a snapshot can help. Storage keeps running, so the tree has what was delivered."""
+        self.group.halted(self, output)
+        self.group.count("halts")
+        self.group.log(self.sid, "halts", output.reason)
+        self.disk.flush(self.delivered)
+        self.crash()
+        life = self.life
+        self.group.after(5, lambda: self.start(trusted=False) if life == self.life else None)
 
     def _begin_anew(self) -> None:
         self.crash()
@@ -405,6 +417,7 @@ class Node:
         self.applied += rows
         self.delivered = zxid
         group = self.group
+        group.guarantees.delivered(self, rows)
         group.checks.delivered(self, before)
         self.front.applied(rows)
         chance = group.random.random()
@@ -414,7 +427,8 @@ class Node:
 
     def _flush(self, life: int, zxid: int, *, purge: bool) -> None:
         """The tree on disk goes on to what was delivered."""
-        if life == self.life and not self.stalled and self.delivered >= zxid > self.disk.tree_zxid:
+        stalled = self.stalled or self.group.now < self.disk_stalled_until_ms
+        if life == self.life and not stalled and self.delivered >= zxid > self.disk.tree_zxid:
             self.disk.flush(zxid)
             if purge:
                 self.disk.purge()
@@ -422,6 +436,7 @@ class Node:
     # ---- the disk
 
     def _write(self, order: Order) -> None:
+        self.group.guarantees.writes(self, order)
         self._orders.append(order)
         if not self._writing:
             self._write_next()
@@ -440,6 +455,10 @@ class Node:
         if life != self.life or self.peer is None:
             return
         group = self.group
+        if group.now < self.disk_stalled_until_ms:
+            again_ms = min(self.disk_stalled_until_ms, group.now + 500)  # the stall may end early
+            group.at(again_ms, lambda: self._written(life, batch))
+            return
         answers: list[i.Input] = []
         for _ in range(batch):
             order = self._orders.pop(0)
@@ -460,6 +479,7 @@ class Node:
         disk = self.disk
         self.applied, self.delivered = list(disk.tree), disk.tree_zxid
         self.front.replaced(self.applied)
+        self.group.guarantees.delivered(self, self.applied)
         self.group.checks.delivered(self, 0)
 
     # ---- what arrives

@@ -51,7 +51,7 @@ def restart(group: Group, *sids: int) -> None:
 def test_one_member_restarted_with_the_new_servers_makes_no_second_leader() -> None:
     """They are a majority of the new list; the other two are one of the old list."""
     group = serving(spares=2)
-    group.checks.without = frozenset({"leaders", "future", "history"})
+    group.without = frozenset({"leaders", "future", "history"})
     group.edit(membership_of(NEW))
     restart(group, 1, 4, 5)
     for _ in range(100):

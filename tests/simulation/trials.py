@@ -1,0 +1,134 @@
+"""One fault in an ensemble that is otherwise healthy, so that a bound in time can be demanded.
+
+    stalled disk  a server whose disk hangs stops serving within `STEP_BACK_MS`, and the others
+                  commit a write without it
+    heartbeats    the session of a living client does not expire because a link is saturated
+
+`cut_off` demands nothing itself: it leads to the moment at which the rule `locks` is checked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tests.simulation.clients import Holder
+from tests.simulation.plan import TIMEOUTS_MS
+from tests.zab.bodies import Kind, read_body
+from tests.zab.checks import is_quorum
+from tests.zab.group import Group
+from tests.zab.network import Conn
+from tests.zab.node import Node
+
+STEP_BACK_MS = 3000
+"""Three times syncLimit."""
+GO_ON_MS = 10_000
+SATURATED_MS = 5000
+TXN_MS = 200
+
+
+def saturate(group: Group, conn: Conn, ms: int) -> None:
+    """The link of a connection is too slow for a while: in one direction, or in both."""
+    learner, leader = conn.ends
+    down, up = (leader, learner), (learner, leader)
+    links = group.random.choice(([down], [down], [up], [down, up]))
+    group.count("saturated links")
+    group.log(0, f"saturated for {ms} ms:", links)
+    group.network.saturated.update(dict.fromkeys(links, (TXN_MS, group.now + ms)))
+
+
+def _dispensable(group: Group) -> list[Node]:
+    """The servers without which the others are a quorum."""
+    leader = group.leader()
+    if leader is None:
+        return []
+    sids = set(group.nodes)
+    return [n for n in group.nodes.values() if is_quorum(leader.members, sids - {n.sid})]
+
+
+def _holders(group: Group, node: Node, timeouts_ms: Sequence[int]) -> list[Holder]:
+    """Holders of locks with a session at this server, or at the next one if that is refused."""
+    holders = [Holder(group, 100 + n, ms, node.sid) for n, ms in enumerate(timeouts_ms)]
+    for holder in holders:
+        holder.begin()
+    group.run(2000, lambda: all(holder.attached for holder in holders))
+    group.run(group.random.randint(0, 400))
+    return holders
+
+
+def _release(group: Group, holders: Sequence[Holder]) -> None:
+    for holder in holders:
+        holder.active = False
+        holder.restart()
+
+
+def stalled_disk(group: Group) -> None:
+    nodes, leader = _dispensable(group), group.leader()
+    if not nodes:
+        return
+    node = leader if leader in nodes and group.random.random() < 0.7 else group.random.choice(nodes)
+    role = node.role.name
+    group.count(f"trials:stalled disk, {role}")
+    group.log(node.sid, "has a stalled disk", None)
+    node.disk_stalled_until_ms = group.now + STEP_BACK_MS + GO_ON_MS
+    group.write(b"stalled")
+    group.run(STEP_BACK_MS)
+    group.checks.demand(
+        not node.front.may_serve(),
+        "stalled disk",
+        f"server {node.sid} ({role}) still serves after {STEP_BACK_MS} ms without its disk",
+    )
+    voters = [n for n in group.nodes.values() if n is not node and n.sid in group.checks.voters]
+
+    def done() -> bool:
+        have = {n.sid for n in voters if any(body == b"without it" for _, body in n.applied[-20:])}
+        return is_quorum(group.checks.membership, have)
+
+    for _ in range(GO_ON_MS // 1000):
+        group.write(b"without it")
+        if group.run(1000, done):
+            break
+    what = f"no write is committed while the disk of server {node.sid} ({role}) hangs"
+    group.checks.demand(done(), "stalled disk", what)
+    node.disk_stalled_until_ms = 0
+
+
+def saturated_link(group: Group) -> None:
+    learners = {node.sid for node in _dispensable(group) if node is not group.leader()}
+    conns = [c for sid in sorted(learners) for c in group.nodes[sid].conns.values()]
+    conns = [conn for conn in conns if conn.open and conn.ends[0] in learners]
+    if not conns:
+        return
+    conn = group.random.choice(conns)
+    node = group.nodes[conn.ends[0]]
+    group.count(f"trials:saturated link, {node.role.name}")
+    writer, *holders = _holders(group, node, (TIMEOUTS_MS[-1], *TIMEOUTS_MS))
+    sessions = {holder.session: holder.timeout_ms for holder in holders if holder.attached}
+    before = len(node.applied)
+    saturate(group, conn, SATURATED_MS)
+    writer.write(SATURATED_MS // TXN_MS)
+    group.run(SATURATED_MS + 500)
+    for _, raw in max((one.applied for one in group.nodes.values()), key=len)[before:]:
+        body = read_body(raw)
+        if body is not None and body.kind is Kind.CLOSE and body.session in sessions:
+            what = f"a session of {sessions[body.session]} ms expires at server {node.sid}"
+            group.checks.demand(False, "heartbeats", f"{what} behind a saturated link")
+    _release(group, (writer, *holders))
+
+
+def cut_off(group: Group) -> None:
+    """A server with holders of locks is cut off from the others, alone or with its observers."""
+    nodes = _dispensable(group)
+    if not nodes:
+        return
+    node = group.random.choice(nodes)
+    group.count(f"trials:cut off, {node.role.name}")
+    side = [node.sid]
+    if group.random.random() < 0.5:
+        learners = {conn.ends[0] for conn in node.conns.values()}
+        side = sorted({node.sid} | learners - group.checks.voters)
+    holders = _holders(group, group.nodes[group.random.choice(side)], TIMEOUTS_MS[:-1])
+    group.log(0, "partition", side)
+    group.partition(*side)
+    group.run(3500)
+    group.heal()
+    _release(group, holders)
