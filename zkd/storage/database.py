@@ -107,7 +107,7 @@ def _open_without_locks(path: Path, flags: int, cache_bytes: int) -> apsw.Connec
     """Read a database with its WAL, of which the index is made in memory: SQLite does that for the
     only user of a database."""
     db = apsw.Connection(str(path), flags=flags, vfs="unix-none")
-    db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+    keep_wal(db)
     db.pragma("locking_mode", "exclusive")
     return _prepared(db, cache_bytes)
 
@@ -131,11 +131,12 @@ def _is_in_use(path: Path, known: dict[Path, bool]) -> bool:
     this process has no lock on it that could be dropped."""
     path = path.absolute()
     if path not in known:
-        known[path] = _has_connections(path)
+        known[path] = has_connections(path)
     return known[path]
 
 
-def _has_connections(path: Path) -> bool:
+def has_connections(path: Path) -> bool:
+    """Whether another process has the database open. Drops this process's locks on it."""
     try:
         fd = os.open(f"{path}-shm", os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -227,12 +228,26 @@ def sync_wal(path: Path, begin: int, end: int, patience: Patience) -> None:
     file, from `begin` to `end`, is written in pieces before."""
     fd = os.open(wal_path(path), os.O_RDWR)
     try:
-        write_back(fd, begin, end, patience)
-        os.fdatasync(fd)
-    except OSError as e:  # for want of room, too: the next one would succeed, but without that
-        raise OSError(errno.EIO, f"fdatasync: {e.strerror}", str(wal_path(path))) from e
+        with never_repeated(wal_path(path)):
+            write_back(fd, begin, end, patience)
+            os.fdatasync(fd)
     finally:
         os.close(fd)
+
+
+@contextlib.contextmanager
+def never_repeated(path: Path) -> Iterator[None]:
+    """Report every failure of a sync as EIO, also a full disk. The next sync would succeed, but
+    without the pages that this one has lost."""
+    try:
+        yield
+    except OSError as e:
+        raise OSError(errno.EIO, f"fdatasync: {e.strerror}", str(path)) from e
+
+
+def keep_wal(db: apsw.Connection) -> None:
+    """Do not checkpoint and remove the WAL when this connection is closed."""
+    db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
 
 
 def checkpoint(db: apsw.Connection) -> tuple[int, int]:

@@ -27,7 +27,7 @@ import apsw
 
 from zkd import failpoints
 from zkd.errors import OperatorError
-from zkd.storage import database, stored_settings
+from zkd.storage import database, shared_wal, stored_settings
 from zkd.storage.aside import FOUND, Folders, put_aside
 from zkd.storage.errors import (
     DiskFull,
@@ -39,7 +39,9 @@ from zkd.storage.errors import (
     TreeDamaged,
 )
 from zkd.storage.files import (
+    LOG_NAME,
     SMALL,
+    TREES,
     Claims,
     DiskReserve,
     Lock,
@@ -183,6 +185,9 @@ class Engine:
         self._claims = Claims()
         self._unfolded: deque[Sequence[Txn]] = deque()
         self._uncommitted: deque[Txn] = deque()
+        for path in (self.log_dir / LOG_NAME, *self.data_dir.glob(TREES)):
+            with explained(path, ""):
+                shared_wal.recover(path)
         opened = open_files(self.data_dir, self.log_dir, settings, self._migrating)
         self.log, self.tree, self.mark = opened.log, opened.tree, opened.mark
         self.created = opened.created
@@ -563,6 +568,10 @@ class Engine:
     def _close_files(self) -> None:
         self._pending.close()
         self.keeper.close()
+        if self.dead:  # a WAL may have the only copy of pages that its main file has lost
+            self.tree.halt()
+            database.keep_wal(self.tree.db)
+            database.keep_wal(self.log.db)
         self.tree.close()
         self.log.close()
         self.mark.close()

@@ -365,9 +365,11 @@ class LogWriter:
         thread."""
         if self._main < 0:
             self._main = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
-        for piece in sorted({(page - 1) * database.PAGE_BYTES // PIECE_BYTES for page in pages}):
-            write_back(self._main, piece * PIECE_BYTES, (piece + 1) * PIECE_BYTES, patience)
-        os.fdatasync(self._main)
+        pieces = sorted({(page - 1) * database.PAGE_BYTES // PIECE_BYTES for page in pages})
+        with database.never_repeated(self.path):
+            for piece in pieces:
+                write_back(self._main, piece * PIECE_BYTES, (piece + 1) * PIECE_BYTES, patience)
+            os.fdatasync(self._main)
 
     def close(self) -> None:
         """Close the file."""

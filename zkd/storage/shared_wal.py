@@ -1,0 +1,48 @@
+"""Makes a WAL trustworthy again when its writer restarts and other processes have kept it open.
+
+SQLite keeps two counts in the `-shm` file: how many frames the WAL has, and how many of them are in
+the main file. Both may count pages that were never synced. If a sync fails, Linux marks those pages
+clean, and they never reach the disk. SQLite rebuilds the counts only when nobody has the database
+open, or when the header of the `-shm` is invalid (`walIndexReadHdr` and `walIndexRecover` in
+wal.c). So a new writer invalidates that header. The rebuilt index ends at the last frame with a
+valid checksum, and the next checkpoint copies the whole WAL again.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from struct import Struct
+
+from zkd.storage import database
+
+INDEX_HEADER_BYTES = 96
+"""The two copies of the header, at the start of a `-shm`."""
+FRAMES = Struct("=16xI")
+"""`mxFrame` in that header, in the byte order of the machine."""
+PIECE_BYTES = 1 << 20
+
+
+def recover(path: Path) -> None:
+    """Prepare a database for a new writer. This process must not have the database open."""
+    if not database.has_connections(path) or not database.wal_path(path).exists():
+        return
+    index = os.open(f"{path}-shm", os.O_RDWR | os.O_CLOEXEC)
+    try:
+        (frames,) = FRAMES.unpack(os.pread(index, FRAMES.size, 0).ljust(FRAMES.size, b"\0"))
+        _write_again(path, database.WAL_HEADER_BYTES + frames * database.FRAME_BYTES)
+        database.settle_wal(path)
+        os.pwrite(index, bytes(INDEX_HEADER_BYTES), 0)
+    finally:
+        os.close(index)
+
+
+def _write_again(path: Path, size: int) -> None:
+    """Make the start of the WAL dirty in the page cache: readers may be using those frames."""
+    fd = os.open(database.wal_path(path), os.O_RDWR | os.O_CLOEXEC)
+    try:
+        at = 0
+        while piece := os.pread(fd, min(PIECE_BYTES, size - at), at):
+            at += os.pwrite(fd, piece, at)
+    finally:
+        os.close(fd)
