@@ -23,6 +23,7 @@ from zkd.errors import OperatorError
 from zkd.plugins.api import SnapshotNode, SnapshotSource
 from zkd.plugins.snapshots import Taken
 from zkd.storage.snapshot import list_snapshots
+from zkd.storage.unfinished import claimed
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
 from zkd_snapshot_zkd import ZkdFormat
@@ -190,12 +191,32 @@ def test_what_is_no_whole_snapshot_is_not_counted() -> None:
         (folder / left[0]).touch()
         for name in left[1:]:
             (folder / name).write_text("half")
-        for number in range(5):
-            running.client().create(f"/n{number}")
-            taken = snapshot.take(config, "zkd", None, scheduled=True)
+        with claimed(folder / left[2]):
+            for number in range(5):
+                running.client().create(f"/n{number}")
+                taken = snapshot.take(config, "zkd", None, scheduled=True)
         assert taken.path.exists()
         assert len([name for name in names(running) if name not in left]) == 3
         assert set(left) <= set(names(running))
+
+
+def test_a_second_snapshot_leaves_the_file_of_an_invisible_process_alone(
+    zookeeper: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The hourly unit cannot see root's processes."""
+    config = config_of(zookeeper)
+    monkeypatch.setattr(os, "getpid", lambda: 999_999_999)
+    link = os.link
+
+    def after_another_snapshot(source: Path, target: Path) -> None:
+        monkeypatch.undo()
+        zookeeper.client().create("/later")
+        snapshot.take(config, "zkd", None, scheduled=True)
+        link(source, target)
+
+    monkeypatch.setattr(os, "link", after_another_snapshot)
+    assert snapshot.take(config, "zkd", None).path.exists()
+    assert len(names(zookeeper)) == 2
 
 
 def test_a_server_that_goes_back_does_not_take_old_snapshots_for_its_own(tmp_path: Path) -> None:

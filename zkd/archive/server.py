@@ -25,6 +25,7 @@ from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import Span, Timeline
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
+from zkd.ownership import make_folder
 from zkd.storage import database, identity
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
 from zkd.storage.generation import remove_tree
@@ -213,7 +214,11 @@ class ServerTimeline(Timeline):
         It needs room for an unpacked copy at the path `scratch`, by default in the history folder.
         `watch` is called with the bytes of each packed piece, and may raise to end the copy. Raises
         OperatorError, TreeUnavailable if the server is being synchronised."""
-        copy = scratch or self.store.partial("tree")
+        if scratch is None:
+            make_folder(self.store.path)
+            with self.store.partial("tree") as partial:
+                return self.put_tree(store, partial, watch, timeline=timeline)
+        copy = scratch
         try:
             file = self._copy_tree(copy, timeline or self.name)
             with copy.open("rb") as plain:

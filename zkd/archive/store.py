@@ -14,11 +14,12 @@ from zkd import ownership
 from zkd.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.files import sync_folder
+from zkd.storage.unfinished import claimed, remove_abandoned
 
 SYNC_BYTES: Final = 4 << 20
 """A large file is synced after so many bytes, so that the log's syncs never wait for more."""
-_PARTIAL: Final = re.compile(r"\..+\.(\d+)\.part")
-"""The name of a file that the process with this id is writing."""
+_PARTIAL: Final = re.compile(r"\..+\.\d+\.part")
+"""The name of a file that is being written."""
 
 
 class Missing(OperatorError):
@@ -83,8 +84,7 @@ class FolderStore(Store):
             yield file
 
     def put(self, name: str, chunks: Iterable[bytes]) -> None:
-        partial = self.partial(name)
-        with self._explained("written", self.path / name):
+        with self.partial(name) as partial:
             try:
                 _write(partial, chunks)
                 ownership.adopt(partial)
@@ -97,16 +97,17 @@ class FolderStore(Store):
         with self._explained("removed", self.path / name):
             (self.path / name).unlink(missing_ok=True)
 
-    def partial(self, name: str) -> Path:
-        """The path at which this process writes a file that is not whole yet."""
-        return self.path / f".{name}.{os.getpid()}.part"
+    @contextmanager
+    def partial(self, name: str) -> Iterator[Path]:
+        """Claim the path at which this process writes a file that is not whole yet."""
+        path = self.path / f".{name}.{os.getpid()}.part"
+        with self._explained("written", self.path / name), claimed(path):
+            yield path
 
     def remove_partial(self) -> None:
-        """Remove the unfinished files of processes of this machine that have ended."""
-        for name in self.names():
-            match = _PARTIAL.match(name)
-            if match and not Path(f"/proc/{match[1]}").exists():
-                self.remove(name)
+        """Remove the unfinished files of processes that have ended."""
+        with self._explained("removed", self.path):
+            remove_abandoned(self.path, _PARTIAL)
 
     @contextmanager
     def _explained(self, verb: str, path: Path) -> Iterator[None]:

@@ -44,7 +44,7 @@ class Catalog(Store):
             self._sort_out(origin, take_over)
         if isinstance(self._store, FolderStore):
             for name in listed:
-                if name.endswith(".part") and name[1:9] in self.own:
+                if name.endswith((".part", ".part.lock")) and name[1:9] in self.own:
                     self._store.remove(name)
         else:
             self._state.compact()

@@ -34,12 +34,14 @@ from zkd.plugins.current import CurrentTree, Progress, data_missing, open_curren
 from zkd.storage.files import SNAPSHOTS_NAME, sync_folder
 from zkd.storage.log import MAX_ZXID
 from zkd.storage.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous
+from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 
 FOLDER: Final = SNAPSHOTS_NAME
 """In dataDir."""
 DEFAULT_FORMAT: Final = "zkd"
 SYNC_EVERY_S: Final = 0.05
 TEMPORARY: Final = ".tmp"
+_UNFINISHED: Final = re.compile(r"snapshot\..*-\d+" + re.escape(TEMPORARY))
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,14 +151,16 @@ def _write(
     """Write, check, publish; the file, and whether it is new."""
     path = output or config.data_dir / FOLDER / f"snapshot.{tree.zxid:x}{form.suffix}"
     temporary = path.with_name(f"{path.name}-{os.getpid()}{TEMPORARY}")
+    claim = contextlib.ExitStack()
     try:
         if output is None:
             make_folder(path.parent)
-            _remove_interrupted(path.parent)
+            remove_interrupted(path.parent)
             if path.exists():
                 _verify(form, path, tree.zxid)
                 os.utime(path)  # it is the state of this moment, too
                 return path, False
+        claim.enter_context(claimed(temporary))
         with _smoothly(temporary):
             form.write(tree, temporary)
         _verify(form, temporary, tree.zxid)
@@ -179,7 +183,7 @@ def _write(
             "see the documentation of its plugin (`zkd plugins` names it)",
         ) from error
     finally:
-        with contextlib.suppress(OSError):
+        with claim, contextlib.suppress(OSError):
             for left in _parts(temporary):
                 left.unlink(missing_ok=True)
     return path, True
@@ -200,7 +204,8 @@ def _publish(temporary: Path, path: Path) -> None:
 
 def _parts(path: Path) -> Iterator[Path]:
     """A temporary file, and what its format has beside it."""
-    return path.parent.glob(glob.escape(path.name) + "*")
+    found = path.parent.glob(glob.escape(path.name) + "*")
+    return (one for one in found if one.name != path.name + LOCK_SUFFIX)
 
 
 def _verify(form: SnapshotFormat, path: Path, zxid: int) -> None:
@@ -274,12 +279,9 @@ def _whole(folder: Path, form: SnapshotFormat) -> list[KeptSnapshot]:
     return found
 
 
-def _remove_interrupted(folder: Path) -> None:
+def remove_interrupted(folder: Path) -> None:
     """Remove what a snapshot that was killed has left."""
-    for left in folder.glob(f"snapshot.*{TEMPORARY}*"):
-        pid = re.search(r"-(\d+)\.tmp", left.name)
-        if pid is not None and not Path(f"/proc/{pid[1]}").exists():
-            left.unlink(missing_ok=True)
+    remove_abandoned(folder, _UNFINISHED)
 
 
 @contextlib.contextmanager

@@ -34,10 +34,12 @@ from zkd.storage.reader import TreeReader, tree_path
 from zkd.storage.recognition import NoSnapshot
 from zkd.storage.schema import put_meta, read_meta
 from zkd.storage.snappy import SnappyError
+from zkd.storage.unfinished import claimed, remove_abandoned
 from zkd.tree.settings import TreeSettings
 
 NAME = re.compile(r"snapshot\.([0-9a-f]+)\.zkd(\.gz)?$")
 TEMPORARY = ".tmp"
+_UNFINISHED = re.compile(r"snapshot-\d+\.zkd" + re.escape(TEMPORARY))
 SMOOTH_S = 0.05
 """How often what has been written is brought to the disk, so that no large fsync stands before
 the log's."""
@@ -83,10 +85,11 @@ def take(
     target.mkdir(parents=True, exist_ok=True)
     copy = target / f"snapshot-{os.getpid()}.zkd{TEMPORARY}"
     try:
-        _copy(tree_path(data_dir, meta.generation), copy)
-        failpoints.hit("snapshot.written")
-        zxid = _verified(copy, meta.id, settings, progress)
-        return _publish(copy, target, zxid, packed)
+        with claimed(copy):
+            _copy(tree_path(data_dir, meta.generation), copy)
+            failpoints.hit("snapshot.written")
+            zxid = _verified(copy, meta.id, settings, progress)
+            return _publish(copy, target, zxid, packed)
     except (apsw.Error, OSError) as e:
         raise OperatorError(
             f"the snapshot could not be written: {e}", str(target), "is there space on the disk?"
@@ -188,13 +191,9 @@ def purge(folder: Path, keep: int) -> list[Path]:
     """Remove all but the `keep` newest snapshots (at least one stays), and what a snapshot that
     was interrupted left behind; what was removed."""
     gone = [s.path for s in list_snapshots(folder)[max(1, keep) :]]
-    for path in folder.glob(f"snapshot-*.zkd{TEMPORARY}*"):
-        pid = re.match(r"snapshot-(\d+)\.", path.name)
-        if pid and not Path(f"/proc/{pid[1]}").exists():
-            gone.append(path)
     for path in gone:
         path.unlink(missing_ok=True)
-    return gone
+    return gone + remove_abandoned(folder, _UNFINISHED)
 
 
 @contextmanager
