@@ -17,7 +17,7 @@ from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd import testing
-from zkd.config.runtime import of_a_running_server
+from zkd.config.runtime import default_runtime_dir, of_a_running_server
 from zkd.server.supervisor.temporary_files import PREFIX
 from zkd.testing.ports import stable_ports
 
@@ -81,7 +81,7 @@ def test_sockets_move_when_their_place_cannot_be_made_again(tmp_path: Path) -> N
         server.kill("peer")
         client.retry(client.create, "/a")
         found = of_a_running_server(server.data_dir, tmp_path / "none")
-        assert found == server.data_dir / "run"
+        assert found == default_runtime_dir(server.data_dir, {})
         until(lambda: "Mode: standalone" in four_letters(server.port, "srvr", 2.0))
         server.stop()
         assert not found.exists()

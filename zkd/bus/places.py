@@ -16,7 +16,7 @@ ZEROMQ: Final = "zeromq"
 TRANSPORTS: Final = (UNIX, ZEROMQ)
 """What `bus.transport` can be: what carries the messages on the way of a write."""
 SOCKETS_NAME = "run"
-"""In dataDir: the folder of the sockets between the processes (zkd/config/runtime.py)."""
+"""In dataDir: the sockets between the processes, if no other place takes them."""
 SOCKETS_RECORD = "runtime.dir"
 """In dataDir: a file that names the folder of the sockets while the server runs."""
 SOCKET_PATH_MAX = 107

@@ -53,6 +53,7 @@ def hosts_of(server: str, *, secure: bool = False) -> str:
     if path is None:
         return server
     from zkd import config as configuration
+    from zkd.cli.own_port import require_own
 
     config = configuration.load(path, {})
     port = config.secure_listen_port if secure else config.listen_port
@@ -62,4 +63,5 @@ def hosts_of(server: str, *, secure: bool = False) -> str:
     host = config.secure_listen_address if secure else config.listen_address
     if host in ("", "0.0.0.0", "::"):
         host = "localhost"
+    require_own(config, host, port)
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -13,7 +13,7 @@ from typing import Final
 import click
 
 from zkd import config as configuration
-from zkd.cli.addresses import address_of, config_in
+from zkd.cli.addresses import address_of, config_in, hosts_of
 from zkd.cli.diagnosis.bundle import bundle
 from zkd.cli.files import require_folders, server_of, which_server
 from zkd.cli.server_status import ask, tls_context
@@ -64,9 +64,9 @@ def servers_in(path: Path, *, secure: bool = False) -> list[str]:
     if own == -1:
         mend = "leave --ca and --cert out" if secure else "give --ca and --cert"
         raise OperatorError("there is no such port for clients", str(path), mend)
+    this = hosts_of(str(path), secure=secure)
     if not members:
-        host = config.secure_listen_address if secure else config.listen_address
-        return [f"{host or 'localhost'}:{own}"]
+        return [this]
     found = []
     for line in members:
         client = line.secure_client if secure else line.client

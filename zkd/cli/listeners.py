@@ -33,7 +33,7 @@ def folder_of(host: str, port: int) -> Path:
             where,
             "run the command there",
         )
-    found = _folders(_inodes(addresses, port))
+    found = folder_at(addresses, port)
     if found is None:
         raise OperatorError(
             "no zkd server on this machine listens there, or this user may not access it",
@@ -57,16 +57,21 @@ def local_addresses(host: str) -> set[bytes]:
     return local
 
 
-def _inodes(addresses: set[bytes], port: int) -> set[str]:
-    """The inodes of the sockets that listen on this port for one of these addresses."""
-    found = set()
+def users_at(addresses: set[bytes], port: int) -> set[int]:
+    """The users whose sockets listen on this port for one of these addresses."""
+    return set(_listening(addresses, port).values())
+
+
+def _listening(addresses: set[bytes], port: int) -> dict[str, int]:
+    """The user of each such socket, by its inode."""
+    found = {}
     for name in ("tcp", "tcp6"):
         for fields in _rows(PROC / "net" / name):
             listens_at, colon, hexadecimal = fields[1].partition(":")
             if colon and fields[3] == LISTENING and int(hexadecimal, 16) == port:
                 packed = packed_address(listens_at)
                 if not any(packed) or packed in addresses:
-                    found.add(fields[9])
+                    found[fields[9]] = int(fields[7])
     return found
 
 
@@ -78,7 +83,9 @@ def packed_address(text: str) -> bytes:
     return packed[12:] if mapped else packed
 
 
-def _folders(listening: set[str]) -> Path | None:
+def folder_at(addresses: set[bytes], port: int) -> Path | None:
+    """The folder of the sockets of the zkd server that listens there, if this user can see one."""
+    listening = set(_listening(addresses, port))
     if not listening:
         return None
     places = {fields[6]: Path(fields[7]) for fields in _rows(PROC / "net" / "unix", 8)}

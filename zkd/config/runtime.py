@@ -1,8 +1,9 @@
 """The private folder of the sockets between the processes of one server.
 
-It lies in dataDir, which stays when users log out and temporary files are cleaned, or where systemd
-keeps such folders for a service. A file in dataDir names it while the server runs, so that commands
-find it from any user's surroundings.
+It lies where systemd keeps such folders for a service, or else among the temporary files. dataDir
+is the last resort, because programs that copy it fail at sockets. A file in dataDir names the
+folder while the server runs, so that commands find it from any user's environment. holder.py checks
+whose it is.
 """
 
 from __future__ import annotations
@@ -16,11 +17,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD, is_answered, listen, reach, short_enough
+from zkd.config import holder
 from zkd.errors import OperatorError
 
 
 def default_runtime_dir(data_dir: Path, environ: Mapping[str, str]) -> Path:
-    """Below RUNTIME_DIRECTORY, which systemd sets for a service, or else in dataDir.
+    """Below RUNTIME_DIRECTORY, which systemd sets for a service, or else the first of
+    `other_places` in which this user can write.
 
     `data_dir` is absolute. Nothing is created.
     """
@@ -29,15 +32,19 @@ def default_runtime_dir(data_dir: Path, environ: Mapping[str, str]) -> Path:
         folder = Path(base) / f"zkd-{_key(data_dir)}"
         if short_enough(folder):
             return folder
-    return data_dir / SOCKETS_NAME
+    places = other_places(data_dir, environ, os.getuid())
+    writable = (one for one in places if os.access(one.parent, os.W_OK | os.X_OK))
+    return next(writable, data_dir / SOCKETS_NAME)
 
 
 def other_places(data_dir: Path, environ: Mapping[str, str], user: int) -> Iterator[Path]:
-    """Where a user's server has the folder if the file system of dataDir takes no sockets."""
-    bases = (environ.get("TMPDIR", ""), "/tmp", "/var/tmp", "/dev/shm", f"/run/user/{user}")
+    """Where a user's server may have the folder, the best place first. /dev/shm is writable in a
+    read-only container, and the containers of a pod share it."""
+    bases = ("/dev/shm", environ.get("TMPDIR", ""), "/tmp", "/var/tmp", f"/run/user/{user}")
     for base in dict.fromkeys(bases):
         if base.startswith("/"):
             yield Path(base) / f"zkd-{user}-{_key(data_dir)}"
+    yield data_dir / SOCKETS_NAME
 
 
 def _key(data_dir: Path) -> str:
@@ -47,8 +54,17 @@ def _key(data_dir: Path) -> str:
 # -- for the server --------------------------------------------------------------------------------
 
 
-def make_runtime_dir(candidates: Iterable[Path]) -> Path:
-    """Make the first of these folders that can hold sockets.
+class InUse(OperatorError):
+    """The folder has the sockets of another server."""
+
+    def __init__(self, folder: Path) -> None:
+        what = "the server of another dataDir has its sockets in the runtime folder"
+        super().__init__(what, str(folder), "give each server its own runtime.dir, or none")
+
+
+def make_runtime_dir(candidates: Iterable[Path], data_dir: Path) -> Path:
+    """Make the first of these folders that can hold sockets, unless the server of another dataDir
+    uses it.
 
     Raises OperatorError with the fault of the first if none can.
     """
@@ -56,6 +72,8 @@ def make_runtime_dir(candidates: Iterable[Path]) -> Path:
     for folder in candidates:
         try:
             prepare_runtime_dir(folder)
+            if holder.is_in_use(folder) and not holder.holds(folder, data_dir):
+                raise InUse(folder)
             _try_socket(folder)
         except OperatorError as refusal:
             refusals.append(refusal)
@@ -137,12 +155,10 @@ def of_a_running_server(
     closed: Path | None = None
     for folder in dict.fromkeys(_places(data_dir, configured, services)):
         try:
-            if folder.is_dir() and any(map(is_answered, Path(reach(folder)).iterdir())):
+            if holder.is_in_use(folder) and holder.holds(folder, data_dir):
                 return folder
         except PermissionError:
             closed = closed or folder
-        except FileNotFoundError:  # a server that stops removes it
-            pass
     if closed is not None:
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(closed))
     return None
@@ -155,7 +171,8 @@ def _places(data_dir: Path, configured: Path, services: Path) -> Iterator[Path]:
         folder = data_dir / os.fsdecode(path.read_bytes().rstrip(b"\n"))
         if _owner(folder) == path.stat().st_uid:
             yield folder
-    yield configured
+    if _owner(configured) in (os.getuid(), _owner(data_dir)) or not _is_public(configured.parent):
+        yield configured
     yield data_dir / SOCKETS_NAME
     yield from services.glob(f"zkd*/zkd-{_key(data_dir)}")
     owner = _owner(data_dir)
@@ -164,6 +181,14 @@ def _places(data_dir: Path, configured: Path, services: Path) -> Iterator[Path]:
         for folder in (runtime, *other_places(data_dir, os.environ, owner)):
             if _owner(folder) == owner:
                 yield folder
+
+
+def _is_public(folder: Path) -> bool:
+    """Whether every user can create files there."""
+    try:
+        return bool(folder.stat().st_mode & stat.S_IWOTH)
+    except OSError:
+        return False
 
 
 def _owner(path: Path) -> int | None:

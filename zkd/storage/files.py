@@ -23,6 +23,7 @@ import fcntl
 import os
 import re
 import struct
+import time
 import weakref
 import zlib
 from dataclasses import dataclass
@@ -63,6 +64,8 @@ UNPACKED = "snapshot-*.tmp*"
 """In dataDir, while a restore reads a snapshot: what it unpacks."""
 PENDING_RESTORES = "restore-*.pending"
 """In dataDir: snapshots that the next start makes its files of, as a running server was asked."""
+LOCK_RETRIES = 5
+LOCK_RETRY_S = 0.01
 SLOT = 4096
 MAGIC = b"zkdm"
 _MARK = struct.Struct(">4s4xq16sqqqqqqq")
@@ -122,7 +125,7 @@ class Lock:
     def _locked_file(self) -> int:
         fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            _lock_file(fd)
         except OSError as e:
             holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
             os.close(fd)
@@ -151,6 +154,28 @@ class Lock:
             if fd >= 0:
                 os.close(fd)
         self._fd = self._folder_fd = -1
+
+
+def _lock_file(fd: int) -> None:
+    """Lock a file, or raise OSError. A command that tests the lock holds it for an instant."""
+    for _ in range(LOCK_RETRIES):
+        with contextlib.suppress(BlockingIOError):
+            return fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        time.sleep(LOCK_RETRY_S)
+    return fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def is_locked(directory: Path) -> bool:
+    """Whether a process has the lock of a data directory, also one in
+    another container. Raises PermissionError."""
+    try:
+        with (directory / LOCK_NAME).open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    except FileNotFoundError:
+        pass
+    return False
 
 
 def _forget_locks() -> None:

@@ -1,6 +1,7 @@
 """Settings of a server that stand in its tree's meta, for commands that are given dataDir alone.
 
     log_dir       dataLogDir, if that is another folder
+    data_dir      with log_dir: the dataDir to which that log belongs; a copy has no claim to it
     member        1 for a server of an ensemble: the end of its log may not be committed yet
     emulate_353   see owners.py
 
@@ -10,12 +11,11 @@ An earlier version ignores these rows, and files that it wrote lack them.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import apsw
 
 from zkd.storage import database, owners
-from zkd.storage.files import TREE_FILE, find_log, tree_path
+from zkd.storage.files import TREE_FILE, TREES, find_log, is_locked, tree_path
 from zkd.storage.schema import put_meta, read_meta
 from zkd.storage.settings import StorageSettings
 
@@ -24,8 +24,10 @@ def store(db: apsw.Connection, data_dir: Path, log_dir: Path, settings: StorageS
     """Write those that are not there yet. `db`: a tree that nothing else writes to now."""
     owners.settle(db, settings.tree)
     folder = log_dir.resolve()
+    is_apart = folder != data_dir.resolve()
     wanted: dict[str, int | str | bytes] = {
-        "log_dir": "" if folder == data_dir.resolve() else str(folder),
+        "log_dir": str(folder) if is_apart else "",
+        "data_dir": str(data_dir.resolve()) if is_apart else "",
         "member": int(not settings.commit_on_append),
     }
     stored = read_meta(db)
@@ -41,7 +43,7 @@ def is_member(db: apsw.Connection) -> bool:
 
 def log_dir_of(data_dir: Path) -> Path:
     """The folder of the log that belongs to the tree in `data_dir`: this one, if it has a log or
-    nothing says where another one is."""
+    nothing says where another one is, or if `data_dir` is a copy of the log's own dataDir."""
     if find_log(data_dir).exists() or not data_dir.is_dir():
         return data_dir
     found = [int(match[1]) for path in data_dir.iterdir() if (match := TREE_FILE.match(path.name))]
@@ -50,10 +52,24 @@ def log_dir_of(data_dir: Path) -> Path:
     try:
         db = database.open_reader(tree_path(data_dir, max(found)), 1 << 16)
         try:
-            stored: Any = read_meta(db).get("log_dir")
+            meta = read_meta(db)
         finally:
             db.close()
     except (apsw.Error, UnicodeDecodeError):  # damaged: `zkd check` says so
         return data_dir
+    stored = meta.get("log_dir")
     folder = Path(stored) if stored and isinstance(stored, str) else data_dir
-    return folder if find_log(folder).exists() else data_dir
+    if not find_log(folder).exists() or _is_copy(data_dir, meta.get("data_dir"), folder):
+        return data_dir
+    return folder
+
+
+def _is_copy(data_dir: Path, original: object, log_dir: Path) -> bool:
+    """Whether the log in `log_dir` belongs to another directory that still has a tree. A tree of an
+    earlier release does not name its directory; then only a running server's locks show it."""
+    if original and isinstance(original, str):
+        return any(Path(original).glob(TREES)) and not data_dir.samefile(original)
+    try:
+        return is_locked(log_dir) and not is_locked(data_dir)
+    except PermissionError:
+        return False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
 import socket
 import stat
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from zkd.bus.places import SOCKET_PATH_MAX, direct_place, listen, short_enough
+from zkd.config import holder
 from zkd.config.runtime import (
     default_runtime_dir,
     make_runtime_dir,
@@ -20,12 +22,14 @@ from zkd.config.runtime import (
     record,
 )
 from zkd.errors import OperatorError
+from zkd.storage.files import LOCK_NAME, Lock
 
 DATA = Path("/var/lib/zkd")
 
 
-def test_it_lies_in_the_data_unless_systemd_has_a_folder_for_it(tmp_path: Path) -> None:
-    assert default_runtime_dir(DATA, {"XDG_RUNTIME_DIR": "/tmp"}) == DATA / "run"
+def test_it_lies_in_shared_memory_unless_systemd_has_a_folder_for_it(tmp_path: Path) -> None:
+    default = default_runtime_dir(DATA, {"XDG_RUNTIME_DIR": "/tmp"})
+    assert default.parent == Path("/dev/shm")
     first = default_runtime_dir(DATA, {"RUNTIME_DIRECTORY": "/tmp:/x"})
     other = default_runtime_dir(DATA / "b", {"RUNTIME_DIRECTORY": "/tmp"})
     assert first.parent == other.parent == Path("/tmp")
@@ -33,7 +37,7 @@ def test_it_lies_in_the_data_unless_systemd_has_a_folder_for_it(tmp_path: Path) 
     deep = tmp_path / ("x" * 90)
     deep.mkdir()
     for base in (str(deep), "/nowhere", "relative", ""):
-        assert default_runtime_dir(DATA, {"RUNTIME_DIRECTORY": base}) == DATA / "run"
+        assert default_runtime_dir(DATA, {"RUNTIME_DIRECTORY": base}) == default
 
 
 def test_commands_find_that_of_a_running_server_wherever_it_is(
@@ -54,11 +58,12 @@ def test_commands_find_that_of_a_running_server_wherever_it_is(
     assert found() is None
     for folder in (
         default_runtime_dir(data, {"RUNTIME_DIRECTORY": str(service)}),
-        next(other_places(data, {"TMPDIR": str(tmp_path)}, data.stat().st_uid)),
+        *(one for one in other_places(data, os.environ, os.getuid()) if one.parent == tmp_path),
         data / "run",
         named,
     ):
         folder.mkdir()
+        holder.state(folder, data)
         if folder == named:
             record(data, folder)
         with listen(folder, "peer", 1):
@@ -75,6 +80,40 @@ def test_a_record_stays_right_when_the_data_are_mounted_elsewhere(tmp_path: Path
         assert of_a_running_server(moved, tmp_path / "none") == moved / "run"
 
 
+def test_a_copy_neither_finds_nor_takes_the_sockets_of_the_original(tmp_path: Path) -> None:
+    data, copy, sockets = tmp_path / "data", tmp_path / "copy", tmp_path / "sockets"
+    data.mkdir()
+    make_runtime_dir([sockets], data)
+    holder.state(sockets, data)
+    record(data, sockets)
+    shutil.copytree(data, copy)
+    (tmp_path / "link").symlink_to(data)
+    with listen(sockets, "peer", 1):
+        assert of_a_running_server(tmp_path / "link", sockets) == sockets
+        assert of_a_running_server(copy, sockets) is None
+        assert make_runtime_dir([sockets, tmp_path / "other"], copy) == tmp_path / "other"
+        with pytest.raises(OperatorError, match="the server of another dataDir"):
+            make_runtime_dir([sockets], copy)
+
+
+def test_a_server_of_an_earlier_release_is_recognized_by_its_lock(tmp_path: Path) -> None:
+    """This process acts as its storage process."""
+    data, copy, sockets = tmp_path / "data", tmp_path / "copy", tmp_path / "sockets"
+    data.mkdir()
+    sockets.mkdir()
+    record(data, sockets)
+    lock = Lock(data)
+    try:
+        shutil.copytree(data, copy)
+        with listen(sockets, "storage", 1):
+            assert of_a_running_server(data, data / "run") == sockets
+            assert of_a_running_server(copy, sockets) is None
+            (data / LOCK_NAME).write_text("1\n")  # another process has the lock
+            assert of_a_running_server(data, sockets) is None
+    finally:
+        lock.release()
+
+
 def test_the_first_folder_that_takes_sockets_is_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -84,10 +123,10 @@ def test_the_first_folder_that_takes_sockets_is_used(
         return listen(folder, name, life)
 
     monkeypatch.setattr("zkd.config.runtime.listen", bind)
-    assert make_runtime_dir([tmp_path / "fat", tmp_path / "run"]) == tmp_path / "run"
+    assert make_runtime_dir([tmp_path / "fat", tmp_path / "run"], DATA) == tmp_path / "run"
     assert [path.name for path in tmp_path.iterdir()] == ["run"]
     with pytest.raises(OperatorError, match="no Unix socket can be created"):
-        make_runtime_dir([tmp_path / "fat"])
+        make_runtime_dir([tmp_path / "fat"], DATA)
 
 
 def test_a_socket_in_a_long_path_is_reached(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ import json
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 
+from zkd.cli.own_port import is_abandoned
 from zkd.config import Config
 from zkd.errors import OperatorError
 
@@ -17,6 +18,8 @@ def fault(config: Config, *, live: bool) -> str:
 
     The admin server is asked, or else the client port. Raises OperatorError if both need TLS.
     """
+    if is_abandoned(config):  # whatever answers on its ports is another server
+        return f"no server is running on {config.data_dir}"
     if config.admin_enable_server and config.admin_server_port and not config.admin_force_https:
         path = "/livez" if live else "/readyz"
         return _by_http(_local(config.admin_server_address), config.admin_server_port, path)

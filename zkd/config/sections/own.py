@@ -167,7 +167,7 @@ class OwnSettings:
         PATH,
         Path(),
         "Private folder of the sockets between the processes.",
-        default_text="run in dataDir; for a service of systemd below its RUNTIME_DIRECTORY",
+        default_text="below RUNTIME_DIRECTORY for a service of systemd, otherwise in /dev/shm",
     )
     session_key: Path = own(
         "session.key",

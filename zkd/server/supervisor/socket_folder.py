@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from zkd.bus import places
-from zkd.bus.places import SOCKETS_RECORD
+from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD
+from zkd.config import holder
 from zkd.config.runtime import default_runtime_dir, make_runtime_dir, other_places
 from zkd.config.runtime import record as write_record
 from zkd.errors import OperatorError
@@ -45,14 +46,20 @@ class SocketFolder:
         """Make the folder for a server that starts. Raises OperatorError."""
         wanted = self._config.runtime_dir
         others = () if "runtime.dir" in self._config.raw else self._others()
-        self.path = make_runtime_dir((wanted, *others))
+        self.path = make_runtime_dir((wanted, *others), self._config.data_dir)
         if self.path != wanted:
             self._log.warning(
                 "runtime_dir.elsewhere", folder=str(self.path), instead_of=str(wanted),
-                reason="no Unix socket can be created there",
+                reason="no Unix socket can be created there, or another server uses it",
             )  # fmt: skip
         with contextlib.suppress(OSError):
             places.remove_dead(self.path)
+        self._state()
+
+    def _state(self) -> None:
+        """Say whose sockets these are. dataDir may be missing, or be replaced at any time."""
+        with contextlib.suppress(OSError):
+            holder.state(self.path, self._config.data_dir)
 
     def _others(self) -> Iterator[Path]:
         data_dir = self._config.data_dir
@@ -79,7 +86,9 @@ class SocketFolder:
         if now < self._next_look:
             return False
         self._next_look = now + LOOK_EVERY_S
-        return self.keep()
+        has_moved = self.keep()
+        self._state()
+        return has_moved
 
     def keep(self) -> bool:
         """Make the folder again if it is gone; whether the processes need its new path."""
@@ -105,13 +114,14 @@ class SocketFolder:
             if data_dir.is_dir() or not folder.is_relative_to(data_dir)  # that is not made again
         ]
         try:
-            self.path = make_runtime_dir(candidates)
+            self.path = make_runtime_dir(candidates, data_dir)
         except OperatorError as refusal:
             if refusal.what != self._refusal:
                 self._refusal = refusal.what
                 self._log.error("runtime_dir.lost", folder=str(before), reason=refusal.what)
             return False
         self._refusal = ""
+        self._state()
         self._log.warning(
             "runtime_dir.made_again", folder=str(self.path), before=str(before), reason=reason
         )
@@ -121,6 +131,9 @@ class SocketFolder:
 
     def record(self) -> None:
         """Let commands on this machine find the folder: this server has the data for itself."""
+        self._state()
+        if self.path != (left := self._config.data_dir / SOCKETS_NAME):
+            _remove(left)  # of a server that was killed
         try:
             write_record(self._config.data_dir, self.path)
             self._is_recorded = True
@@ -132,6 +145,13 @@ class SocketFolder:
         if self._is_recorded:
             with contextlib.suppress(OSError):
                 (self._config.data_dir / SOCKETS_RECORD).unlink()
-        with contextlib.suppress(OSError):
-            places.remove_dead(self.path)
-            self.path.rmdir()
+        _remove(self.path)
+
+
+def _remove(folder: Path) -> None:
+    """Remove a folder of sockets, unless a server uses it."""
+    with contextlib.suppress(OSError):
+        places.remove_dead(folder)
+        if not holder.is_in_use(folder):
+            (folder / holder.STATEMENT).unlink(missing_ok=True)
+            folder.rmdir()
