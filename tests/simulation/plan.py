@@ -92,6 +92,8 @@ class Plan:
     restore: int = 0
     stall_disk: int = 0
     saturate: int = 0
+    leases: bool = False  # each session is served only under its own lease
+    side_connections: bool = False
     holders: tuple[int, ...] = ()  # the session timeout of each holder of a lock
     trial: str = ""  # what the healed ensemble has to bear at the end (`trials.py`)
 
@@ -105,6 +107,7 @@ class Plan:
             members=members,
             by_master=self.by_master,
             spares=self.spares if self.reconfigure or self.edit else 0,
+            leases=self.leases,
         )
         network = group.network
         network.delay_ms, network.loss, network.repeats = self.delay_ms, self.loss, self.repeats
@@ -126,6 +129,7 @@ class Plan:
             snap_syncs_max=self.snap_syncs_max,
             diff_syncs_max=self.diff_syncs_max,
             epoch_wait_ms=self.epoch_wait_ms or None,
+            side_connections=self.side_connections,
             observer_master=bool(self.by_master),
             reconfig_enabled=self.versions,
             election=dataclasses.replace(SETTINGS.election, reconfig_enabled=self.versions),
@@ -160,7 +164,10 @@ def plan(seed: int) -> Plan:
         the_plan,
         stall_disk=often(0.4, 3),
         saturate=often(0.4, 3),
-        holders=tuple(dice.choices(TIMEOUTS_MS, k=dice.randint(0, 3))),
+        leases=True,
+        # Behind an observer master the leases are exact only with side connections.
+        side_connections=dice.random() < 0.7 or bool(the_plan.by_master),
+        holders=tuple(dice.choices(TIMEOUTS_MS, k=dice.randint(0, 2))),
     )
     if the_plan.oracle:
         return the_plan

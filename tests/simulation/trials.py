@@ -22,7 +22,7 @@ from tests.zab.node import Node
 STEP_BACK_MS = 3000
 """Three times syncLimit."""
 GO_ON_MS = 10_000
-SATURATED_MS = 5000
+SATURATED_MS = 3000
 TXN_MS = 200
 
 
@@ -43,6 +43,10 @@ def _dispensable(group: Group) -> list[Node]:
         return []
     sids = set(group.nodes)
     return [n for n in group.nodes.values() if is_quorum(leader.members, sids - {n.sid})]
+
+
+def _some_timeouts(group: Group) -> list[int]:
+    return group.random.sample(TIMEOUTS_MS[:-1], 2)
 
 
 def _holders(group: Group, node: Node, timeouts_ms: Sequence[int]) -> list[Holder]:
@@ -101,7 +105,7 @@ def saturated_link(group: Group) -> None:
     conn = group.random.choice(conns)
     node = group.nodes[conn.ends[0]]
     group.count(f"trials:saturated link, {node.role.name}")
-    writer, *holders = _holders(group, node, (TIMEOUTS_MS[-1], *TIMEOUTS_MS))
+    writer, *holders = _holders(group, node, (TIMEOUTS_MS[-1], *_some_timeouts(group)))
     sessions = {holder.session: holder.timeout_ms for holder in holders if holder.attached}
     before = len(node.applied)
     saturate(group, conn, SATURATED_MS)
@@ -126,7 +130,7 @@ def cut_off(group: Group) -> None:
     if group.random.random() < 0.5:
         learners = {conn.ends[0] for conn in node.conns.values()}
         side = sorted({node.sid} | learners - group.checks.voters)
-    holders = _holders(group, group.nodes[group.random.choice(side)], TIMEOUTS_MS[:-1])
+    holders = _holders(group, group.nodes[group.random.choice(side)], _some_timeouts(group))
     group.log(0, "partition", side)
     group.partition(*side)
     group.run(3500)

@@ -36,6 +36,7 @@ class Client(Protocol):
     """Who is told."""
 
     session: int
+    timeout_ms: int
 
     @property
     def attached(self) -> bool: ...

@@ -71,8 +71,11 @@ class Group:
         members: Membership | None = None,
         by_master: Collection[int] = (),
         spares: int = 0,
+        leases: bool = False,
     ) -> None:
-        """`spares`: so many servers more, which the first configuration does not name."""
+        """`spares`: so many servers more, which the first configuration does not name.
+        `leases`: each session is served only under its own lease."""
+        self.leases = leases
         self.random = random.Random(seed)
         self.settings = settings
         self.membership = members or membership(voters, observers)

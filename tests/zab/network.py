@@ -39,6 +39,8 @@ class Conn:
     id: int
     ends: tuple[int, int]
     lives: tuple[int, int]
+    side: bool = False
+    """It carries reports of sessions beside the learner's main connection."""
     open: bool = True
     arrival: dict[int, int] = field(default_factory=dict)
     paused: bool = False
@@ -147,8 +149,9 @@ class Network:
 
     # ---- quorum connections
 
-    def connect(self, learner: Node, leader: Node) -> None:
-        conn = Conn(next(self.conn_ids), (learner.sid, leader.sid), (learner.life, leader.life))
+    def connect(self, learner: Node, leader: Node, *, side: bool = False) -> None:
+        lives = (learner.life, leader.life)
+        conn = Conn(next(self.conn_ids), (learner.sid, leader.sid), lives, side)
         learner.conns[conn.id] = leader.conns[conn.id] = conn
         leader.feed(i.Accepted(conn.id))
         learner.feed(i.Connected(conn.id))
@@ -160,7 +163,8 @@ class Network:
         if conn is None or not conn.open:
             return group.now
         if not isinstance(item, Stream):
-            group.checks.sends(sender, conn, item)
+            if not conn.side:
+                group.checks.sends(sender, conn, item)
             group.log_packets(sender.sid, conn, item)
             if self.wire:
                 item = through_bytes(item)

@@ -9,10 +9,12 @@ it.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from tests.zab.disk import Disk, Order, Stream
 from tests.zab.front import Front
+from tests.zab.leased_front import LeasedFront
 from tests.zab.network import Conn, Item
 from zkd.jute.quorum import Kind, Packet, differs
 from zkd.zab import inputs as i
@@ -34,9 +36,10 @@ _FOR_FRONT = (
     o.Touched,
     o.Synced,
     o.Revalidated,
+    o.Confirmed,
 )
 _BY_LEADER = (i.Propose, i.LearnerSync)
-_OF_A_ROLE = (*_BY_LEADER, i.RevalidateAnswer, i.Forward, i.Revalidate, i.Sync)
+_OF_A_ROLE = (*_BY_LEADER, i.RevalidateAnswer, i.Forward, i.Revalidate, i.Sync, i.Report)
 """What waits to be handed in and means nothing once the role is over."""
 
 
@@ -45,7 +48,7 @@ class Node:
         self.group = group
         self.sid = sid
         self.disk = Disk()
-        self.front = Front(self)
+        self.front = LeasedFront(self) if group.leases else Front(self)
         self.life = 0
         self.peer: Peer | None = None
         self.conns: dict[int, Conn] = {}
@@ -64,7 +67,7 @@ class Node:
         """Until then no write ends, and the tree on disk stays as it is."""
         self.skew_ms = 0
         self._clock_ms = 0
-        self._stalled_until_ms = 0
+        self.stalled_until_ms = 0
         self._roles = 0
         self._voted = True
         """Since it has looked for a leader last."""
@@ -88,7 +91,7 @@ class Node:
 
     @property
     def stalled(self) -> bool:
-        return self.group.now < self._stalled_until_ms
+        return self.group.now < self.stalled_until_ms
 
     @property
     def writing(self) -> bool:
@@ -99,8 +102,8 @@ class Node:
         """The process stands still; what comes meanwhile waits. Its disk goes on."""
         if self.peer is not None:
             life = self.life
-            self._stalled_until_ms = self.group.now + ms
-            self.group.at(self._stalled_until_ms, lambda: self._goes_on(life))
+            self.stalled_until_ms = self.group.now + ms
+            self.group.at(self.stalled_until_ms, lambda: self._goes_on(life))
 
     def _goes_on(self, life: int) -> None:
         if life == self.life and not self.stalled:
@@ -122,11 +125,14 @@ class Node:
             disk.doubts,
         )
         self.members = disk.committed or group.files.get(self.sid, group.membership)
-        self.peer = Peer(standing, group.settings, disk, self.members, disk.seen, disk.lists)
+        settings = group.settings
+        if self.sid in group.by_master:
+            settings = replace(settings, behind_master=True)
+        self.peer = Peer(standing, settings, disk, self.members, disk.seen, disk.lists)
         self.delivered, self.applied = disk.tree_zxid, list(disk.tree)
         self.front.replaced(self.applied)
         self.outputs = []
-        self._clock_ms = self._stalled_until_ms = 0
+        self._clock_ms = self.stalled_until_ms = 0
         self._orders, self._writing = [], False
         group.log(self.sid, "starts", standing)
         if group.oracle_says:
@@ -160,7 +166,7 @@ class Node:
             return
         group = self.group
         if self.stalled:
-            group.at(self._stalled_until_ms, lambda: self._tick(life))
+            group.at(self.stalled_until_ms, lambda: self._tick(life))
             return
         self.feed(i.Tick())
         self.front.expire()
@@ -200,7 +206,7 @@ class Node:
 
     def _deadline(self, life: int, deadline: int) -> None:
         if self.stalled:
-            self.group.at(self._stalled_until_ms, lambda: self._deadline(life, deadline))
+            self.group.at(self.stalled_until_ms, lambda: self._deadline(life, deadline))
         elif life == self.life and self.peer is not None and self.peer.deadline_ms == deadline:
             self.feed(i.Tick())
 
@@ -229,6 +235,9 @@ class Node:
                 self._connect(output.sid, (self.life, self._roles), tries=10)
             else:
                 self._events.append(i.ConnectFailed("its address is not known"))
+        elif isinstance(output, o.ConnectSide):
+            role = (self.life, self._roles)
+            group.after(group.network.delay(), lambda: self._connect_side(output.conn, role))
         elif isinstance(output, o.Close):
             group.log(self.sid, "closes", output)
             group.network.close(self.conns.get(output.conn), self)
@@ -367,7 +376,7 @@ class Node:
         if life != self.life or self.peer is None or conn not in self.conns:
             return
         if self.stalled:
-            self.group.at(self._stalled_until_ms, lambda: self._send_snapshot(conn, life))
+            self.group.at(self.stalled_until_ms, lambda: self._send_snapshot(conn, life))
             return
         zxid = self.disk.tree_zxid
         self._packets(conn, [(Kind.SNAP, zxid, None, None)])
@@ -394,6 +403,16 @@ class Node:
             group.network.connect(self, other)
         elif tries > 1:
             group.after(20, lambda: self._connect(sid, role, tries - 1))
+        else:
+            self.feed(i.ConnectFailed("nobody listens"))
+
+    def _connect_side(self, main: int, role: tuple[int, int]) -> None:
+        if role != (self.life, self._roles):
+            return
+        network, conn = self.group.network, self.conns.get(main)
+        if conn is not None and conn.open and network.reachable(*conn.ends):
+            self.group.count("side connections")
+            network.connect(self, self.group.nodes[conn.ends[1]], side=True)
         else:
             self.feed(i.ConnectFailed("nobody listens"))
 
