@@ -64,13 +64,15 @@ class QuotaExceeded(NamedTuple):
 class Ask:
     """Who asks, and what a transaction's changes are stamped with."""
 
-    __slots__ = ("identities", "session", "session_error", "time_ms", "zxid")
+    __slots__ = ("changed", "identities", "session", "session_error", "time_ms", "zxid")
 
     session: int
     identities: tuple[Identity, ...]
     zxid: int
     time_ms: int
     session_error: int
+    changed: bool
+    """All checks have passed, and the state may have been changed."""
 
 
 Record = tuple[bytes, bytes]
@@ -178,6 +180,7 @@ class Operations:
             tail = boolean(ephemeral) + int_(cversion)
         if len(head) + len(tail) > self._record_max:
             self._refuse(op, path, len(head) + len(tail), ask.session)
+        ask.changed = True
         state.create(
             path,
             parent_path,
@@ -248,6 +251,7 @@ class Operations:
         if state.tenants.owners:
             self._check_tenant(path, 0, data_end - data_start - data_length(node.stat), ask)
         version = next_version(version)
+        ask.changed = True
         state.set_data(path, node, data, version, ask.zxid, ask.time_ms, effects)
         return body[:data_end], int_(version)
 
@@ -275,6 +279,7 @@ class Operations:
             raise ClientRefusal(Err.BAD_VERSION)
         if num_children(node.stat) != 0:
             raise ClientRefusal(Err.NOT_EMPTY)
+        ask.changed = True
         state.delete(path, node, parent_path, parent, ask.zxid, effects)
         return body[:end], b""
 
@@ -296,6 +301,7 @@ class Operations:
         parent = state.get(parent_path)
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
+        ask.changed = True
         state.delete(path, node, parent_path, parent, ask.zxid, effects)
         return body[: 4 + size], b""
 
@@ -322,6 +328,7 @@ class Operations:
         head = body[:path_end] + acls.expand(acl)
         if len(head) + 4 > self._record_max:
             self._refuse(op, path, len(head) + 4, ask.session)
+        ask.changed = True
         self.state.set_acl(path, node, acl, aversion, ask.zxid, effects)
         return head, int_(aversion)
 
@@ -362,10 +369,12 @@ class Operations:
         record = string(CONFIG) + int_(len(text)) + text
         if len(record) + 4 > self._record_max:
             self._refuse(op, CONFIG, len(record) + 4, ask.session)
+        ask.changed = True
         self.state.set_data(CONFIG, node, text, -1, ask.zxid, ask.time_ms, effects)
         return record, int_(-1)
 
     def _create_session(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
+        ask.changed = True
         self.state.create_session(ask.session, int_at(body, 0), effects)
         return body[:4], b""
 

@@ -2,10 +2,15 @@
 
 One request at a time: it is checked against the state in Apache ZooKeeper's order, the state is
 changed, and what the peer needs comes back: (err, transaction, effects, results). Whatever the
-request, nothing is raised, and the zxid is used up: a refused request becomes an error
+request, the zxid is used up: a refused request becomes an error
 transaction. Nothing is accepted that a reader of the wire or of a log would refuse for its size
 (`TreeSettings.txn_max_bytes`); such a request gets MARSHALLINGERROR, which every client knows, and
 is named in `Preparer.refusals`.
+
+A mistake in zkd (`DEFECTS`) that a request brings out is reported to `Preparer.on_defect`, and the
+request gets MARSHALLINGERROR as in Apache ZooKeeper. That needs an unchanged state: all checks
+precede the change, and a multi is rolled back. A mistake in the middle of another change is raised,
+and so is one in the beginning or the end of a session, which cannot be refused.
 
 The hot path works on slices of the request: a transaction's record is the request's bytes with
 another tail.
@@ -25,6 +30,7 @@ from typing import Final
 
 from librt.strings import BytesWriter, write_i32_be, write_i64_be
 
+from zkd.defects import DEFECTS
 from zkd.jute.codec import Malformed, int_, string
 from zkd.jute.protocol import Err, Op
 from zkd.jute.txn import DIGEST_VERSION, HEADER_BYTES
@@ -55,6 +61,8 @@ class Preparer(Operations):
         super().__init__(state, settings, registry)
         self._digested = settings.digest_enabled
         self._ask = Ask()
+        self.on_defect: Callable[[BaseException, int, int], None] | None = None
+        """Gets the exception, the opcode and the session. None: the exception is raised."""
         self._subs: dict[int, SubPreparer] = {
             Op.CREATE: self._create,
             Op.CREATE2: self._create,
@@ -95,6 +103,7 @@ class Preparer(Operations):
         ask.zxid = zxid
         ask.time_ms = time_ms
         ask.session_error = session_error
+        ask.changed = False
         try:
             if op in self._subs:
                 head, tail = self._one(op, body, ask, effects)
@@ -118,6 +127,11 @@ class Preparer(Operations):
             code = Err.MARSHALLING_ERROR
             if op != Op.MULTI:  # as Apache ZooKeeper: what cannot be read uses no zxid
                 return code, b"", effects, None
+        except DEFECTS as defect:
+            if ask.changed or op < 0 or self.on_defect is None:
+                raise
+            self.on_defect(defect, op, session)
+            code = Err.MARSHALLING_ERROR
         return self.error(zxid, code, session, xid, time_ms)
 
     def _one(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
@@ -190,6 +204,7 @@ class Preparer(Operations):
         except BaseException:
             state.rollback()
             raise
+        ask.changed = True
         state.commit()
         txn = self._whole(ask.session, xid, ask.zxid, ask.time_ms, kind, parts)
         state.zxid = ask.zxid
@@ -235,9 +250,11 @@ class Preparer(Operations):
             size = len(txn) - HEADER_BYTES
             if size > self._record_max:
                 self._refuse(Op.MULTI, None, size, ask.session)
-        except (ClientRefusal, Malformed):
+        except Exception:
             state.rollback()
+            ask.changed = False
             raise
+        ask.changed = True
         state.commit()
         self._end(txn)
         state.zxid = ask.zxid

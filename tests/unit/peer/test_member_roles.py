@@ -10,6 +10,7 @@ from peer_support import FRONT_END, answers, transactions
 
 from tests.harness import wire
 from tests.zab.hand import ack_epoch
+from zkd import logs
 from zkd.bus import messages as bus
 from zkd.bus.txns import CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.jute import codec, quorum
@@ -282,3 +283,20 @@ def test_nobody_is_served_when_the_role_is_over(member: Member) -> None:
     assert not member.parts.frontends.links[FRONT_END].conns
     member.service.join("frontend 2", 12, [(1, 77, [])])
     assert member.bus.take("frontend 2") == [(bus.CLOSE_CONN, 1, "the server has restarted")]
+
+
+def test_a_mistake_in_a_validation_costs_a_leader_one_request(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    logs.setup(None, "peer")
+    member = Member(tmp_path, reconfigEnabled="true")
+    member.lead()
+    member.parts.validator.preparer.next_configuration = lambda *_: {}["a mistake"]
+    member.asks(
+        (5, 0, bus.NEW_SESSION, (10000, [])),
+        (5, 1, Op.RECONFIG, reconfig(None, "3")),
+        (5, 2, Op.CREATE, EPHEMERAL),
+    )
+    _, failed, made = member.stores()
+    assert (failed[ERR], made[ERR], made[ZXID]) == (Err.MARSHALLING_ERROR, 0, failed[ZXID] + 1)
+    assert "request.failed" in capfd.readouterr().err

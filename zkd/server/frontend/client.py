@@ -110,6 +110,10 @@ class Client(asyncio.Protocol):
         """Close because of what the client did, and say so in the log."""
         raise NotImplementedError
 
+    def fail(self, defect: BaseException) -> None:
+        """Close because of a mistake in zkd while it served this client. The session stays."""
+        raise NotImplementedError
+
     def refuse_length(self, length: int, data: bytes, at: int) -> None:
         """Close because of the length of the request that begins at `at`."""
         raise NotImplementedError

@@ -15,6 +15,7 @@ from librt.strings import BytesWriter, read_i32_be
 
 from zkd.bus.messages import CLIENT_SESSION, GONE, NEW_SESSION, READ_ONLY
 from zkd.bus.txns import EFFECTS, ERR, RESULTS, XID, ZXID
+from zkd.defects import DEFECTS
 from zkd.jute.codec import Malformed, Reader
 from zkd.jute.protocol import Err, Op
 from zkd.server.frontend import handshake, login_required, reads, replies, states
@@ -327,6 +328,13 @@ class Connection(Client):
 
     def _frame(self, xid: int, frame: bytes) -> None:
         """One request: frame begins with the opcode."""
+        try:
+            self._route(xid, frame)
+        except DEFECTS as defect:
+            self.fail(defect)
+
+    def _route(self, xid: int, frame: bytes) -> None:
+        """Send a request to the peer, let it wait, or answer it."""
         shared = self.shared
         op: int = read_i32_be(frame, 0)
         if op == Op.CREATE_SESSION:
@@ -640,6 +648,11 @@ class Connection(Client):
         )
         self.shared.metrics.refused.add(event)
         self.close(event)
+
+    def fail(self, defect: BaseException) -> None:
+        self.shared.log.exception("client.failed", defect, client=self.peer)
+        self.flush()
+        self.close("internal error")
 
     def refuse_length(self, length: int, data: bytes, at: int) -> None:
         """Close, and log which request it was as far as it has arrived."""

@@ -11,6 +11,7 @@ from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any
 
 from zkd.bus.messages import IDENTITIES
+from zkd.defects import DEFECTS
 from zkd.jute.protocol import Err
 from zkd.plugins.api import AuthFailed, Disconnect
 from zkd.plugins.auth import SASL
@@ -45,7 +46,14 @@ def step(shared: Shared, client: Client, xid: int, token: bytes) -> None:
 def _begin(shared: Shared, client: Client, work: Coroutine[Any, Any, None]) -> None:
     client.line_held = False  # the end of the login resumes it
     client.hold()
-    start_task(shared, work)
+    start_task(shared, _guarded(client, work))
+
+
+async def _guarded(client: Client, work: Coroutine[Any, Any, None]) -> None:
+    try:
+        await work
+    except DEFECTS as defect:
+        client.fail(defect)
 
 
 async def _ask(shared: Shared, client: Client, scheme: str, ask: Any, *arguments: Any) -> Any:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from time import monotonic
 from typing import Any
 
+from zkd.defects import DEFECTS
 from zkd.server.frontend import replies
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.shared import Shared
@@ -82,10 +83,11 @@ class LongRead:
                 for result in self.steps:
                     self.take(result)
                     return True
+                self._reply(0, self.end())
             except ClientRefusal as e:  # what is stored there is damaged
                 self._reply(e.code, b"")
-            else:
-                self._reply(0, self.end())
+            except DEFECTS as defect:
+                self.client.fail(defect)
             took_ms = (monotonic() - self.began) * 1000
             if took_ms > self.shared.slow_ms:
                 self.shared.slow_requests.add(self.client, self.op, self.path, took_ms)

@@ -51,6 +51,7 @@ from zkd.bus.questions import Questions
 from zkd.bus.sockets import Outbox
 from zkd.bus.txns import CONN, EFFECTS, LIFE, ZXID
 from zkd.cgroup import ControlGroup
+from zkd.defects import DEFECTS
 from zkd.descriptors import Reserve
 from zkd.jute.protocol import Err
 from zkd.plugins import loader
@@ -330,9 +331,12 @@ class FrontEnd:
             counters = self.counters
             counters.done_ops.append(entry[states.OP])
             counters.done_ms.append((self._now - arrived) * 1000)
-            if conn.reported is not conn.identities:
-                self.callers.wrote(conn, txn)
-            conn.complete(txn, self._now)
+            try:
+                if conn.reported is not conn.identities:
+                    self.callers.wrote(conn, txn)
+                conn.complete(txn, self._now)
+            except DEFECTS as defect:  # the transaction is applied: only its reply is lost
+                conn.fail(defect)
             self.clients.unflushed.add(conn)
         elif life == self.life:
             self.metrics.stale_replies.value += 1
@@ -364,6 +368,14 @@ class FrontEnd:
         conn.settle()
         if not conn.pending:  # it does not take its answers, and was closed
             return
+        try:
+            self._deliver(conn, xid, kind, payload)
+        except DEFECTS as defect:
+            conn.fail(defect)
+
+    def _deliver(self, conn: Connection, xid: int, kind: int, payload: Any) -> None:
+        """Give an answer of the peer to the client whose oldest request it concerns."""
+        to_peer = self.to_peer
         if kind == SYNCED:
             conn.synced(xid)
         elif kind == THROTTLED:
@@ -577,7 +589,7 @@ def main(child: Child) -> None:
         conn = context.get("protocol")
         error = context.get("exception") or RuntimeError(context["message"])
         if isinstance(conn, Connection) and not isinstance(error, SupervisorGone):
-            frontend.log.error("client.failed", client=conn.peer, error=repr(error))
+            frontend.log.exception("client.failed", error, client=conn.peer)
             conn.close("internal error")  # one client's request: it alone pays
             return
         if frontend.tls is not None and frontend.tls.failed(conn, error):

@@ -14,6 +14,7 @@ from typing import Final
 
 from zkd.audit.events import READS
 from zkd.bus.messages import READ_ONLY
+from zkd.defects import DEFECTS
 from zkd.jute.codec import Malformed, Reader, int_, int_at, text
 from zkd.jute.protocol import Err, Op, Perm
 from zkd.server.frontend import login, replies
@@ -79,6 +80,8 @@ def run(shared: Shared, client: Client, xid: int, op: int, frame: bytes) -> None
             _denied(shared, client, op, _path(frame)[0])
     except (Malformed, UnicodeError):
         client.reply(xid, Err.MARSHALLING_ERROR)
+    except DEFECTS as defect:
+        client.fail(defect)
 
 
 def _denied(shared: Shared, client: Client, op: int, path: str) -> None:

@@ -120,6 +120,7 @@ class Validator:
         self.tree = tree
         self.zxid = zxid
         self.preparer = Preparer(tree, self.settings, self.registry)
+        self.preparer.on_defect = self._log_defect
         self.containers = ContainerManager(
             ContainerSettings(
                 config.container_check_interval,
@@ -210,6 +211,11 @@ class Validator:
                     self.digests.append((at, int.from_bytes(body[-8:], "big")))
                 return
             place -= 1
+
+    def _log_defect(self, defect: BaseException, op: int, session: int) -> None:
+        self._log.exception(
+            "request.failed", defect, session=hex(session & (1 << 64) - 1), opcode=op
+        )
 
     def log_refusals(self) -> None:
         """Log the requests that were refused by a quota or a tenant's key, or whose transaction

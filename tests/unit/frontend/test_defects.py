@@ -1,0 +1,69 @@
+"""A mistake in zkd that one client's request brings out closes that connection and no other."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from one_process import Client, InOneProcess
+
+from tests.harness import wire
+from zkd.bus import messages as bus
+from zkd.server.frontend import long_reads, states
+
+NODE = wire.create("/a", b"x", wire.OPEN, 0)
+
+
+def mistake(*_: Any) -> Any:
+    raise KeyError("a mistake")
+
+
+def only_it_pays(front: InOneProcess, client: Client, other: Client) -> None:
+    front.until(lambda: client.state == states.CLOSED)
+    assert other.ask(wire.CREATE, wire.create("/other", b"", wire.OPEN, 0))[0] == 0
+    assert other.ask(wire.EXISTS, wire.watched("/other"))[0] == 0
+    assert front.shared.to_peer.outstanding() == 0
+
+
+def test_a_read_that_has_waited_for_a_write(front: InOneProcess) -> None:
+    client, other = front.client(), front.client()
+    front.shared.handlers = front.shared.handlers | {wire.GET_ACL: mistake}
+    write = client.request(wire.CREATE, NODE)
+    client.request(wire.GET_ACL, wire.text("/a"))
+    client.request(wire.EXISTS, wire.watched("/a"))
+    front.peer.work()
+    assert [(xid, err) for xid, _, err, _ in client.replies()] == [(write, 0)]
+    only_it_pays(front, client, other)
+
+
+def test_a_later_slice_of_a_long_read(front: InOneProcess) -> None:
+    client, other = front.client(), front.client()
+    steps = (1 // number for number in (1, 0))
+    read = long_reads.LongRead(front.shared, client.connection, "/", steps, print, bytes)
+    read.start(1, wire.GET_CHILDREN)
+    only_it_pays(front, client, other)
+    assert front.shared.replica.view.holds == 0
+
+
+def test_the_reply_to_a_write_which_is_applied_all_the_same(front: InOneProcess) -> None:
+    client, other = front.client(), front.client()
+    client.request(wire.CREATE, NODE)
+    ((number, xid, op, payload),) = front.peer.requests()
+    front.peer.work([(number, xid + 1, op, payload)])
+    only_it_pays(front, client, other)
+    assert other.ask(wire.EXISTS, wire.watched("/a"))[0] == 0
+
+
+def test_an_answer_without_a_transaction(front: InOneProcess) -> None:
+    client, other = front.client(), front.client()
+    client.request(wire.SYNC, wire.text("/"))
+    ((number, xid, _, _),) = front.peer.requests()
+    front.peer.tell(bus.ANSWERS, front.peer.seq, [(number, xid + 1, 0, bus.SYNCED, None)])
+    only_it_pays(front, client, other)
+
+
+def test_a_login(front: InOneProcess, monkeypatch: pytest.MonkeyPatch) -> None:
+    client, other = front.client(), front.client()
+    monkeypatch.setattr(front.shared.auth, "authenticate", mistake)
+    client.request(wire.AUTH, wire.auth("digest", b"ann:one"))
+    only_it_pays(front, client, other)
