@@ -71,7 +71,6 @@ class Phase(enum.Enum):
 _HEARING = {Phase.DISCOVERY, Phase.HEAD, Phase.SYNCING, Phase.WAITING, Phase.BROADCAST}
 """The leader may not be silent. In the others this server's own disk, or the driver, is awaited."""
 _STREAM = {Phase.SYNCING, Phase.PERSISTING, Phase.WAITING, Phase.BROADCAST}
-_SYNC_LIMIT = {Phase.PERSISTING, Phase.WAITING, Phase.BROADCAST}
 
 
 class CatchUp:
@@ -422,7 +421,7 @@ class CatchUp:
             self.master.tick()
         settings = self.state.settings
         silent_ms = self.state.now_ms - self.heard_ms
-        limit_ms = settings.sync_ms if self.phase in _SYNC_LIMIT else settings.init_ms
+        limit_ms = settings.sync_ms if self.phase is Phase.BROADCAST else settings.init_ms
         awaited = self.phase in _HEARING or self.phase is Phase.CONNECTING
         if awaited and silent_ms > limit_ms:
             self._lose(f"the leader is silent while {self.phase.name} is under way")

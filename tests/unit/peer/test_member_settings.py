@@ -112,3 +112,10 @@ def test_a_synchronisation_that_took_most_of_init_limit_is_told(
     told = capfd.readouterr().err
     assert ("member.slow_sync" in told) is (mend is not None)
     assert mend is None or mend in told
+
+
+def test_the_kernel_gives_a_learner_that_does_not_read_init_limit(tmp_path: Path) -> None:
+    config = member(tmp_path, tickTime="1000", initLimit="60", syncLimit="4")
+    for links in (settings.link_settings, settings.master_link_settings):
+        assert links(config, PLAIN).options.dead_after_s == 60
+    assert settings.election_settings(config, PLAIN).options.dead_after_s == 4

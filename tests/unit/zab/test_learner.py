@@ -432,6 +432,17 @@ def test_a_silent_leader_is_left_after_synclimit() -> None:
     assert hand.peer.lease_ms is None
 
 
+def test_a_learner_waits_initlimit_for_a_leader_that_synchronises_others() -> None:
+    hand = Hand(1)
+    hand.learn(3)
+    hand.packets(1, leader_info(1))
+    hand.disk()
+    hand.packets(1, bare(Kind.DIFF, 0), new_leader(1))
+    assert sent(hand.disk(), 1) == [(Kind.ACK, z("1:0"))]
+    assert not of(hand.tick(10_000), o.Close)
+    assert "silent" in closed(hand.tick(1))
+
+
 def test_a_vote_waits_until_the_disk_has_answered() -> None:
     """What was handed to the disk counts as the last zxid."""
     hand = following()

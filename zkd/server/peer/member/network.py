@@ -34,7 +34,7 @@ from zkd.server.peer.wire.history import history
 from zkd.server.peer.wire.link import Link, Sink
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.server.peer.wire.reachability import Connection, Watch
-from zkd.server.peer.wire.snapshots import receive_snapshot, send_snapshot
+from zkd.server.peer.wire.snapshots import STALL_S, receive_snapshot, send_snapshot
 from zkd.server.peer.wire.sockets import Address
 from zkd.storage.generation import remove_tree
 from zkd.storage.reader import tree_path
@@ -126,6 +126,8 @@ class Network:
         """Links that this server has ended, and when."""
         self._security = security = settings.security(config, self._loop)
         self.link_settings = settings.link_settings(config, security)
+        self._stall_s = max(STALL_S, init_s)
+        """How long the stream of a snapshot may stand still."""
         self.election = ElectionNet(
             self._loop,
             settings.election_settings(config, security),
@@ -531,7 +533,9 @@ class Network:
     async def _snapshot(self, link: Link, conn: int) -> None:
         config = self._config
         try:
-            zxid = await send_snapshot(link, config.data_dir, config.data_log_dir)
+            zxid = await send_snapshot(
+                link, config.data_dir, config.data_log_dir, stall_s=self._stall_s
+            )
         except (OSError, OperatorError, apsw.Error) as e:
             link.abort(f"no snapshot can be sent: {e}")
             return
@@ -559,7 +563,7 @@ class Network:
         outcome: i.SnapshotReceived | i.SnapshotFailed = i.SnapshotReceived(zxid)
         try:
             received = await receive_snapshot(
-                link, zxid, *folders, self._tree_settings, limit=limit
+                link, zxid, *folders, self._tree_settings, limit=limit, stall_s=self._stall_s
             )
             self._received = received.generation
         except (OSError, OperatorError, apsw.Error) as e:

@@ -102,12 +102,13 @@ def reachability_ms(config: Config) -> int | None:
     return config.multi_address_reachability_check_timeout if wanted else None
 
 
-def _options(config: Config) -> SocketOptions:
+def _options(config: Config, ticks: int) -> SocketOptions:
+    """`ticks`: how long the other side may accept no data."""
     check_ms = reachability_ms(config)
     return SocketOptions(
         nodelay=config.leader_nodelay and config.follower_nodelay,
         keep_alive=config.tcp_keep_alive,
-        dead_after_s=config.sync_limit * config.tick_time / 1000,
+        dead_after_s=ticks * config.tick_time / 1000,
         probe_after_s=None if check_ms is None else check_ms / 3000,
     )
 
@@ -162,7 +163,7 @@ def election_settings(config: Config, secured: Security) -> election_port.Electi
         bind_retry=config.election_port_bind_retry,
         connect_timeout_s=config.cnx_timeout / 1000 or CONNECT_S_MAX,
         handshake_timeout_s=handshake_ms / 1000,
-        options=_options(config),
+        options=_options(config, config.sync_limit),
         security=secured,
     )
 
@@ -175,13 +176,14 @@ def master_link_settings(config: Config, secured: Security) -> LinkSettings:
 
 
 def link_settings(config: Config, secured: Security) -> LinkSettings:
-    """The connections of the quorum port."""
+    """The connections of the quorum port. Their limits are those of synchronization: a learner
+    reads nothing while it stores a snapshot. The core applies syncLimit from UPTODATE on."""
     ticks = max(config.init_limit, config.sync_limit)
     return LinkSettings(
         limit=config.jute_maxbuffer + config.jute_maxbuffer_extrasize,
         queue_bytes_max=QUORUM_QUEUE_BYTES_MAX,
         read_timeout_s=ticks * config.tick_time / 1000,
-        options=_options(config),
+        options=_options(config, ticks),
         security=secured,
     )
 
