@@ -300,8 +300,13 @@ def test_the_history_hides_earlier_znodes_and_acls(api: Api, alice: KazooClient)
     assert [one["version"] for one in changes] == [3, 2, 1, 0]
     assert len(root.pages("/history", "changes", path="/past", limit=1)) == 6
     assert [data_at(api, zxid) for zxid in (first, *zxids)] == ["no_auth", b"1", b"2", b"3"]
-    alice.set_acls("/past", [READABLE, *ALICE_ONLY])
+    alice.set_acls("/past", ALICE_ONLY)
     assert (data_at(api, zxids[0]), data_at(api.user(ALICE), zxids[0])) == ("no_auth", b"1")
+    closed = alice.set("/past", b"4").mzxid
+    alice.set("/past", b"5")
+    alice.set_acls("/past", [READABLE, *ALICE_ONLY])
+    assert (data_at(api, closed), data_at(api.user(ALICE), closed)) == ("no_auth", b"4")
+    assert data_at(api, zxids[0]) == b"1"
 
 
 # -- sessions, locks, the ensemble ---------------------------------------------------------------

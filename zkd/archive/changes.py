@@ -42,6 +42,7 @@ class Change:
     `op`: a value of OPERATIONS. `cause`: empty for a request of its own. `session`: unsigned, 0 for
     the server. `version`: the new one of the data, or of the ACL. `version` and `size` (bytes of
     the data) are None where the operation has none. `caller` is None if it was not recorded here.
+    `acl`: the ACL that a create or a setAcl has set.
     """
 
     time_ms: int
@@ -54,6 +55,7 @@ class Change:
     size: int | None
     data: bytes | None
     caller: Caller | None
+    acl: tuple[rec.ACL, ...] | None = None
 
     @property
     def by_server(self) -> bool:
@@ -107,6 +109,7 @@ class ChangeFinder:
                     len(data or b"") if hasattr(record, "data") else None,
                     data,
                     None if cause == EXPIRED else callers.find(header.session, header.zxid),
+                    getattr(record, "acl", None),
                 )
 
     def _parts(self, entry: txn.DecodedTxn) -> list[tuple[int, str, rec.Record | None]]:

@@ -64,6 +64,10 @@ class Caller:
             self._known[key] = self._may(acl, perms)
         return self._known[key]
 
+    def may_by_name(self, acl: bytes | None, perms: int) -> bool:
+        """As `may`, but `world:anyone` does not count."""
+        return self.may(acl, perms) and self._access.allows_by_name(acl, perms, self.identities)
+
     def _may(self, acl: bytes | None, perms: int) -> bool:
         if self._is_proved or (perms == Perm.READ and not login_required(self._config)):
             return self._access.allows(acl, perms, self.identities)

@@ -1,7 +1,8 @@
 """The routes that read the history of a znode.
 
-The ACL that a znode has now says nothing about an earlier znode of the same path, or about the time
-before the ACL was set. So those times need ADMIN.
+Old data need READ by the ACL of their time, and by the last ACL of their znode: a secret that was
+closed too late stays closed. A user whom the root's ACL names with ADMIN is exempt. A deleted znode
+also needs ADMIN on the root, which `world:anyone` can grant.
 """
 
 from __future__ import annotations
@@ -10,9 +11,10 @@ import time
 from typing import Final
 
 from zkd.archive.changes import Change
+from zkd.archive.server import ServerTimeline
 from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
-from zkd.server.admin.console import past, values
+from zkd.server.admin.console import past, past_acls, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import Znode
@@ -28,7 +30,7 @@ def changes(call: Call) -> Json:
     """A page of the changes of a znode, the newest first."""
     path, limit = call.path(), call.number("limit", 50, 1, 500)
     upto = call.hexadecimal("cursor") if call.text("cursor") else MAX_ZXID
-    _, after = _allowed(call, path)
+    node, after = _allowed(call, path)
     shows_callers = call.may_on_root(Perm.READ)
     deadline = time.monotonic() + LIST_WITHIN_S
     found: list[Change] = []
@@ -43,11 +45,44 @@ def changes(call: Call) -> Json:
             if low > after and time.monotonic() > deadline:
                 cursor = low
                 break
+        shown = _readable(call, timeline, found, node)
+    if found and not shown and node is None and upto == MAX_ZXID:
+        raise _closed(path)
     return {
         "path": path,
         "next": None if cursor is None else values.hexadecimal(cursor),
-        "changes": [_change(one, shows_callers=shows_callers) for one in found],
+        "changes": [_change(one, shows_callers=shows_callers) for one in shown],
     }
+
+
+def _readable(
+    call: Call, timeline: ServerTimeline, found: list[Change], node: Znode | None
+) -> list[Change]:
+    """`found` without those changes of deleted znodes that the ACL of their time hides."""
+    created = MAX_ZXID if node is None else Stat.from_bytes(node.stat).czxid
+    earlier = [one for one in found if one.zxid < created]
+    if not earlier or _is_exempt(call):
+        return found
+    acl, kept = None, []
+    for change in reversed(earlier):
+        if change.op in ("create", "setAcl"):
+            acl = past_acls.set_by(change)
+        elif acl is None:
+            acl = past_acls.at(timeline, change.path, change.zxid - 1)
+        if call.caller.may(acl, Perm.READ):
+            kept.append(change)
+    return found[: len(found) - len(earlier)] + kept[::-1]
+
+
+def _is_exempt(call: Call) -> bool:
+    return call.caller.may_by_name(call.console.frontends.znode(ROOT).acl, Perm.ADMIN)
+
+
+def _closed(path: str, *, is_known: bool = True) -> ApiError:
+    text = f"This needs the permission `r` in the ACL that {path} had then, and in its last ACL."
+    if not is_known:
+        text = f"The ACL that {path} had then was not found in the history."
+    return ApiError("no_auth", f"{text} A user whom the ACL of / names with `a` may read it.")
 
 
 def _change(change: Change, *, shows_callers: bool) -> Json:
@@ -79,13 +114,15 @@ def znode_at(call: Call) -> Json:
             return head | _state(True, stat.version, stat.mtime, node.data, limit)
         if zxid < stat.czxid:
             call.znode(ROOT, Perm.ADMIN)
-        elif stat.aversion and not call.may_on_root(Perm.ADMIN):
-            call.caller.demand(node.acl, Perm.ADMIN, path)
     deadline = time.monotonic() + FIND_WITHIN_S
     searched = zxid
     with past.opened(call.config, committed) as timeline:
         for step, searched in past.backwards(timeline, path, after, zxid):
             if one := next((one for one in step if one.op != "setAcl"), None):
+                if one.op != "delete" and not _is_exempt(call):
+                    for acl in past_acls.then_and_last(timeline, path, zxid, node):
+                        if not call.caller.may(acl, Perm.READ):
+                            raise _closed(path, is_known=acl != past_acls.UNKNOWN)
                 return head | _state(one.op != "delete", one.version, one.time_ms, one.data, limit)
             if searched and time.monotonic() > deadline:
                 text = "The last change before this zxid was not found in time. Give its own zxid."

@@ -1,0 +1,123 @@
+"""Old data in the console need READ by the ACL of their time. The root has its default ACL."""
+
+from __future__ import annotations
+
+import base64
+import shutil
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
+
+from tests.harness.admin import ON, port_of
+from tests.harness.console_api import Api
+from tests.harness.waiting import until
+from tests.integration.conftest import RunZkd
+from zkd.archive.server import ServerTimeline
+from zkd.server.admin.console import past_acls
+from zkd.storage.files import HISTORY_NAME, find_log
+from zkd.storage.log import LogWriter
+from zkd.testing import Server, server
+
+ALICE, BOB = "digest alice:a", "digest bob:b"
+ALICE_ONLY = [make_digest_acl("alice", "a", all=True)]
+STRANGERS = (BOB, "ip")
+
+
+@pytest.fixture(scope="module", name="running")
+def _running() -> Iterator[Server]:
+    """The znodes below /old were created before the history begins."""
+    with server(ON | {"flush.interval": "50ms"}) as one:
+        client = one.client()
+        client.create("/old")
+        client.create("/old/closed", acl=ALICE_ONLY)
+        client.create("/old/unchanged")
+        zxid = client.create("/old/open", include_data=True)[1].czxid
+        client.stop()
+        one.stop()
+        shutil.rmtree(one.data_dir / HISTORY_NAME, ignore_errors=True)
+        with closing(LogWriter(find_log(one.data_dir), cache_bytes=1 << 20)) as log:
+            log.purge(zxid, 100)
+        one.start()
+        until(lambda: list(one.data_dir.glob(f"{HISTORY_NAME}/*-tree-*.zst")))
+        yield one
+
+
+@pytest.fixture(scope="module", name="alice")
+def _alice(running: Server) -> KazooClient:
+    return running.client(auth_data=[("digest", "alice:a")])
+
+
+def seen(running: Server, path: str, zxid: int, *users: str) -> set[bytes | str]:
+    """The data or the error codes that these users get. An empty name sends no login."""
+    found: set[bytes | str] = set()
+    for user in users:
+        api = Api(port_of(running))
+        asker = api.user(user) if user else api
+        answer = asker.send("GET", "/history/znode", path=path, zxid=hex(zxid)).json
+        found.add(answer.get("code") or base64.b64decode(answer["data"] or ""))
+    return found
+
+
+def test_a_deleted_closed_znode_stays_closed(running: Server, alice: KazooClient) -> None:
+    def listed(user: str) -> list[str]:
+        changes = Api(port_of(running)).user(user).pages("/history", "changes", path="/gone")
+        return [one["op"] for one in changes]
+
+    zxid = alice.create("/gone", b"secret", acl=ALICE_ONLY, include_data=True)[1].czxid
+    alice.delete("/gone")
+    assert seen(running, "/gone", zxid, "", *STRANGERS) == {"no_auth"}
+    assert Api(port_of(running)).user(BOB).code("GET", "/history", path="/gone") == "no_auth"
+    assert seen(running, "/gone", zxid, ALICE) == {b"secret"}
+    alice.create("/gone", b"public")
+    assert seen(running, "/gone", zxid, "", *STRANGERS) == {"no_auth"}
+    assert (listed(BOB), listed(ALICE)) == (["create"], ["create", "delete", "create"])
+
+
+def test_data_that_were_closed_later_stay_closed_after_the_deletion(
+    running: Server, alice: KazooClient
+) -> None:
+    zxid = alice.create("/late", b"secret", include_data=True)[1].czxid
+    alice.set_acls("/late", ALICE_ONLY)
+    alice.delete("/late")
+    assert seen(running, "/late", zxid, *STRANGERS) == {"no_auth"}
+    assert seen(running, "/late", zxid, ALICE) == {b"secret"}
+
+
+def test_a_restore_to_an_open_state_does_not_open_the_time_between(
+    running: Server, alice: KazooClient, run_zkd: RunZkd
+) -> None:
+    before = alice.create("/app", b"none", include_data=True)[1].czxid
+    alice.set_acls("/app", ALICE_ONLY)
+    zxid = alice.set("/app", b"password").mzxid
+    status, printed = run_zkd(
+        "restore", "--data", running.data_dir, "--path", "/app", "--to-zxid", hex(before)
+    )
+    assert (status, alice.get_acls("/app")[0]) == (0, OPEN_ACL_UNSAFE), printed
+    assert seen(running, "/app", zxid, "", *STRANGERS) == {"no_auth"}
+    for later in range(zxid, alice.set("/app", b"later").mzxid):
+        assert seen(running, "/app", later, "") <= {"no_auth", b"none"}
+    assert seen(running, "/app", zxid, ALICE) == {b"password"}
+    assert seen(running, "/app", before, "") == {b"none"}
+
+
+def test_an_acl_from_before_the_history_is_found_in_its_tree_or_grants_nothing(
+    running: Server, alice: KazooClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    zxids = {name: alice.set(f"/old/{name}", b"1").mzxid for name in alice.get_children("/old")}
+    alice.set("/old/unchanged", b"2")
+    alice.delete("/old/open")
+    alice.delete("/old/closed")
+    assert seen(running, "/old/unchanged", zxids["unchanged"], "") == {b"1"}
+    assert seen(running, "/old/open", zxids["open"], BOB) == {b"1"}
+    assert seen(running, "/old/closed", zxids["closed"], *STRANGERS) == {"no_auth"}
+    assert seen(running, "/old/closed", zxids["closed"], ALICE) == {b"1"}
+    assert len(Api(port_of(running)).user(BOB).get("/history", path="/old/open")["changes"]) == 2
+    with closing(ServerTimeline(running.data_dir, running.data_dir)) as timeline:
+        monkeypatch.setattr(past_acls, "SEARCH_WITHIN_S", -1)
+        last = past_acls.then_and_last(timeline, "/old/open", zxids["open"], None)[1]
+        monkeypatch.undo()
+        monkeypatch.setattr(past_acls, "TREE_BYTES_MAX", 0)
+        assert past_acls.at(timeline, "/old/open", zxids["open"]) == last == past_acls.UNKNOWN
