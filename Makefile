@@ -124,6 +124,7 @@ console-libraries: $(VENV)/.dev system
 # docs/development/conformance.md.
 differential: $(VENV)/.dev $(VENV)/.compiled system
 	$(BIN)/python -m tests.conformance.differential $(DIFFERENTIAL_ARGS)
+	$(BIN)/python -m tests.conformance.reconfigs $(RECONFIGS_ARGS)
 
 # zoo.cfg files read by zkd and by Apache ZooKeeper's parser: docs/development/conformance.md.
 configurations: $(VENV)/.dev system

@@ -23,6 +23,7 @@ from zkd.config.servers import (
     Membership,
     ServerLine,
     faults,
+    line_faults,
     parse_membership,
     parse_server,
 )
@@ -57,6 +58,7 @@ def next_configuration(
         after = parse_membership(_limited(members).replace(",", "\n"))
         groups = {gid: tuple(sorted(sids)) for gid, sids in after.groups.items()}
         after = replace(after, groups=groups, version=version)
+        given = list(after.servers.values())
     else:
         if present.groups or present.weights:
             raise ValueError(
@@ -66,12 +68,17 @@ def next_configuration(
         servers = dict(present.servers)
         for part in _parts(leaving):
             servers.pop(_number(part, f"'{part}' is not the number of a server that leaves"), None)
-        _join(servers, map(_joiner, _parts(joining)))
+        given = [_joiner(part) for part in _parts(joining)]
+        _join(servers, given)
         after = Membership(dict(sorted(servers.items())), version=version)
     _check_voters(after, standalone_enabled=standalone_enabled)
     for fault in faults(after, standalone_enabled=standalone_enabled, multi_address=multi_address):
         raise ValueError(fault)
-    _check_readable(after, present)
+    tls_is_read = any(line.secure_client for line in present.servers.values())
+    for line in given:
+        if line != present.servers.get(line.id):  # a faulty one must not prevent other changes
+            _check_line(line, multi_address=multi_address, tls_is_read=tls_is_read)
+    _check_sizes(after)
     return after
 
 
@@ -153,22 +160,20 @@ def _check_voters(after: Membership, *, standalone_enabled: bool) -> None:
         raise ValueError(f"{voters} participants would be left, at least {least} must be{way_out}")
 
 
-def _check_readable(after: Membership, present: Membership) -> None:
-    """Refuse what a member could not read or listen on. Lines that stay as they are pass, so a
-    faulty one does not prevent other changes."""
+def _check_sizes(after: Membership) -> None:
+    """Refuse a text that is too long, and numbers that Apache ZooKeeper cannot read."""
     _limited(after.text())
-    tls_is_read = any(line.secure_client for line in present.servers.values())
-    for sid, line in after.servers.items():
-        if line != present.servers.get(sid):
-            _check_line(line, tls_is_read=tls_is_read)
     grouped = (sid for sids in after.groups.values() for sid in sids)
     for number in (*after.groups, *grouped, *after.weights, sum(after.weights.values())):
         if number > _LONG_MAX:
             raise ValueError(f"{number} is too large for a group or weight line")
 
 
-def _check_line(line: ServerLine, *, tls_is_read: bool) -> None:
-    """`tls_is_read`: a present line has a TLS port, so all members can read such lines."""
+def _check_line(line: ServerLine, *, multi_address: bool, tls_is_read: bool) -> None:
+    """Refuse a new line that a member could not read or listen on. `tls_is_read`: a present line
+    has a TLS port, so all members can read such lines."""
+    for fault in line_faults(line, multi_address=multi_address):
+        raise ValueError(fault)
     if line.id > _LONG_MAX:
         raise ValueError(f"{line.id} is too large for the number of a server")
     if line.secure_client is not None and not tls_is_read:

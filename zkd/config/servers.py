@@ -210,7 +210,7 @@ def parse_membership(text: str) -> Membership:
     entries, bad = properties.parse(text)
     if bad:
         raise ValueError(f"line {bad[0].line}: {bad[0].what}")
-    for entry in entries:
+    for entry in {entry.key: entry for entry in entries}.values():
         head, _, number = entry.key.partition(".")
         value = entry.value.strip()
         if entry.key == "version":
@@ -251,9 +251,14 @@ def faults(
     elif len(voters) == 1 and standalone_enabled and observers:
         yield "there are observers but only one participant, which would run standalone"
     for line in membership.servers.values():
-        if len(line.addresses) > 1 and not multi_address:
-            yield f"server.{line.id}: several addresses need multiAddress.enabled=true"
+        yield from line_faults(line, multi_address=multi_address)
     yield from group_faults(membership)
+
+
+def line_faults(line: ServerLine, *, multi_address: bool) -> Iterable[str]:
+    """Why a server with this setting cannot use a line; each sentence begins with its key."""
+    if len(line.addresses) > 1 and not multi_address:
+        yield f"server.{line.id}: several addresses need multiAddress.enabled=true"
 
 
 def group_faults(membership: Membership) -> list[str]:

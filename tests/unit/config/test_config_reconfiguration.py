@@ -82,6 +82,7 @@ def test_an_ensemble_of_one_needs_a_setting():
         ({"members": f"{TWO},server.3=c\\n:1:2"}, "neither a host name nor an address"),
         ({"joining": f"server.{2**63}=d:1:2;3"}, "is not a line server.N="),
         ({"joining": "server.4=d:1:2|e:1:2:observer;3"}, "need multiAddress.enabled=true"),
+        ({"joining": "4=d:1:2|e:1:2;3,4=d:1:2;3"}, "need multiAddress.enabled=true"),
         ({"joining": "server.4=d:1:2;3;4"}, "TLS port"),
         ({"joining": "server.4=d:1:2;2"}, "port 2 twice"),
         ({"joining": "server.4=d\ne:1:2;3"}, "neither a host name nor an address"),
