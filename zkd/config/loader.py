@@ -6,7 +6,9 @@ nothing.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+import glob
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -19,7 +21,7 @@ from zkd.config import needs, reader, remembered, resolve
 from zkd.config.findings import ConfigError, Finding, Level
 from zkd.config.model import Config
 from zkd.config.reader import COMMAND_LINE, GivenKey, Settings
-from zkd.config.servers import Membership, ServerLine
+from zkd.config.servers import Membership, ServerLine, parse_membership
 from zkd.errors import OperatorError
 
 
@@ -114,6 +116,8 @@ def _build(settings: Settings, source: Path | None) -> Config | None:
         agreed=agreed,
     )
     mine = None if my_id is None else _with_client_port(settings, my_id, membership, listed)
+    if mine is None and my_id is not None and agreed and not _has_port_key(settings):
+        mine = _earlier_line(settings, my_id, listed.version)
     resolve.check(settings, distributed, mine is not None or not whole)
     needs.judge(settings, membership, distributed=distributed or not whole)
     listening = _listening(
@@ -201,10 +205,29 @@ def _with_client_port(
     line = membership.servers.get(my_id)
     if line is not None and line.serves_clients:
         return line
-    if line is not None and {"clientPort", "secureClientPort"} & settings.raw.keys():
+    if line is not None and _has_port_key(settings):
         return None
     line = listed.servers.get(my_id)
     return line if line is not None and line.serves_clients else None
+
+
+def _has_port_key(settings: Settings) -> bool:
+    return "clientPort" in settings.raw or "secureClientPort" in settings.raw
+
+
+def _earlier_line(settings: Settings, my_id: int, version: int) -> ServerLine | None:
+    """This server's last line with a client port in the dynamic files before `version`. Release 0.2
+    has left a server without any client port in its files if a new line named none."""
+    dynamic: Path | None = settings.values.get("dynamic_config_file")
+    files = [] if dynamic is None else dynamic.parent.glob(f"{glob.escape(dynamic.stem)}.*")
+    for path in sorted(files, key=version_of, reverse=True):
+        with contextlib.suppress(OSError, ValueError):
+            line = parse_membership(path.read_text()).servers.get(my_id)
+            if version_of(path) < version and line is not None and line.serves_clients:
+                what = f"no client port is set; the last one is used, from {path}"
+                settings.add(Level.WARNING, "clientPort", what, "add a line clientPort=PORT")
+                return line
+    return None
 
 
 def version_of(dynamic: Path) -> int:

@@ -66,8 +66,10 @@ def next_configuration(
                 "only the servers that join and leave"
             )
         servers = dict(present.servers)
+        known = {str(sid): sid for sid in servers}  # release 0.2 has accepted numbers of any size
         for part in _parts(leaving):
-            servers.pop(_number(part, f"'{part}' is not the number of a server that leaves"), None)
+            mistake = f"'{part}' is not the number of a server that leaves"
+            servers.pop(known.get(part) or _number(part, mistake), None)
         given = [_joiner(part) for part in _parts(joining)]
         _join(servers, given)
         after = Membership(dict(sorted(servers.items())), version=version)

@@ -86,6 +86,19 @@ def test_a_member_keeps_its_client_port_if_its_new_line_names_none(
     assert (config.listen_address, config.listen_port) == ("127.0.0.1", 2190)
 
 
+def test_a_member_that_release_0_2_has_left_without_a_client_port_uses_its_last_one(
+    tmp_path: Path,
+) -> None:
+    path = template(tmp_path)
+    for version, port in enumerate((";2190", ";2191", ""), VERSION):
+        commit(load(path), THREE.replace(";2181", port), version)
+    lines = path.read_text().splitlines(keepends=True)
+    path.write_text("".join(line for line in lines if not line.startswith("clientPort")))
+    config = load(path)
+    assert config.listen_port == 2191
+    assert "no client port is set" in warnings(config)
+
+
 def test_a_committed_client_port_wins_over_the_command_line(tmp_path: Path) -> None:
     path = template(tmp_path)
     commit(load(path, {"clientPort": "2181"}), THREE.replace(";2181", ";2182"))
