@@ -296,6 +296,14 @@ groups:
           summary: "a member's tree was not that of the ensemble; a snapshot replaces it by itself"
           action: "zkd doctor digest; read diverged-*.json in dataDir; test the machine's memory"
           runbook: docs/recovery.md#a-members-tree-differs
+      - alert: ZkdDataPutAside
+        expr: zkd_rescued_trees > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} had committed data that its leader lacks; they are put aside"
+          action: "member.data_put_aside in the log has the command that brings them back"
+          runbook: docs/recovery.md#data-were-put-aside
       - alert: ZkdHistoryFails
         expr: increase(zkd_history_errors_total[2m]) > 0
         for: 5m

@@ -61,10 +61,10 @@ class EnsembleIdentity:
         floor = max(highest_zxid >> 32, *(one.floor for one in ended)) + EPOCH_JUMP
         return EnsembleIdentity(former=former, copy_of=self.copy_of, floor=floor)
 
-    def forked(self) -> EnsembleIdentity:
-        """The identity of a copy that becomes an ensemble of its own."""
+    def forked(self, epoch: int = 0) -> EnsembleIdentity:
+        """The identity of a copy that becomes an ensemble of its own, after this epoch."""
         originals = _last((*self.copy_of, *self.former, self.known))
-        return EnsembleIdentity(copy_of=originals, floor=self.floor)
+        return EnsembleIdentity(copy_of=originals, floor=max(self.floor, epoch))
 
     def continues(self, other: EnsembleIdentity) -> bool:
         """Whether these data belong to the ensemble `other`, or to its successor by restores and

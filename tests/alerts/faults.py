@@ -25,7 +25,7 @@ from tests.alerts.lab import PATIENT, Lab
 from tests.harness import wire
 from tests.harness.certificates import Authority
 from tests.harness.control_group import Group
-from tests.harness.ensemble import Ensemble
+from tests.harness.ensemble import Ensemble, go_back
 from tests.harness.ports import free_port
 from tests.harness.process_tree import still
 from tests.harness.small_disk import fill
@@ -561,7 +561,7 @@ def damaged_tree(lab: Lab) -> None:
     assert lab.client(server).call(wire.GET_DATA, wire.watched("/a"))[0] != 0
 
 
-@fault("Diverged")
+@fault("Diverged", "DataPutAside")
 def divergence(lab: Lab) -> None:
     """a znode differs on a follower, with a valid checksum"""
     ensemble = lab.ensemble()
@@ -574,6 +574,15 @@ def divergence(lab: Lab) -> None:
     ensemble.all_serve()
     lab.monitor()
     client.ask(wire.SET_DATA, SET)
+
+
+@fault("DataPutAside")
+def old_volumes(lab: Lab) -> None:
+    """two members get older copies of their directories, and elect a leader without the third"""
+    ensemble = lab.ensemble()
+    writer(lab, ensemble.servers[1])
+    go_back(ensemble, (2, 3), lambda: lab.client(ensemble.servers[1]).ask(wire.SET_DATA, SET))
+    lab.monitor()
 
 
 @fault("HistoryFails")

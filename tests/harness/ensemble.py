@@ -7,9 +7,12 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
+import tempfile
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
@@ -143,6 +146,36 @@ class Ensemble:
         self.clients.append(client)
         client.start(timeout=WITHIN_S)
         return client
+
+
+def copy_data(source: Path, target: Path) -> None:
+    """Replace a stopped server's directory by a copy of another one; `myid` stays."""
+    kept = (target / "myid").read_text() if (target / "myid").exists() else None
+    shutil.rmtree(target, ignore_errors=True)
+    shutil.copytree(source, target, ignore=shutil.ignore_patterns("run"))
+    if kept is not None:
+        (target / "myid").write_text(kept)
+
+
+def go_back(ensemble: Ensemble, sids: Sequence[int], write: Callable[[], object]) -> None:
+    """These servers get their directories from before `write`, and elect a leader. Then the other
+    servers start."""
+    servers = ensemble.servers
+    with tempfile.TemporaryDirectory() as copies:
+        for sid in sids:
+            servers[sid].stop()
+            copy_data(servers[sid].data_dir, Path(copies, str(sid)))
+        ensemble.start(*sids)
+        ensemble.all_serve()
+        write()
+        for server in servers.values():
+            server.stop()
+        for sid in sids:
+            copy_data(Path(copies, str(sid)), servers[sid].data_dir)
+    ensemble.start(*sids)
+    ensemble.all_serve()
+    ensemble.start(*(sid for sid in servers if sid not in sids))
+    ensemble.all_serve()
 
 
 class Writer:

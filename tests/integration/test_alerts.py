@@ -95,6 +95,7 @@ CASES: dict[str, tuple[Series, Series]] = {
     "ZkdStartWillBeSlow": pair("zkd_log_backlog_txns", "5000001xN", "5000000xN"),
     "ZkdTreeDamaged": pair("zkd_tree_damage_total", "0x50 1xN", "1xN"),
     "ZkdDiverged": pair("zkd_divergences_total", "0x9 1xN", "1xN"),
+    "ZkdDataPutAside": pair("zkd_rescued_trees", "1xN", "1x9 0xN"),
     "ZkdHistoryFails": pair("zkd_history_errors_total", "0+6xN", "0x48 1xN"),
     "ZkdCertificateEnds": pair('zkd_certificate_expiry_seconds{file="/c"}', "1.2e6xN", "1.3e6xN"),
     "ZkdFilesExposed": (

@@ -81,7 +81,8 @@ class Members:
         server.start()
 
     def age(self, sid: int, epochs: int, writes: int = 0) -> None:
-        """Give a server the data of another ensemble, of which it was the only member."""
+        """Give a server the data of another ensemble, of which it was the only member. They have
+        no identity, as those of Apache ZooKeeper and of earlier releases."""
         self.spawn(sid, known=())
         server = self.servers.pop(sid)
         asyncio.run(server.ready())
@@ -92,6 +93,8 @@ class Members:
                 client.call(wire.CREATE, wire.create(f"/old{number}", b"", wire.OPEN, 0))
             client.close()
         server.stop()
+        for path in server.folder.rglob("identity.json"):
+            path.unlink()
 
     def leader(self) -> int:
         def look() -> int:

@@ -8,6 +8,7 @@ from typing import TypeVar
 from tests.zab.group import membership
 from tests.zab.rows import Rows
 from zkd.config.servers import Membership
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Kind, LearnerInfo, Packet
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
@@ -39,6 +40,7 @@ class Hand:
         sound: bool = True,
         doubts: int | None = None,
         served: Sequence[Served] = (),
+        identity: EnsembleIdentity | None = None,
     ) -> None:
         """`served`: if there is none, a server with an epoch has served by `members`."""
         self.log = log if log is not None else Rows()
@@ -46,7 +48,8 @@ class Hand:
         self.waiting: list[o.Output] = []
         end = self.log.last() or tree or 0
         committed = end if tree is None else tree
-        standing = Standing(sid, accepted, current, end, committed, trusted, sound, doubts)
+        named = (identity, f"{sid:016x}")
+        standing = Standing(sid, accepted, current, end, committed, trusted, sound, doubts, *named)
         if not served and current:
             served = (Served(members, current),)
         self.peer = Peer(standing, settings, self.log, members, served=served)
@@ -131,10 +134,12 @@ class Hand:
         accepted: int = 0,
         kind: int = Kind.FOLLOWER_INFO,
         version: int = 0,
+        identity: EnsembleIdentity | None = None,
     ) -> list[o.Output]:
         """A learner connects to this leader and says who it is."""
         self.feed(i.Accepted(conn))
-        info = LearnerInfo(sid, config_version=version).encode()
+        stated = b"" if identity is None else identity.text().encode()
+        info = LearnerInfo(sid, config_version=version, identity=stated).encode()
         return self.packets(conn, (kind, accepted << 32, info, None))
 
     def serve(self, conn: int = 1, sid: int = 1) -> list[o.Output]:

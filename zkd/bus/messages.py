@@ -116,10 +116,11 @@ nothing was changed, because the log has no such row or the tree may hold more; 
 bring this server back."""
 IMPOSSIBLE: Final = -1
 INSTALL: Final = 23
-"""(INSTALL, incarnation, zxid, [(zxid, body)], fuzzy_upto, accepted, current): the tree of the next
-generation, which is finished at zxid, takes the place of the present one, these rows that of the
-whole log, and both epochs are set: in one step. The rows are pending, until COMMITTED; the tree may
-hold changes of those up to `fuzzy_upto` already."""
+"""(INSTALL, incarnation, zxid, [(zxid, body)], fuzzy_upto, accepted, current[, reason]): the tree
+of the next generation, which is finished at zxid, takes the place of the present one, these rows
+that of the whole log, and both epochs are set: in one step. The rows are pending, until COMMITTED;
+the tree may hold changes of those up to `fuzzy_upto` already. With a reason the present data are
+put aside first."""
 INSTALLED: Final = 24
 """(INSTALLED, incarnation, zxid, generation): INSTALL is durable."""
 CONFIGURED: Final = 25

@@ -223,6 +223,8 @@ def _problems(srvr: str, facts: Mapping[str, Any]) -> list[str]:
         found.append(f"{files} of {files_max} file descriptors are in use: raise the limit")
     if count := facts.get("tree_damage"):
         found.append(f"{count} reads of damaged data: run `zkd check`")
+    if facts.get("rescued_trees"):
+        found.append("data were put aside in dataDir/rescued-*: see docs/recovery.md")
     if count := facts.get("connections_refused"):
         found.append(f"{count} connections refused by maxClientCnxns or maxCnxns since the start")
     if count := facts.get("requests_throttled"):
@@ -262,6 +264,8 @@ def parse_mntr(text: str) -> tuple[dict[str, Any], dict[str, dict[str, float]]]:
     facts: dict[str, Any] = {
         name: int(float(values[key])) for name, key in _MNTR.items() if key in values
     }
+    if "zk_zkd_ensemble_id" in values:
+        facts["ensemble_id"] = values["zk_zkd_ensemble_id"]
     processes: dict[str, dict[str, float]] = {}
     for key, value in values.items():
         if match := _PROCESS_METRIC.fullmatch(key):
@@ -283,6 +287,7 @@ _MNTR = {
     "requests_throttled": "zk_throttled_ops",
     "compiled": "zk_zkd_compiled",
     "tree_damage": "zk_zkd_tree_damage_total",
+    "rescued_trees": "zk_zkd_rescued_trees",
     "disk_free_bytes": "zk_zkd_disk_free_bytes",
 }
 _CONF = {"server_id": "serverId", "tree_bytes": "dataDirSize", "log_bytes": "dataLogSize"}

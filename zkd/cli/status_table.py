@@ -42,6 +42,7 @@ def _number(value: float) -> str:
 
 FACTS: Mapping[str, tuple[str, Callable[[Any], str]]] = {
     "mode": ("Mode", str),
+    "ensemble_id": ("Ensemble ID", str),
     "version": ("Version", str),
     "uptime_ms": ("Up", duration),
     "zxid": ("Zxid", str),

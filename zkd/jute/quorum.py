@@ -54,6 +54,7 @@ class Kind:
     HAND_OVER: Final = 0x7A02
     SIDE: Final = 0x7A10
     QUESTION: Final = 0x7A11
+    IDENTITY: Final = 0x7A12
 
 
 NAMES: Final[dict[int, str]] = {
@@ -280,10 +281,13 @@ class LearnerInfo(NamedTuple):
     protocol_version: int = PROTOCOL_VERSION
     config_version: int = 0
     """The version of the configuration that the learner has committed."""
+    identity: bytes = b""
+    """The identity of the learner's data, as JSON. Apache ZooKeeper sends and reads none."""
 
     def encode(self) -> bytes:
-        """20 bytes; `sid` must be known."""
-        return _LEARNER_INFO.pack(*self)
+        """20 bytes and the identity; `sid` must be known."""
+        numbers = _LEARNER_INFO.pack(self.sid, self.protocol_version, self.config_version)
+        return numbers + self.identity
 
     @classmethod
     def read(cls, data: bytes | None) -> LearnerInfo:
@@ -291,7 +295,9 @@ class LearnerInfo(NamedTuple):
         if data is None:
             return cls(None, 1)
         if len(data) >= _LEARNER_INFO.size:
-            return cls(*_LEARNER_INFO.unpack_from(data))
+            sid, protocol, version = _LEARNER_INFO.unpack_from(data)
+            rest = data[_LEARNER_INFO.size :]
+            return cls(sid, protocol, version, rest if rest.startswith(b"{") else b"")
         if len(data) >= 12:
             return cls(*_TOUCH.unpack_from(data))
         return cls(read_long(data, "LearnerInfo"), 1)

@@ -23,7 +23,8 @@ KINDS: Final[Mapping[str, str]] = {
         "election": "election.finished role.ended leader.move leader.move_refused",
         "member": "member.joined member.left member.cannot_follow member.diverged "
         "member.divergence_over member.halted member.must_synchronise member.read_only "
-        "member.slow_sync member.without_vote election.duplicate_id",
+        "member.slow_sync member.without_vote election.duplicate_id "
+        "member.other_ensemble member.waits member.data_put_aside",
         "lag": "quorum.learner_lags quorum.learner_keeps_up",
         "config": "config.activated reconfig.committed reconfig.refused reload.done "
         "reload.needs_restart reload.refused",

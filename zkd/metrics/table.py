@@ -176,6 +176,8 @@ _OWN: Final = (
          "1 if the last `zkd backup verify` failed, otherwise 0"),
     Spec("zkd_backup_restore_seconds", Kind.GAUGE, "a",
          "time that the restore of the last good `zkd backup verify` took"),
+    Spec("zkd_rescued_trees", Kind.GAUGE, "s",
+         "trees in `dataDir/rescued-*` that were put aside before a leader's data replaced them"),
     Spec("zkd_exposed_files", Kind.GAUGE_SET, "s", "files and folders that every user may read or"
          " write", label="right"),
     Spec("zkd_sequence_highest", Kind.GAUGE_SET, "s", "highest counter of sequential names",

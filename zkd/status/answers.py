@@ -134,6 +134,7 @@ class Storage(TypedDict):
     log_dir_size: NotRequired[int]
     tree_zxid: NotRequired[int]
     """The last zxid that the tree's file holds."""
+    ensemble_id: NotRequired[str]
     committed: NotRequired[int]
     full: NotRequired[bool]
     """The log takes no writes for want of room."""

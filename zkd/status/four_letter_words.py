@@ -391,6 +391,8 @@ def _mntr(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
         head.append(("peer_state", peer["state"]))
     if "observer_master_id" in peer:
         head.append(("observer_master_id", str(peer["observer_master_id"])))
+    if gathered.storage is not None and "ensemble_id" in gathered.storage:
+        head.append(("zkd_ensemble_id", gathered.storage["ensemble_id"]))
     yield mntr_lines(merge(gathered.dumps()), head).removesuffix("\n")
 
 

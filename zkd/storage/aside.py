@@ -23,9 +23,11 @@ JOURNAL: Final = "restore-moves.json"
 """In dataDir."""
 REPLACED, UNDONE, FOUND = "replaced", "undone", "found"
 """What a restore has moved, what undoing one has, and files that had the names of open ones."""
+RESCUED: Final = "rescued"
+"""What a member has kept before a leader's snapshot replaced it (rescue.py)."""
 ABOUT: Final = "about.json"
 """In each of these folders: the `common_zxid` of `move`."""
-_NAME: Final = re.compile(rf"({REPLACED}|{UNDONE}|{FOUND})-(\d{{8}}-\d{{6}})(?:-(\d+))?")
+_NAME: Final = re.compile(rf"({REPLACED}|{UNDONE}|{FOUND}|{RESCUED})-(\d{{8}}-\d{{6}})(?:-(\d+))?")
 
 
 @dataclass(frozen=True, slots=True)

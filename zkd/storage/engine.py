@@ -348,6 +348,18 @@ class Engine:
         self._guarded(lambda: self.log.set_epochs(accepted, current))
         self._claim()
 
+    def rescue(self, alive: Callable[[], None]) -> Path:
+        """Before `switch_generation`: keep a copy of the tree with the whole log applied; the copy.
+        Raises OperatorError."""
+        from zkd.storage.rescue import rescue
+
+        self.commit(self.durable)
+        while self._fold(time.monotonic() + 1):
+            alive()
+        if not self.tree.fuzzy:
+            self._guarded(self.tree.flush)
+        return rescue(self.tree.db, self.tree.zxid, self.data_dir, alive)
+
     def switch_generation(
         self,
         zxid: int,
@@ -433,16 +445,16 @@ class Engine:
     def _remember_small_files(self) -> None:
         """Keep their contents. The peer makes the session key before it opens an incarnation."""
         for path in (self.data_dir / name for name in SMALL):
-            if path not in self._small:
+            if path not in self._small or path.suffix == ".json":  # those change
                 with suppress(OSError):  # not made yet, or not for this user to read
                     self._small[path] = path.read_bytes()
 
     def check_files(self) -> list[Path]:
         """Call it a few times a second. FilesLost for a file of the databases that was removed or
         moved; lock and mark are made again then: those that were."""
-        self._remember_small_files()
         lost = self._presence.lost()
         if not lost:
+            self._remember_small_files()
             return lost
         databases = {*with_beside(self.log.path), *with_beside(self.tree.path)}
         if not databases.isdisjoint(lost):

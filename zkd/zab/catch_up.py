@@ -31,11 +31,13 @@ from collections.abc import Sequence
 from zkd.config.servers import OBSERVER, Membership, ServerLine, parse_membership
 from zkd.jute.codec import Malformed
 from zkd.jute.quorum import (
+    PROTOCOL_VERSION,
     Kind,
     LearnerInfo,
     Packet,
     name,
 )
+from zkd.zab import admission
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.lists import Served, lists_in
@@ -44,6 +46,7 @@ from zkd.zab.outputs import (
     Close,
     Connect,
     LeaderBelow,
+    PutAside,
     SendPackets,
     Serving,
     Warned,
@@ -115,6 +118,10 @@ class CatchUp:
         """For the observers of this follower, once it serves."""
         self._list: Membership | None = None
         """By which the leader counts majorities, if it has said so."""
+        self.introduced = False
+        """The leader has sent its identity."""
+        self._shared = -1
+        """The last zxid that the leader's log shares with this log; -1 if that is not known."""
         state.out.append(Connect(leader, line))
 
     # ---- discovery
@@ -124,9 +131,10 @@ class CatchUp:
             raise DriverFault("a second connection to the leader")
         state = self.state
         self.conn = conn
-        info = LearnerInfo(state.sid, config_version=state.committed.version).encode()
+        identity = b"" if state.identity is None else state.identity.text().encode()
+        info = LearnerInfo(state.sid, PROTOCOL_VERSION, state.committed.version, identity).encode()
         kind = Kind.OBSERVER_INFO if self.observer else Kind.FOLLOWER_INFO
-        self._send((kind, state.accepted << 32, info, None))
+        self._send((kind, state.highest_epoch << 32, info, None))
         self._enter(Phase.DISCOVERY)
 
     def _leader_info(self, packet: Packet) -> None:
@@ -137,6 +145,8 @@ class CatchUp:
         self.epoch = epoch_of(zxid)
         if self.epoch < state.accepted:
             state.out.append(LeaderBelow(self.leader, self.epoch, state.accepted, state.current))
+            if self.epoch < state.current:
+                state.abstention.refused(self.leader, self.epoch, state.now_ms)
             raise PeerFault(f"epoch {self.epoch} is below the accepted {state.accepted}")
         if self.epoch == state.accepted:
             self._acknowledge_epoch(-1)
@@ -224,6 +234,20 @@ class CatchUp:
             self._stop(what)
         else:
             self.state.out.append(Warned(f"{what}: given up"))
+            self._put_aside(what)
+
+    def _put_aside(self, reason: str) -> None:
+        if self._had_committed and self.state.identity is not None:
+            self.state.out.append(PutAside(self._had_committed, reason))
+
+    def _check_snapshot(self) -> None:
+        """A snapshot may be ahead of this server and still lack what is committed here."""
+        committed = self._had_committed
+        if 0 <= self._shared < committed and not is_new_epoch(committed):
+            shared = f"the leader's history has nothing between {text(self._shared)}"
+            self._put_aside(f"{shared} and {text(committed)}, which is committed here")
+        elif self.state.abstention.holds(self.state.now_ms) and self._shared < 0:
+            self._put_aside("the data were ahead of a leader that had a quorum")
 
     def snapshot_received(self, zxid: int) -> None:
         if self.phase is Phase.RECEIVING:
@@ -310,6 +334,8 @@ class CatchUp:
             self._new_leader(zxid, data)
         elif kind == Kind.UP_TO_DATE and self.phase is Phase.WAITING:
             self._up_to_date(data)
+        elif kind == Kind.IDENTITY:
+            self._identified(zxid, data)
         elif kind in (Kind.COMMIT_AND_ACTIVATE, Kind.INFORM_AND_ACTIVATE):
             self._activate(packet)
         elif self.phase is not Phase.BROADCAST:
@@ -318,6 +344,13 @@ class CatchUp:
             # A PING, above all: the leader wants no answer before NEWLEADER is acknowledged.
         else:
             self._live(packet)
+
+    def _identified(self, shared: int, data: bytes | None) -> None:
+        self.introduced = True
+        self._shared = max(self._shared, shared)
+        self.state.identify(admission.read(data))
+        if self.master is not None:
+            admission.announce(self.state, self.master.links.values())
 
     def _new_leader(self, zxid: int, data: bytes | None) -> None:
         state = self.state
@@ -337,6 +370,8 @@ class CatchUp:
             self._behind(f"the leader's history ends at {text(self.committed)}")
             if self.over is not None:
                 return
+        elif self._snapshot is not None:
+            self._check_snapshot()
         self.acked = max(self.committed, self.epoch << 32)
         self._mark = self._received
         if self._list is not None:
@@ -444,6 +479,7 @@ class CatchUp:
             self.conn = None
 
     def _stop(self, reason: str) -> None:
+        self._put_aside(reason)
         self.halt = reason
         self._lose(reason)
 

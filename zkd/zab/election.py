@@ -27,9 +27,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from zkd.config.servers import Membership, ServerLine, parse_membership
+from zkd.zab import empty_voters
 from zkd.zab.electorate import Electorate
+from zkd.zab.identities import Claims, has_history
 from zkd.zab.lists import Served, lists_in
-from zkd.zab.quorum import OracleMajority, Tracker, verifier_of
+from zkd.zab.quorum import OracleMajority, Tracker, verifier_of, voters_of
 from zkd.zab.votes import NOBODY, Notification, ServerState, Vote
 from zkd.zab.zxid import LOWEST
 
@@ -167,6 +169,8 @@ class Election:
         self.sid = sid
         self.settings = settings or ElectionSettings()
         self.electorate = Electorate(sid, committed, last_seen, tuple(lists))
+        self.claims = Claims()
+        """The identities of the other servers; `Peer` fills it."""
         self.state = ServerState.LOOKING
         self.searching = False
         self.round = 0
@@ -177,6 +181,8 @@ class Election:
         # What this server can offer.
         self._held = LOWEST, LOWEST
         """The last zxid in its log, and its epoch."""
+        self._empty = False
+        """It may have lost what it acknowledged (`empty_voters.py`)."""
         self._may_lead = True
         self._candidate = True
         """It may lead, and has not left that to others for a while."""
@@ -263,11 +269,19 @@ class Election:
     # ---- the search
 
     def start(
-        self, last_zxid: int, current_epoch: int, now_ms: int, *, candidate: bool = True
+        self,
+        last_zxid: int,
+        current_epoch: int,
+        now_ms: int,
+        *,
+        candidate: bool = True,
+        empty: bool = False,
     ) -> list[Output]:
         """Look for a leader, in a new round. `last_zxid`: the last one logged. `candidate`: False
-        for a server that must not lead; it votes for the best of those that are not behind it."""
+        for a server that must not lead; it votes for the best of those that are not behind it.
+        `empty`: the rule for empty voters applies to this server."""
         self._held = last_zxid, current_epoch
+        self._empty = empty
         self._may_lead = candidate
         return self._search(now_ms, candidate=candidate)
 
@@ -406,7 +420,7 @@ class Election:
                 return outputs
         looking = theirs.state is ServerState.LOOKING
         if from_sid not in self.electorate.known:
-            outputs += self._answer_outsider(from_sid) if looking else []
+            outputs += self.answer_outsider(from_sid) if looking else []
         elif self.state is not ServerState.LOOKING:
             outputs += self._answer_voter(from_sid) if looking else []
         elif self.searching:
@@ -418,7 +432,7 @@ class Election:
         self._check()
         return outputs
 
-    def _answer_outsider(self, to_sid: int) -> list[Output]:
+    def answer_outsider(self, to_sid: int) -> list[Output]:
         """Two servers that do not vote for each other would exchange answers without end. So one
         that has a leader gets none, and one that looks only a few between two polls."""
         answered = self._answered.get(to_sid, 0)
@@ -538,6 +552,8 @@ class Election:
             # They vote for what this server was before it lost some of its log, or dropped it. In
             # the same round that vote would go on, and win over what it has to say now.
             return self._enter(theirs.round + 1, own)
+        if self._empty and self.sid in self.electorate.voters:
+            return self._count_as_empty(from_sid, theirs)
         outputs: list[Output] = []
         if theirs.round > self.round:
             better = theirs if self.electorate.is_better(theirs, own) else own
@@ -547,6 +563,38 @@ class Election:
             outputs = self._notify_all()
         self._votes[from_sid] = Vote(theirs.leader, theirs.zxid, theirs.round, theirs.peer_epoch)
         return outputs
+
+    def _count_as_empty(self, from_sid: int, theirs: Notification) -> list[Output]:
+        """This server supports the best vote only when no absent voter can have a better log."""
+        outputs = self._enter(theirs.round, self._own_vote) if theirs.round > self.round else []
+        self._votes[from_sid] = Vote(theirs.leader, theirs.zxid, theirs.round, theirs.peer_epoch)
+        best = self._best_vote()
+        if best == self._proposal or self.awaited():
+            return outputs
+        self._propose(best)
+        return self._notify_all()
+
+    def _best_vote(self) -> Vote:
+        best = self._proposal
+        for vote in self._votes.values():
+            if vote.state is ServerState.LOOKING and self.electorate.is_better(vote, best):
+                best = vote
+        return best
+
+    def awaited(self) -> frozenset[int]:
+        """The absent voters for which the empty voters of this round wait."""
+        best = self._best_vote()
+        if not has_history(self.claims.of(best.leader), best.peer_epoch, best.zxid):
+            return frozenset()
+        votes = {sid: one for sid, one in self._votes.items() if one.state is ServerState.LOOKING}
+        empty = {sid for sid, one in votes.items() if one.peer_epoch == 0}
+        return empty_voters.awaited(self.electorate.served_by(best.leader), votes.keys(), empty)
+
+    def missed_lists(self) -> frozenset[int]:
+        """The voters of the lists that served last, if this search waits for a majority of them."""
+        agreed = self.electorate.supporters(self._votes, self._proposal).acked
+        kept = [one for one in self.electorate.kept if one.voters in self._missed]
+        return voters_of([one for one in kept if not one.contains_quorum(agreed)])
 
     def _count_settled(self, from_sid: int, theirs: Notification) -> list[Output]:
         """A vote of a server that leads or follows: is there an ensemble to join?"""
@@ -599,6 +647,8 @@ class Election:
             return False
         if self._ensemble_exists and vote.zxid == vote.peer_epoch == 0:
             return False
+        if self._empty and self._best_vote() != vote:
+            return False  # empty servers do not elect each other while one with data waits
         return self.electorate.supporters(self._votes, vote).has_all_quorums()
 
     def _look_for_quorum(self, now_ms: int) -> None:

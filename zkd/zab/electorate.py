@@ -176,7 +176,7 @@ class Electorate:
 
     # ---- votes
 
-    def is_better(self, one: Notification, other: Vote) -> bool:
+    def is_better(self, one: Notification | Vote, other: Vote) -> bool:
         """Does `one` win over `other`?"""
         return is_better(one, other, self.verifier, self._can_lead, self._can_lead_next)
 
@@ -203,6 +203,12 @@ class Electorate:
         """Is there a voter for whom those who vote so would be a majority by its own lists?"""
         lists = [self._hearsay.of(sid) for sid in votes if sid in voters_of(self._hearsay.of(sid))]
         return any(tally(votes, vote, one).has_all_quorums() for one in lists)
+
+    def served_by(self, leader: int) -> list[Verifier]:
+        """The lists by which the history of a candidate may have been continued."""
+        kept = self.lists if leader == self.sid else self._hearsay.kept_by(leader)
+        found = [verifier_of(one.membership) for one in kept] or [verifier_of(self.committed)]
+        return found + self._hearsay.next_of([leader])
 
     def unlike(self, sid: int) -> tuple[Verifier, ...]:
         """What another server counts by, and this one does not."""

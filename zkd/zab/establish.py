@@ -29,8 +29,10 @@ from zkd.jute.quorum import (
     name,
     read_int,
 )
+from zkd.zab import admission, empty_voters, identities
 from zkd.zab.disputes import Disputes
 from zkd.zab.faults import DriverFault, PeerFault
+from zkd.zab.history import History
 from zkd.zab.inputs import Txn
 from zkd.zab.learner_link import FORWARDING, LearnerLink, LinkPhase
 from zkd.zab.lists import moved
@@ -42,7 +44,7 @@ from zkd.zab.outputs import (
     SendSnapshot,
     Warned,
 )
-from zkd.zab.quorum import Majority, OracleMajority, Tracker, Verifier
+from zkd.zab.quorum import Majority, OracleMajority, Tracker, Verifier, verifier_of
 from zkd.zab.reconfiguration import is_participant
 from zkd.zab.sides import Sides
 from zkd.zab.state import State
@@ -82,7 +84,7 @@ class Establishing:
         self.phase = Phase.DISCOVERY
         self.over: str | None = None
         self.links: dict[int, LearnerLink] = {}
-        self.epoch = state.accepted + 1
+        self.epoch = state.highest_epoch + 1
         self.history_end = state.positions.logged
         """The end of what was logged before this epoch."""
         self.proposed = self.committed = self.history_end
@@ -109,6 +111,8 @@ class Establishing:
         """To be confirmed: the question to wait for, the side connection or None, the tag."""
         self._disputes = Disputes()
         self._track = Tracker(state.verifiers, (state.sid,))
+        self.empty: set[int] = set()
+        """The voters of this phase's quorum that have never taken part in an epoch."""
         self._promise_if_quorum()
 
     # ---- the epoch
@@ -144,8 +148,20 @@ class Establishing:
             self._serve_if_quorum()
 
     def _has_quorum(self) -> bool:
-        acked = self._track.acked
-        return all(v.contains_quorum(acked) for v in self._oracled(self._track.verifiers))
+        acked, verifiers = self._track.acked, self._oracled(self._track.verifiers)
+        return all(v.contains_quorum(acked) for v in verifiers) and not self.awaited()
+
+    def awaited(self) -> frozenset[int]:
+        """The voters without which the empty voters do not count (`empty_voters.py`)."""
+        state = self.state
+        if self.phase not in (Phase.DISCOVERY, Phase.EPOCH_ACK) or state.identity is None:
+            return frozenset()
+        if not identities.has_history(state.identity, *self._summary):
+            return frozenset()
+        lists = [one.membership for one in state.lists] or [state.committed]
+        if state.last_seen.version > state.committed.version:
+            lists.append(state.last_seen)
+        return empty_voters.awaited(map(verifier_of, lists), self._track.acked, self.empty)
 
     def _oracled(self, verifiers: tuple[Verifier, ...]) -> tuple[Verifier, ...]:
         """The same, with the oracle's word where it counts."""
@@ -192,6 +208,9 @@ class Establishing:
         link.empty = link.empty or current == 0
         if self.phase is Phase.EPOCH_ACK and current != -1:
             if (current, zxid) > self._summary:
+                if any(one.empty for one in self.links.values()):
+                    self._end(f"server {link.sid} is ahead, and an empty server has voted")
+                    return
                 raise PeerFault(
                     f"follower is ahead of the leader: epoch {current}, {text(zxid)} against"
                     f" epoch {self._summary[0]}, {text(self._summary[1])}"
@@ -207,8 +226,28 @@ class Establishing:
     def _adopt_if_quorum(self) -> None:
         if self._has_quorum():
             self.phase = Phase.ADOPTING
+            self._propose_identity()
             self.state.begin_by(self.state.last_seen, self.epoch, self.state.lists)
             self.state.save_epochs(self.epoch, self.epoch)
+
+    def _propose_identity(self) -> None:
+        state, own = self.state, self.state.identity
+        if own is not None and not own.settled:
+            state.identify(own.named(own.id or state.new_id, settled=False, epoch=self.epoch))
+
+    def _settle_identity(self) -> None:
+        """The identity is settled when a quorum has stored it, or when a learner knows that."""
+        state, own = self.state, self.state.identity
+        if own is None or own.settled:
+            return
+        stored, known = {state.sid}, False
+        for link in (*self._in_phase(LinkPhase.SYNCED), *self._in_phase(LinkPhase.LIVE)):
+            if link.identity is not None and link.sid is not None:
+                stored.add(link.sid)
+                known = known or link.identity.settled
+        if known or all(one.contains_quorum(stored) for one in state.verifiers):
+            state.identify(own.named(own.id, settled=True))
+            admission.announce(state, self.links.values())
 
     def _version_first_configuration(self) -> None:
         """The first configuration has no version yet: the first leader gives it one. So it does
@@ -229,6 +268,11 @@ class Establishing:
             return self.history_end
         return self.state.positions.delivered
 
+    @property
+    def _history(self) -> History:
+        history = self.state.history
+        return WithBodies(history, self._bodies) if self._bodies else history
+
     def _synchronise(self, link: LearnerLink) -> None:
         state, settings = self.state, self.state.settings
         if link.sid is not None and self._disputes.open(link.sid, self.committed):
@@ -239,7 +283,7 @@ class Establishing:
         end = self.history_end if is_new_epoch(self.committed) else self.committed
         decision = decide(
             link.last_zxid,
-            WithBodies(state.history, self._bodies) if self._bodies else state.history,
+            self._history,
             end,
             end if self.phase is not Phase.BROADCAST else self.committed,
             limits=settings.sync_limits,
@@ -298,6 +342,7 @@ class Establishing:
         if pairs:
             link.acked = link.sent = pairs[-1][1]
             state.out.append(SendPackets(conn, pairs))
+        admission.introduce(state, link, self._history)
         config = state.list_to_send().encode()
         packet = (Kind.NEW_LEADER, self.epoch << 32, config, None)
         state.out.append(SendPackets(conn, (packet,)))
@@ -316,6 +361,7 @@ class Establishing:
         if link.sent > max(link.acked, self.committed):
             link.oldest = (link.sent, self.state.now_ms)
         if self.phase is Phase.BROADCAST:
+            self._settle_identity()
             self._up_to_date(link)
         elif zxid != self.epoch << 32:
             self._warn(link, f"NEWLEADER is acknowledged with {text(zxid)}: not counted")
@@ -325,6 +371,7 @@ class Establishing:
 
     def _serve_if_quorum(self) -> None:
         if self._has_quorum():
+            self._settle_identity()
             self._serve()
 
     # ---- learners' packets
@@ -362,6 +409,11 @@ class Establishing:
         if sid is None or sid < 0:  # an observer without a number: there may be many
             self._invented -= 1
             sid = self._invented
+        named = self.phase not in (Phase.DISCOVERY, Phase.PROMISING, Phase.EPOCH_ACK)
+        theirs = link.identity = admission.admit(self.state, sid, info.identity, named=named)
+        own = self.state.identity
+        if own is not None and theirs is not None and not named and kind == Kind.FOLLOWER_INFO:
+            self.state.identify(identities.best((own, theirs)))
         for other in list(self.links.values()):
             if other.sid == sid:
                 self._drop(other, f"server {sid} has connected again")
@@ -398,6 +450,8 @@ class Establishing:
         sid = link.sid
         if sid is not None and (not link.observer or any(is_participant(sid, m) for m in lists)):
             self._track.add(sid)
+            if link.empty:
+                self.empty.add(sid)
 
     def _warn(self, link: LearnerLink, what: str) -> None:
         self.state.out.append(Warned(f"learner {link.sid}: {what}"))

@@ -18,6 +18,7 @@ import enum
 from collections import deque
 from collections.abc import Iterable
 
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Kind, name
 from zkd.zab.faults import PeerFault
 from zkd.zab.zxid import text
@@ -49,6 +50,7 @@ class LearnerLink:
         "conn",
         "empty",
         "heard_ms",
+        "identity",
         "last_zxid",
         "newest",
         "observer",
@@ -71,6 +73,8 @@ class LearnerLink:
         self.observer = False
         self.empty = False
         """It has never taken part in an epoch."""
+        self.identity: EnsembleIdentity | None = None
+        """The identity of its data when it connected; None if it knows no identities."""
         self.phase = LinkPhase.INFO
         self.reply_ms: int | None = reply_ms
         self.synced_ms = synced_ms

@@ -91,6 +91,12 @@ def moved(sid: int, membership: Membership, lists: Iterable[Served]) -> bool:
     return False
 
 
+def share_a_server(sid: int, one: Membership, other: Membership) -> bool:
+    """Whether both lists name a server besides `sid` with the same number and address."""
+    common = (one.servers.keys() & other.servers.keys()) - {sid}
+    return any(_places(one.servers[n]) & _places(other.servers[n]) for n in common)
+
+
 def _places(line: ServerLine | None) -> frozenset[tuple[str, int]]:
     """Hosts and quorum ports; none if the line does not say which host, as a server's own may."""
     places = [(a.host, a.quorum_port) for a in line.addresses] if line is not None else []

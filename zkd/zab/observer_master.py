@@ -33,6 +33,7 @@ from zkd.jute.quorum import (
     read_touches,
     revalidated,
 )
+from zkd.zab import admission
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.learner_link import FORWARDING, LearnerLink, LinkPhase
@@ -151,6 +152,7 @@ class ObserverMaster:
             info = LearnerInfo.read(data)
             if info.config_version > self.state.committed.version:
                 raise PeerFault("the observer's configuration is newer")
+            link.identity = admission.admit(self.state, info.sid or 0, info.identity, named=True)
             link.sid, link.observer = info.sid, True
             self._send(link, (Kind.LEADER_INFO, self.epoch << 32, _VERSION_DATA, None))
             link.enter(LinkPhase.ACK_EPOCH, self.state.now_ms, self.state.settings.init_ms)
@@ -211,6 +213,7 @@ class ObserverMaster:
         if after < self._informed:
             link.sending = True
             self.state.out.append(SendHistory(link.conn, after, self._informed))
+        admission.introduce(self.state, link, self.state.history)
         config = self.state.list_to_send().encode()
         self._send(link, (Kind.NEW_LEADER, self.epoch << 32, config, None))
         link.enter(LinkPhase.SYNC, self.state.now_ms, self.state.settings.init_ms)

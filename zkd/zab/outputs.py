@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from zkd.config.servers import Membership, ServerLine
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Authinfo, Packet
 from zkd.zab.inputs import Txn
 from zkd.zab.lists import Served
@@ -78,6 +79,22 @@ class SaveLists:
     `served` of the next `Peer`. Asked only when they are others than before."""
 
     lists: tuple[Served, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class SaveIdentity:
+    """Keep this identity, durable before the next output is carried out: `Standing.identity`."""
+
+    identity: EnsembleIdentity
+
+
+@dataclass(frozen=True, slots=True)
+class PutAside:
+    """The leader lacks transactions that are committed here, up to `zxid`. Keep a copy of this
+    server's data before the next `InstallSnapshot`."""
+
+    zxid: int
+    reason: str
 
 
 # ---- the network
@@ -309,6 +326,15 @@ class LeaderBelow:
 
 
 @dataclass(frozen=True, slots=True)
+class Stranger:
+    """Server `sid` has the data of another ensemble, and was ignored or refused."""
+
+    sid: int
+    theirs: EnsembleIdentity
+    ours: EnsembleIdentity
+
+
+@dataclass(frozen=True, slots=True)
 class HandOverAsked:
     """An operator on another server wants `to` to lead: answer with the input `HandOver`."""
 
@@ -339,6 +365,8 @@ Output = (
     | ReceiveSnapshot
     | InstallSnapshot
     | SaveLists
+    | SaveIdentity
+    | PutAside
     | Notify
     | ConnectAll
     | Connect
@@ -366,6 +394,7 @@ Output = (
     | ReconfigCommitted
     | Warned
     | LeaderBelow
+    | Stranger
     | HandOverAsked
     | HandOverRefused
     | Halt

@@ -11,16 +11,17 @@ Reads no clock, no file, no socket and no chance. The driver's duties: docs/deve
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
 
 from zkd.config.servers import Membership
 from zkd.zab import catch_up as learning
 from zkd.zab import election as electing
 from zkd.zab import establish as leading
+from zkd.zab import identities, invariants
 from zkd.zab import inputs as i
-from zkd.zab import invariants
 from zkd.zab.disk_watch import REASON, DiskWatch
-from zkd.zab.election import Election
+from zkd.zab.election import MUST_NOT_VOTE, Election
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import History
 from zkd.zab.leader import Leader
@@ -35,11 +36,12 @@ from zkd.zab.outputs import (
     Notify,
     Output,
     RoleChanged,
+    Stranger,
     Warned,
 )
 from zkd.zab.settings import Settings, Standing
 from zkd.zab.state import State
-from zkd.zab.votes import ServerState, Vote
+from zkd.zab.votes import Notification, ServerState, Vote
 
 SPREAD = (0.6180339887, 0.4142135624)
 """Multiples of these, without their whole part, are spread evenly however many there are."""
@@ -73,6 +75,8 @@ class Peer:
         self._configured = self.state.configured
         self._established = False
         self._outvoted: Leader | None = None
+        self._abstained = False
+        """The present search began without a vote."""
         self._look_at_ms = 0
         self._pauses = 0
         self._retires_at_ms = 0
@@ -157,8 +161,7 @@ class Peer:
         elif isinstance(event, i.Notified):
             if role is None and self.disk.stalled:
                 return  # an answer would name the role that this server has left
-            heard = self.election.received(event.from_sid, event.notification, state.now_ms)
-            self._elect(heard)
+            self._notified(event.from_sid, event.notification)
         elif isinstance(event, i.Oracle):
             self._heard_oracle(event.said)
         elif isinstance(event, i.Configured):
@@ -240,6 +243,45 @@ class Peer:
         elif isinstance(event, i.Sent):
             master.sent(event.conn)
 
+    def _notified(self, sid: int, said: Notification) -> None:
+        """Votes of another ensemble's servers are ignored, and so are votes for them."""
+        state, election, own = self.state, self.election, self.state.identity
+        if own is not None:
+            election.claims.hear(sid, said)
+            strangers = election.claims.strangers(own)
+            election.claims.keep(election.electorate.known | frozenset(state.committed.servers))
+            if sid in strangers:
+                state.out.append(Stranger(sid, strangers[sid], own))
+            if sid in strangers or said.leader in strangers:
+                if said.state is ServerState.LOOKING:
+                    self._elect(election.answer_outsider(sid))
+                return
+        self._elect(election.received(sid, said, state.now_ms))
+        if said.state is not ServerState.LOOKING:
+            self._agree_among_learners()
+
+    def _agree_among_learners(self) -> None:
+        """Under a leader that knows no identities, take the best identity of its other learners.
+        Learners that have a worse identity hear this one."""
+        state, role, own = self.state, self.role, self.state.identity
+        if own is None or not isinstance(role, Learner) or role.introduced or not self.serving:
+            return
+        others = self.election.claims.under(role.leader, own)
+        best = identities.best((own, *others.values()))
+        state.identify(best if best.id else best.named(state.new_id, settled=False))
+        assert state.identity is not None
+        for sid, theirs in others.items():
+            if not theirs.settled and identities.rank(theirs) < identities.rank(state.identity):
+                self._elect(self.election.answer_outsider(sid))
+
+    def _abstains(self) -> bool:
+        """Whether this server's data must not take part in an election."""
+        state = self.state
+        if state.identity is None:
+            return False
+        replaced = self.election.claims.successor(state.identity) is not None
+        return replaced or state.abstention.holds(state.now_ms)
+
     def _heard_oracle(self, said: str | None) -> None:
         self.state.oracle = said
         self.election.hear_oracle(said)
@@ -318,10 +360,14 @@ class Peer:
         idle = self.role is None and not self.election.searching
         if idle and state.settled and state.now_ms >= self._look_at_ms:
             self._look()
+        elif self.election.searching and self._abstains() != self._abstained:
+            self._search()
         if self.serving and not self._established:
             assert self.role is not None
             state.doubts = None
+            state.abstention.end()
             self.election.established(self.role.epoch)
+            self._agree_among_learners()
         self._established = self.serving
 
     def _halt(self, reason: str, *, log_is_good: bool) -> None:
@@ -362,14 +408,21 @@ class Peer:
             self.election.not_looking(vote, role)
             self._decided(electing.Decided(vote, role, frozenset()), appointed=True)
             return
-        own = (state.last_zxid, state.current, state.now_ms)
-        self._elect(self.election.start(*own, candidate=state.sound))
+        self._search()
+
+    def _search(self) -> None:
+        state = self.state
+        self._abstained = self._abstains()
+        own = (MUST_NOT_VOTE if self._abstained else state.last_zxid, state.current, state.now_ms)
+        empty = state.identity is not None and state.current == 0
+        self._elect(self.election.start(*own, candidate=state.sound, empty=empty))
 
     def _elect(self, outputs: list[electing.Output]) -> None:
         out, state = self.state.out, self.state
         for output in outputs:
             if isinstance(output, electing.SendNotification):
-                out.append(Notify(output.to_sid, output.notification))
+                said = dataclasses.replace(output.notification, identity=state.identity)
+                out.append(Notify(output.to_sid, said))
             elif isinstance(output, electing.ConnectAll):
                 out.append(ConnectAll())
             elif isinstance(output, electing.Decided):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab.election import ElectionSettings
 from zkd.zab.synchronise import Limits
 
@@ -70,3 +71,8 @@ class Standing:
     doubts: int | None = None
     """A leader whose tree was another than this server's. If it is followed again, others have
     agreed with it: then a snapshot of it is wanted."""
+    identity: EnsembleIdentity | None = None
+    """Whose data these are. None: the server behaves as Apache ZooKeeper, which knows no identities
+    and lets empty servers vote."""
+    new_id: str = ""
+    """A random ensemble ID, in case this server has to name the ensemble."""

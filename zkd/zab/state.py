@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from zkd.config.servers import Membership
+from zkd.ensemble_identity import EnsembleIdentity
+from zkd.zab.abstention import Abstention
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import History, Positions
 from zkd.zab.inputs import Txn
@@ -26,6 +28,7 @@ from zkd.zab.outputs import (
     Output,
     ReceiveSnapshot,
     SaveEpochs,
+    SaveIdentity,
     SaveLists,
     Truncate,
 )
@@ -60,6 +63,9 @@ class State:
         self.trusted = standing.trusted
         self.sound = standing.sound
         self.doubts = standing.doubts
+        self.identity = standing.identity
+        self.new_id = standing.new_id
+        self.abstention = Abstention(settings)
         self.now_ms = 0
         self.disloyal = 0
         """How often leading was given up because a voter looked elsewhere."""
@@ -111,6 +117,20 @@ class State:
         self.serve_by(self.last_seen, self.current)
         self.configure(self.last_seen, self.last_seen)
         self.out.append(ConfigurationActivated(self.committed))
+
+    # ---- the identity
+
+    def identify(self, identity: EnsembleIdentity) -> None:
+        """Take over an identity. A settled identity never changes."""
+        own = self.identity
+        if own is not None and not own.settled and identity != own:
+            self.identity = identity
+            self.out.append(SaveIdentity(identity))
+
+    @property
+    def highest_epoch(self) -> int:
+        """A new leader needs an epoch above this one."""
+        return self.accepted if self.identity is None else max(self.accepted, self.identity.floor)
 
     # ---- the lists that count
 

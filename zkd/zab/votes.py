@@ -20,6 +20,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from typing import Final
 
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab.quorum import Tracker, Verifier
 from zkd.zab.zxid import LOWEST
 
@@ -62,6 +63,7 @@ class Notification:
     peer_epoch: int
     config: str = ""  # empty: a notification from before version 2, or one with an empty text
     version: int = VERSION
+    identity: EnsembleIdentity | None = None  # None: the sender knows no identities
 
     def vote(self) -> Vote:
         return Vote(self.leader, self.zxid, self.round, self.peer_epoch, self.state, self.version)

@@ -207,6 +207,8 @@ def _problems(
 def _beyond_limits(values: dict[str, float]) -> Iterator[Problem]:
     if values.get("zkd_tree_damage_total"):
         yield Problem("damaged data were read: run `zkd check`", "recovery.md")
+    if values.get("zkd_rescued_trees"):
+        yield Problem("data were put aside in dataDir/rescued-*", "recovery.md")
     if (free := values.get("zkd_disk_free_bytes", DISK_LOW_BYTES)) < DISK_LOW_BYTES:
         yield Problem(f"only {size(free)} of the disk are free", "runbooks/disk-full.md")
     files, most = (values.get(f"{name}_file_descriptor_count", 0) for name in ("open", "max"))

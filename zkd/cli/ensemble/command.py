@@ -7,6 +7,7 @@ from difflib import get_close_matches
 import click
 
 from zkd.cli.ensemble.change import add, demote, promote, remove, replace
+from zkd.cli.ensemble.fork import fork
 from zkd.cli.ensemble.recover import recover
 from zkd.cli.ensemble.restart import restart, upgrade
 from zkd.cli.ensemble.status import status
@@ -34,5 +35,5 @@ def ensemble() -> None:
     """
 
 
-for command in (status, restart, upgrade, add, remove, replace, promote, demote, recover):
+for command in (status, restart, upgrade, add, remove, replace, promote, demote, recover, fork):
     ensemble.add_command(command)

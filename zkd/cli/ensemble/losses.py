@@ -43,7 +43,8 @@ def refusals(
         names = ", ".join(map(str, sorted(together)))
         yield (
             f"servers {names} are a majority of the old ensemble: nothing has to be given up. "
-            "Start this server, and see `zkd ensemble` if they do not serve"
+            "Start this server, and see `zkd ensemble` if they do not serve. If one of them is "
+            "empty, stop it and repeat this command"
         )
     for one in others:
         if one.is_after(own):

@@ -26,6 +26,7 @@ from zkd.config.servers import PARTICIPANT, Membership, ServerLine
 from zkd.errors import OperatorError
 from zkd.escape import printable
 from zkd.ownership import give_to_owner
+from zkd.storage import identity
 from zkd.storage.files import Lock
 
 BACKUP = ".before-recovery"
@@ -79,6 +80,7 @@ def recover(
             _show(old, sid, running, own, held)
         if not refused and not only_plan:
             _agree(yes=yes)
+            _renew(server, [own, *held])
             backup = _begin(server, config, sid, old, own)
             found["backup"] = str(backup)
             if not as_json:
@@ -156,6 +158,12 @@ def _agree(*, yes: bool) -> None:
             "nothing was changed: this needs your agreement", "", "add --yes if the others are lost"
         )
     click.confirm("Begin a new ensemble with this server alone?", abort=True, err=True)
+
+
+def _renew(server: Config, held: Sequence[Held]) -> None:
+    """End the old identity, so that old members stay out and zxids continue above theirs."""
+    highest = max(max(one.zxid, one.epoch << 32) for one in held)
+    identity.write(server.data_dir, identity.read(server.data_dir).renewed(highest))
 
 
 def _begin(server: Config, config: Path, sid: int, old: Membership, own: Held) -> Path:

@@ -16,6 +16,7 @@ from zkd.metrics.moments import Marks, known
 from zkd.metrics.namespace_writes import NamespaceWrites
 from zkd.metrics.registry import Dump, Metrics
 from zkd.metrics.top_keys import TopKeys, TopKeysLog, shortened
+from zkd.storage import rescue
 from zkd.storage.files import LOG_NAME, TREES
 from zkd.tree.effects import CHANGED
 
@@ -76,6 +77,7 @@ class StorageMetrics(Metrics):
         self.gauge("zkd_tree_bytes", lambda: size_of(self._data, f"{TREES}*"))
         self.gauge("zkd_log_backlog_txns", lambda: engine.tree.pinned_txns)
         self.gauge_set("zkd_sequence_highest", self._sequence)
+        self.gauge("zkd_rescued_trees", lambda: rescue.count(self._data))
         self.gauge_set("zkd_exposed_files", exposed.counts)
         self.gauge_set("zkd_disk_free_bytes", self._disk_free)
         self.gauge_set("zkd_disk_full_seconds", self._disk_full)

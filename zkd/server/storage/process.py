@@ -360,12 +360,26 @@ class Storage:
             failpoints.hit("member.before-truncated")
             peer.send((TRUNCATED, incarnation, message[2] if done else IMPOSSIBLE))
         elif kind == INSTALL:
-            _, _, zxid, rows, fuzzy_upto, accepted, current = message
+            _, _, zxid, rows, fuzzy_upto, accepted, current = message[:7]
+            if len(message) > 7:
+                self._put_aside(message[7])
             engine.switch_generation(zxid, (accepted, current), rows, fuzzy_upto)
             failpoints.hit("member.before-installed")
             peer.send((INSTALLED, incarnation, zxid, engine.generation))
             self.log.info("snapshot.installed", zxid=hex(zxid), rows=len(rows))
             self.subscribers.announce()
+
+    def _put_aside(self, reason: str) -> None:
+        """Keep the data that the leader's snapshot is about to replace."""
+        kept = self.engine.rescue(self.child.alive)
+        config = self.child.config.source or "CONFIG"
+        self.log.error(
+            "member.data_put_aside",
+            reason=reason,
+            kept=str(kept),
+            mend=f"`zkd restore {kept} {config} --path / --only-missing` brings missing znodes "
+            f"back, and `--plan` lists them first; then remove {kept.parent}",
+        )
 
     def _open(self, peer_life: int) -> None:
         """A peer begins (again): what came before belongs to an older incarnation."""
@@ -399,6 +413,12 @@ class Storage:
         )
         self.subscribers.begin_incarnation()
 
+    def _ensemble_id(self) -> str:
+        try:
+            return str(identity.read(self.engine.data_dir))
+        except OperatorError:
+            return "unreadable"
+
     def statistics(self, what: dict[str, Any]) -> dict[str, Any]:
         """What four-letter words and metrics are made of (see status/answers.py)."""
         wanted = what.get("parts", ())
@@ -408,6 +428,7 @@ class Storage:
         answer: dict[str, Any] = {
             "name": self.child.name,
             "pid": os.getpid(),
+            "ensemble_id": self._ensemble_id(),
             "committed": engine.committed,
             "tree_zxid": engine.tree_zxid,
             "full": engine.full,

@@ -138,6 +138,10 @@ def _of_metrics(metrics: Mapping[str, Any]) -> Iterator[Problem]:
         text = "This server has read damaged data from its tree."
         action = "Run `zkd check`, and follow docs/recovery.md."
         yield Problem(CRITICAL, "tree_damaged", text, action, None)
+    if metrics.get("zkd_rescued_trees"):
+        text = "The leader's data have replaced committed data of this server, which are put aside."
+        action = "Look at dataDir/rescued-*, and follow docs/recovery.md."
+        yield Problem(CRITICAL, "data_put_aside", text, action, None)
     if (left_s := least("zkd_disk_full_seconds")) < DISK_FULL_SOON_S:
         text = f"At the rate of the last hour the disk is full in {left_s / 60:.0f} minutes."
         yield Problem(WARNING, "disk_full_soon", text, "Find out what fills it.", "disk-full")

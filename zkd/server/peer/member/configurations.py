@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from zkd.config import dynamic_files, remembered, wildcards
 from zkd.config.remembered import Remembered
 from zkd.errors import OperatorError
-from zkd.zab.lists import Served
+from zkd.zab.lists import Served, share_a_server
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -44,8 +44,13 @@ class Configurations:
                         self._keep()
 
     def servers(self) -> dict[int, ServerLine]:
-        """All servers of these configurations; where they differ, the one in use is right."""
-        known = [one.membership for one in self.lists]
+        """All servers of these configurations; where they differ, the one in use is right.
+
+        A kept list that shares no other server with the configuration in use is left out: the
+        directory may be a copy, and the addresses those of the original ensemble."""
+        sid = self._config.my_id or 0
+        lists = [one.membership for one in self.lists]
+        known = [one for one in lists if share_a_server(sid, one, self.committed)]
         known += [self.seen, self.committed] if self.seen is not None else [self.committed]
         lines = {sid: line for one in known for sid, line in one.servers.items()}
         return {sid: wildcards.named(line, self._config.listed) for sid, line in lines.items()}

@@ -81,6 +81,8 @@ class Disk:
         self._scheduled = False
         self._version_read = -1
         """Of the tree's file, when it was opened."""
+        self.put_aside = ""
+        """Why storage has to keep the present data before the next snapshot, if it has to."""
         self._fenced = False
         """The tree is found to be wrong: nothing is done any more until storage begins anew."""
         self._differs: Applied | None = None
@@ -134,7 +136,8 @@ class Disk:
                     storage.order(TRUNCATE, write.zxid)
                 else:
                     more = (write.fuzzy_upto, write.accepted, write.current)
-                    storage.order(INSTALL, write.zxid, list(write.txns), *more)
+                    reason = [self.put_aside] if self.put_aside else []
+                    storage.order(INSTALL, write.zxid, list(write.txns), *more, *reason)
 
     def _append(self, write: Append) -> None:
         service, txns = self._service, write.txns
@@ -200,6 +203,7 @@ class Disk:
         assert isinstance(under_way, InstallSnapshot)
         end = under_way.txns[-1][0] if under_way.txns else zxid
         self.logged = self.handed = end
+        self.put_aside = ""
         self._service.snapshot_installed(zxid, end)
         self._snapshot_installed(zxid)
         self.reload()

@@ -38,6 +38,7 @@ from zkd.server.peer.wire.snapshots import STALL_S, receive_snapshot, send_snaps
 from zkd.server.peer.wire.sockets import Address
 from zkd.storage.generation import remove_tree
 from zkd.storage.reader import tree_path
+from zkd.zab import identities
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.establish import Establishing
@@ -169,8 +170,13 @@ class Network:
         if said is None or said.state not in STATES:
             return
         state = ServerState(said.state)
-        vote = (said.leader, said.zxid, said.round, said.peer_epoch, said.config, said.version)
-        self._driver.feed(i.Notified(sid, Notification(state, *vote)))
+        try:
+            config, identity = identities.split(said.config)
+        except ValueError as fault:
+            self._log.warning("quorum.warning", what=f"server {sid}: an unusable identity: {fault}")
+            return
+        vote = (said.leader, said.zxid, said.round, said.peer_epoch, config, said.version)
+        self._driver.feed(i.Notified(sid, Notification(state, *vote, identity)))
 
     def on_unreachable(self, sid: int, reason: str) -> None:
         """The election repeats itself."""
@@ -178,7 +184,8 @@ class Network:
     def notify(self, output: o.Notify) -> None:
         said = output.notification
         vote = (said.state, said.leader, said.zxid, said.round, said.peer_epoch)
-        message = votes.Notification(*vote, said.version, said.config).encode()
+        config = identities.before(said.config, said.identity)
+        message = votes.Notification(*vote, said.version, config).encode()
         self.election.send(output.to_sid, message)
 
     # -- connections ---------------------------------------------------------------------------

@@ -31,7 +31,7 @@ from zkd.bus.messages import (
 )
 from zkd.server.child import SupervisorGone
 from zkd.server.peer import statistics
-from zkd.server.peer.member import lag, read_only, settings, status
+from zkd.server.peer.member import belonging, lag, read_only, settings, status
 from zkd.server.peer.member.configurations import Configurations
 from zkd.server.peer.member.disk import Disk, LogHistory
 from zkd.server.peer.member.disk_stall import DiskStall
@@ -151,6 +151,7 @@ class MemberProcess:
         self.disk_stall = DiskStall(parts.log, config.data_log_dir)
         self.preference = Preference()
         self.refusal = Refusal(parts.log, config)
+        self.belonging = belonging.Belonging(config, parts.log)
         self.roles = Roles(config, parts, sessions, self.driver, self.service, self.member_metrics)
         self.core_settings = settings.core_settings(config)
         self.failure: BaseException | None = None
@@ -296,6 +297,7 @@ class MemberProcess:
             trusted=self._trusted and not must,
             sound=self.divergence.sound,
             doubts=self.divergence.doubts,
+            identity=self.belonging.read(blank=not (durable or committed or current)),
         )
         if self._history is None:
             self._history = LogHistory(self.config)
@@ -351,6 +353,9 @@ class MemberProcess:
             o.SaveEpochs: disk.submit,
             o.Truncate: disk.submit,
             o.SaveLists: self._lists_changed,
+            o.SaveIdentity: self.belonging.save,
+            o.Stranger: self.belonging.stranger,
+            o.PutAside: self._put_aside,
             o.InstallSnapshot: self._install,
             o.ReceiveSnapshot: network.receive,
             o.Notify: network.notify,
@@ -386,8 +391,13 @@ class MemberProcess:
     def _install(self, output: o.InstallSnapshot) -> None:
         if self.disk.logged:
             self.log.info("member.data_replaced", before=hex(self.disk.logged))
+        if not self.divergence.sound or self.divergence.doubts is not None:
+            self.disk.put_aside = "the tree differs from the tree of the ensemble"
         self.network.installing()
         self.disk.submit(output)
+
+    def _put_aside(self, output: o.PutAside) -> None:
+        self.disk.put_aside = output.reason
 
     def _committed(self, output: o.Committed) -> None:
         self.service.committed = output.zxid
@@ -500,6 +510,7 @@ class MemberProcess:
         if output.role is not ServerState.LEADING and not self.disk.may_serve():
             return
         self._trusted = True
+        self.disk.put_aside = ""
         self.refusal.over()
         self.divergence.serves(self.service.committed)
         settings.tell_slow_sync(self.member_metrics.serving(output.role), self.config)
@@ -549,6 +560,7 @@ class MemberProcess:
         self.roles.local_clients.expire(now)
         self.disk_stall.look(self.driver.core, now)
         self._perhaps_read_only(now)
+        self.belonging.watch(self.driver.core, now)
         self.frontends.admit_overdue(now)
         if self.config.oracle_path is not None and now >= self._ask_oracle_at:
             self._ask_oracle_at = now + ORACLE_EVERY_S
@@ -635,7 +647,9 @@ class MemberProcess:
         if self.disk_stall.reason:
             return self.disk_stall.reason
         lost = self._looking and monotonic() - self._looking_since > REFUSED_S
-        return self.child.progress or ("" if lost else self.refusal.reason)
+        core = self.driver.core
+        held_back = "" if core is None or self.service.begun else belonging.reason(core)
+        return self.child.progress or held_back or ("" if lost else self.refusal.reason)
 
     def _ensemble(self, *, forget: bool) -> dict[str, Any]:
         """The configuration and this server's observers; `forget`: count their packets anew."""

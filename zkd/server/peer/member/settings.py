@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd import logs
 from zkd.config.derived import is_observer, own_addresses, reachable, serves_observers
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.server.peer.wire import election_port
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
+from zkd.storage.identity import new_id
 from zkd.tls.contexts import Stores
 from zkd.tls.names import stands_for
 from zkd.zab import election
@@ -75,6 +77,7 @@ def standing_of(
     trusted: bool,
     sound: bool = True,
     doubts: int | None = None,
+    identity: EnsembleIdentity | None = None,
 ) -> Standing:
     """What the disk says. A database that came from elsewhere may bring no epochs: they are those
     of its last zxid then, as for Apache ZooKeeper (QuorumPeer.loadDataBase)."""
@@ -82,7 +85,9 @@ def standing_of(
     logged = max(durable, committed)
     current = max(current, logged >> 32)
     epochs = max(accepted, current), current
-    return Standing(config.my_id, *epochs, logged, committed, trusted, sound, doubts)
+    return Standing(
+        config.my_id, *epochs, logged, committed, trusted, sound, doubts, identity, new_id()
+    )
 
 
 def oracle_says(config: Config) -> str | None:

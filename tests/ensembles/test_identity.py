@@ -1,0 +1,226 @@
+"""Foreign, wiped, old and copied data directories in real ensembles."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import closing
+
+import pytest
+
+from tests.harness import wire
+from tests.harness.ensemble import Ensemble, copy_data, go_back, lines, member, seen
+from tests.harness.waiting import until
+from tests.harness.words import four_letters, last_zxid, metric, mode
+from zkd.storage import identity
+from zkd.testing.throwaway import Server
+
+
+def zkd(*arguments):
+    command = [sys.executable, "-m", "zkd", *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def config_of(server):
+    path = server.data_dir.parent / "zoo.cfg"
+    settings = {"dataDir": server.data_dir, "clientPort": server.port, **server._settings}
+    settings |= {"runtime.dir": server.folder / "run", "clientPortAddress": server.host}
+    path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    return path
+
+
+def create(server, path, flags=0):
+    """The zxid of a new znode."""
+    with wire.Client(server.port) as client:
+        client.ask(wire.CREATE, wire.create(path, b"", wire.OPEN, flags))
+    return last_zxid(server.port)
+
+
+def says(server, words):
+    until(lambda: words in four_letters(server.port, "srvr"))
+
+
+def ids(ensemble):
+    return {identity.read(server.data_dir).known for server in ensemble.servers.values()}
+
+
+def wipe(server, sid):
+    shutil.rmtree(server.data_dir)
+    server.data_dir.mkdir()
+    (server.data_dir / "myid").write_text(f"{sid}\n")
+
+
+def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():
+    with Ensemble(3) as ensemble, Ensemble(1, standaloneEnabled="false") as other:
+        one, two, three = ensemble.servers.values()
+        (own,) = ids(ensemble)
+        assert json.loads(zkd("status", one.hosts, "--json"))["servers"][0]["ensemble_id"] == own
+        create(three, "/old")
+        three.stop()
+        ensemble.all_serve()
+        create(one, "/new")
+        one.stop(), two.stop()
+        wipe(two, 2)
+        ensemble.start(2, 3)
+        says(two, "Start server 1.")
+        says(three, "Start server 1.")
+        ensemble.start(1)
+        ensemble.all_serve()
+        assert all("/new" in seen(server.port) for server in ensemble.servers.values())
+        assert ids(ensemble) == {own}
+
+        foreign = other.servers[1]
+        create(foreign, "/foreign")
+        foreign.stop()
+        for server in ensemble.servers.values():
+            server.stop()
+        copy_data(foreign.data_dir, three.data_dir)
+        ensemble.start()
+        says(three, f"the data of server 1 to ensemble {own}")
+        until(lambda: {mode(one.port), mode(two.port)} == {"leader", "follower"})
+        assert {"/new", "/foreign"} & set(seen(one.port)) == {"/new"}
+        assert "member.other_ensemble sid=3" in one.log.read_text()
+        assert three.log.read_text().count("member.other_ensemble sid=1") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("named", [True, False], ids=["with an ID", "of an earlier release"])
+def test_a_foreign_volume_of_a_higher_epoch_survives_no_restart_of_the_leader(named):
+    with Ensemble(3) as ensemble, Ensemble(1, standaloneEnabled="false") as other:
+        foreign, three = other.servers[1], ensemble.servers[3]
+        for _ in range(5):
+            foreign.restart()
+            other.all_serve()
+        create(foreign, "/foreign")
+        foreign.stop(), three.stop()
+        ensemble.all_serve()
+        create(ensemble.servers[1], "/own")
+        copy_data(foreign.data_dir, three.data_dir)
+        (three.data_dir / "members.json").unlink()
+        if not named:
+            (three.data_dir / "identity.json").unlink()
+        ensemble.start(3)
+        says(three, "ensemble")
+        ensemble.servers[ensemble.leader()].restart()
+        until(lambda: all(mode(ensemble.servers[sid].port) for sid in (1, 2)))
+        ensemble.leader()
+        for sid in (1, 2):
+            assert {"/own", "/foreign"} & set(seen(ensemble.servers[sid].port)) == {"/own"}
+
+
+@pytest.mark.slow
+def test_data_that_old_volumes_have_outvoted_are_put_aside_and_come_back():
+    with Ensemble(3) as ensemble:
+        one = ensemble.servers[1]
+        create(one, "/old")
+        go_back(ensemble, (2, 3), lambda: create(one, "/lost"))
+        assert "/lost" not in seen(one.port)
+        assert metric(one.port, "zkd_rescued_trees") == 1
+        assert "put aside" in json.loads(zkd("status", one.hosts, "--json"))["servers"][0]["problems"][0]
+        (line,) = [one for one in one.log.read_text().splitlines() if "data_put_aside" in one]
+        command = re.search(r"`zkd (restore .*?)`", line)[1]
+        zkd(*command.replace("CONFIG", str(config_of(one))).split())
+        assert all("/lost" in seen(server.port) for server in ensemble.servers.values())
+        shutil.rmtree(re.search(r"then remove ([^\s\"]+)", line)[1])
+        assert metric(one.port, "zkd_rescued_trees") == 0
+
+
+@pytest.mark.slow
+def test_after_a_recovery_zxids_continue_and_old_members_stay_out():
+    with Ensemble(3) as ensemble:
+        one, two, three = ensemble.servers.values()
+        (before,) = ids(ensemble)
+        holder = ensemble.client(timeout_s=30)
+        holder.create("/lock", ephemeral=True)
+        assert "/lock" in seen(one.port)
+        one.stop()
+        for _ in range(2):
+            two.restart()
+            ensemble.all_serve()
+        token = create(two, "/missed")
+        two.stop(), three.stop()
+        zkd("ensemble", "recover", config_of(one), "--yes")
+        own = {"server.1": ensemble.lines[1], "standaloneEnabled": "false"}
+        one._settings = {
+            k: v for k, v in one._settings.items() if not k.startswith("server.")
+        } | own
+        one.start()
+        until(lambda: mode(one.port) == "leader")
+        assert "/lock" not in seen(one.port), "its holder may have acted on lost writes"
+        assert create(one, "/after") > token
+        assert identity.read(one.data_dir).former == (before,)
+        ensemble.start(2, 3)
+        for old in (two, three):
+            says(old, "server 1 was restored or recovered")
+        assert "member.other_ensemble sid=2" in one.log.read_text()
+
+
+@pytest.mark.slow
+def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
+    with Ensemble(3) as ensemble:
+        one = ensemble.servers[1]
+        (original,) = ids(ensemble)
+        create(one, "/app")
+        one.stop()
+        with closing(member(9, lines([9]), {"standaloneEnabled": "false"})) as copy:
+            copy_data(one.data_dir, copy.data_dir)
+            ensemble.start(1)
+            copy.start()
+            says(copy, "`zkd ensemble fork CONFIG`")
+            copy.stop()
+            assert original in zkd("ensemble", "fork", config_of(copy))
+            copy.start()
+            until(lambda: mode(copy.port) == "leader")
+            create(copy, "/test")
+            assert {"/app", "/test"} <= set(seen(copy.port))
+            assert identity.read(copy.data_dir).known not in ("", original)
+        assert "/test" not in seen(ensemble.servers[2].port)
+        assert not any("sid=9" in server.log.read_text() for server in ensemble.servers.values())
+
+
+@pytest.mark.slow
+def test_servers_with_new_numbers_say_why_they_wait_and_serve_after_a_fork():
+    with Ensemble(3) as old, Ensemble(0, ready=False) as new:
+        create(old.servers[1], "/app")
+        new.lines = {sid + 100: line for sid, line in old.lines.items()}
+        for sid, server in old.servers.items():
+            server.stop()
+            new.servers[sid + 100] = member(sid + 100, new.lines, {})
+            copy_data(server.data_dir, new.servers[sid + 100].data_dir)
+        new.start()
+        for server in new.servers.values():
+            says(server, "served last had the servers 1, 2, 3")
+        for server in new.servers.values():
+            server.stop()
+            zkd("ensemble", "fork", config_of(server))
+        new.start()
+        new.all_serve()
+        assert "/app" in seen(new.servers[101].port)
+        assert len(ids(new)) == 1
+
+
+@pytest.mark.slow
+def test_a_standalone_server_keeps_its_data_if_two_empty_servers_elect_first():
+    with Server() as alone, Ensemble(0, ready=False) as grown:
+        create(alone, "/app")
+        alone.stop()
+        grown.lines = lines([1, 2, 3])
+        grown.servers = {sid: member(sid, grown.lines, {}) for sid in grown.lines}
+        one = grown.servers[1]
+        copy_data(alone.data_dir, one.data_dir)
+        grown.start(2, 3)
+        grown.all_serve()
+        grown.start(1)
+        says(one, "stop the server that has the wrong data")
+        for sid in (2, 3):
+            grown.servers[sid].stop()
+        for sid in (2, 3):
+            zkd("init", config_of(grown.servers[sid]), "--myid", sid, "--empty")
+            grown.start(sid)
+        grown.all_serve()
+        assert all("/app" in seen(server.port) for server in grown.servers.values())

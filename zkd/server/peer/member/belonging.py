@@ -1,0 +1,116 @@
+"""The ensemble that a member's data belong to, and why the member finds no leader because of it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from zkd.ensemble_identity import EnsembleIdentity
+from zkd.storage import identity
+from zkd.zab.leader import Leader
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.logs import Log
+    from zkd.zab.outputs import SaveIdentity, Stranger
+    from zkd.zab.peer import Peer
+
+REPORTED_MAX: Final = 100
+"""The number of strangers that are logged: any host that reaches the election port can be one."""
+REPORT_AFTER_S: Final = 3.0
+"""A wait for certain servers is logged when it has lasted this long."""
+
+
+class Belonging:
+    """Keeps the core's identity on disk, and explains it to the operator."""
+
+    def __init__(self, config: Config, log: Log) -> None:
+        self._config = config
+        self._log = log
+        self._strangers: set[tuple[int, str, str]] = set()
+        self._wait = ""
+        self._report_at: float | None = None
+
+    def read(self, *, blank: bool) -> EnsembleIdentity:
+        """The identity on disk. `blank`: the server has neither a transaction nor an epoch, so an
+        ID from a start as a standalone server names no data. Raises OperatorError."""
+        found = identity.read(self._config.data_dir)
+        return EnsembleIdentity(floor=found.floor) if blank and found.settled else found
+
+    def save(self, output: SaveIdentity) -> None:
+        """Raises OperatorError."""
+        identity.write(self._config.data_dir, output.identity)
+        found = output.identity
+        self._log.info("member.identity", ensemble=found.id, settled=found.settled)
+
+    def stranger(self, output: Stranger) -> None:
+        """Log each server of another ensemble once."""
+        key = (output.sid, output.theirs.id, output.ours.id)
+        if key not in self._strangers and len(self._strangers) < REPORTED_MAX:
+            self._strangers.add(key)
+            self._log.error(
+                "member.other_ensemble",
+                sid=output.sid,
+                theirs=str(output.theirs),
+                ours=str(output.ours),
+                mend=_mend(output.sid, output.theirs, output.ours),
+            )
+
+    def watch(self, core: Peer | None, now: float) -> None:
+        """Log a wait for certain servers, once."""
+        wait = "" if core is None or core.serving else _waits_for(core)
+        if wait != self._wait:
+            self._wait, self._report_at = wait, now + REPORT_AFTER_S if wait else None
+        elif self._report_at is not None and now >= self._report_at:
+            self._report_at = None
+            self._log.warning("member.waits", reason=wait)
+
+
+def reason(core: Peer) -> str:
+    """Why a server does not serve, with the remedy; empty if no rule holds it back."""
+    own = core.state.identity
+    if core.serving or own is None:
+        return ""
+    strangers = core.election.claims.strangers(own)
+    if not strangers:
+        return _waits_for(core)
+    sid = core.election.claims.successor(own) or min(strangers)
+    theirs = strangers[sid]
+    return (
+        f"the data of server {core.state.sid} belong to ensemble {own}, the data of server {sid} "
+        f"to ensemble {theirs}. To fix it: {_mend(sid, theirs, own)}"
+    )
+
+
+def _mend(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
+    empty = "run `zkd init CONFIG --myid N --empty` there, and start it"
+    if ours.id in theirs.former:
+        return (
+            f"server {sid} was restored or recovered; to take its data, stop this server, {empty}"
+        )
+    if theirs.id in ours.former:
+        return f"this server was restored or recovered; stop server {sid}, {empty}"
+    return f"stop the server that has the wrong data, {empty}"
+
+
+def _waits_for(core: Peer) -> str:
+    role = core.role
+    awaited = role.awaited() if isinstance(role, Leader) else core.election.awaited()
+    if awaited:
+        return (
+            "an empty server does not help to elect a leader while an absent server may have later "
+            f"data. Start server {_numbers(awaited)}. If that is impossible, stop the empty "
+            "servers and run `zkd ensemble recover` on the server that has the most data"
+        )
+    if missed := core.election.missed_lists():
+        return (
+            f"the list of members that served last had the servers {_numbers(missed)} "
+            "(members.json), and needs a majority too. Start them. If this directory is a copy, "
+            "or if the servers have new numbers, stop all and run `zkd ensemble fork CONFIG` on "
+            "each"
+        )
+    return ""
+
+
+def _numbers(sids: Iterable[int]) -> str:
+    return ", ".join(map(str, sorted(sids)))

@@ -1,0 +1,41 @@
+"""Keeping a member's tree before a leader's snapshot replaces committed data.
+
+The copy is a snapshot in `dataDir/rescued-DATE-TIME`. It stays until an operator removes it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import apsw
+
+from zkd.errors import OperatorError
+from zkd.storage import identity
+from zkd.storage.aside import RESCUED, Folders, remove_empty
+from zkd.storage.files import sync_folder
+from zkd.storage.saving import save
+from zkd.storage.schema import put_meta
+
+
+def rescue(tree: apsw.Connection, zxid: int, data_dir: Path, alive: Callable[[], None]) -> Path:
+    """Copy the open tree, which is at `zxid`, durably; the copy. Raises OperatorError."""
+    folder = data_dir / Folders(data_dir, data_dir).new_set(RESCUED)
+    path = folder / f"snapshot.{zxid:x}.zkd"
+    try:
+        save(tree, path, alive)
+    except OperatorError as error:
+        remove_empty(folder)
+        what = f"the leader's data do not replace this server's, because {error.what}"
+        raise OperatorError(what, error.where, error.mend) from error
+    with closing(apsw.Connection(str(path))) as copy:
+        copy.pragma("journal_mode", "DELETE")
+        put_meta(copy, {identity.META_KEY: identity.read(data_dir).text()})
+    sync_folder(data_dir)
+    return path
+
+
+def count(data_dir: Path) -> int:
+    """The number of copies that no operator has removed yet."""
+    return sum(1 for _ in data_dir.glob(f"{RESCUED}-*/snapshot.*.zkd"))

@@ -1,0 +1,59 @@
+"""Identities on the quorum port: which learners are admitted, and what they are sent.
+
+A learner states its identity behind FOLLOWERINFO or OBSERVERINFO. Only such a learner is sent
+IDENTITY: before NEWLEADER, and again when the identity is settled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from zkd.ensemble_identity import EnsembleIdentity
+from zkd.jute.quorum import Kind
+from zkd.zab.faults import PeerFault
+from zkd.zab.history import History
+from zkd.zab.learner_link import FORWARDING, LearnerLink
+from zkd.zab.outputs import SendPackets, Stranger
+from zkd.zab.state import State
+
+
+def read(data: bytes | None) -> EnsembleIdentity:
+    """The identity in a packet. Raises PeerFault."""
+    try:
+        return EnsembleIdentity.parse(data or b"")
+    except ValueError as fault:
+        raise PeerFault(f"an unusable identity: {fault}") from fault
+
+
+def admit(state: State, sid: int, stated: bytes, *, named: bool) -> EnsembleIdentity | None:
+    """The identity that a learner states. Raises PeerFault if its data are another ensemble's.
+    `named`: this server's ID is final for the present epoch, also if it is provisional."""
+    own = state.identity
+    if own is None or not stated:
+        return None
+    theirs = read(stated)
+    if own.excludes(theirs) or (named and theirs.settled and theirs.id != own.id):
+        state.out.append(Stranger(sid, theirs, own))
+        raise PeerFault(f"its data belong to ensemble {theirs}, this server's to {own}")
+    return theirs
+
+
+def introduce(state: State, link: LearnerLink, history: History) -> None:
+    """Send a learner the identity, with the last zxid that its log and this log can share. That
+    zxid is -1 if this log does not reach back so far."""
+    if link.identity is not None:
+        shared = history.floor(link.last_zxid)
+        _send(state, link, -1 if shared is None else shared)
+
+
+def announce(state: State, links: Iterable[LearnerLink]) -> None:
+    """Send a changed identity to the learners that have got the earlier one."""
+    for link in links:
+        if link.identity is not None and link.phase in FORWARDING:
+            _send(state, link, -1)
+
+
+def _send(state: State, link: LearnerLink, zxid: int) -> None:
+    assert state.identity is not None
+    packet = (Kind.IDENTITY, zxid, state.identity.text().encode(), None)
+    state.out.append(SendPackets(link.conn, (packet,)))

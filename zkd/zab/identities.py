@@ -1,0 +1,94 @@
+"""How the servers of an ensemble agree on its identity, and keep other ensembles out.
+
+    a leader proposes the best ID that a quorum holds, or a new ID, and marks it with its epoch
+    an ID is settled when a quorum of servers that know identities has stored it in that epoch
+    so every later leader finds a settled ID, and an ensemble has only one
+
+Servers of Apache ZooKeeper and of earlier releases state no identity, and are never excluded. Under
+such a leader the other servers agree on a provisional ID by their notifications.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from zkd.ensemble_identity import EnsembleIdentity
+from zkd.zab.votes import Notification, ServerState
+
+_MARK: Final = "#ensemble "
+
+
+def best(identities: Iterable[EnsembleIdentity]) -> EnsembleIdentity:
+    """The identity that wins among identities that do not exclude each other."""
+    return max(identities, key=rank)
+
+
+def rank(identity: EnsembleIdentity) -> tuple[bool, int, str, int]:
+    """A settled ID comes first, then the ID that the latest leader has proposed."""
+    return identity.settled, identity.epoch, identity.id, identity.floor
+
+
+def has_history(identity: EnsembleIdentity | None, epoch: int, zxid: int) -> bool:
+    """Whether other servers may hold later transactions of the same ensemble than a server in this
+    epoch. They cannot if the ensemble has never served, or if an operator has started a new one."""
+    if identity is None:
+        return epoch > 0 and zxid != 0
+    return epoch > identity.floor and (zxid != 0 or identity.settled)
+
+
+class Claims:
+    """The last notification of each server that states an identity."""
+
+    def __init__(self) -> None:
+        self._said: dict[int, Notification] = {}
+
+    def hear(self, sid: int, said: Notification) -> None:
+        """Remember a notification."""
+        if said.identity is None:
+            self._said.pop(sid, None)
+        else:
+            self._said[sid] = said
+
+    def keep(self, sids: frozenset[int]) -> None:
+        """Forget all other servers: any host that reaches the election port can send a claim."""
+        self._said = {sid: said for sid, said in self._said.items() if sid in sids}
+
+    def of(self, sid: int) -> EnsembleIdentity | None:
+        """The identity of a server; None if it has stated none."""
+        said = self._said.get(sid)
+        return None if said is None else said.identity
+
+    def strangers(self, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
+        """The servers of other ensembles."""
+        found = {sid: self.of(sid) for sid in self._said}
+        return {sid: one for sid, one in found.items() if one is not None and own.excludes(one)}
+
+    def successor(self, own: EnsembleIdentity) -> int | None:
+        """A server of an ensemble that has replaced this one by a recovery, and has a leader."""
+        for sid, theirs in self.strangers(own).items():
+            if own.id in theirs.former and self._said[sid].state is not ServerState.LOOKING:
+                return sid
+        return None
+
+    def under(self, leader: int, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
+        """The servers that follow or vote for this leader, without those of other ensembles."""
+        found = {sid: said.identity for sid, said in self._said.items() if said.leader == leader}
+        return {sid: one for sid, one in found.items() if one is not None and not own.excludes(one)}
+
+
+# ---- on the wire
+
+
+def before(config: str, identity: EnsembleIdentity | None) -> str:
+    """The configuration of a notification with the sender's identity as a comment in its first
+    line. Servers that know no identities skip it."""
+    return config if identity is None else f"{_MARK}{identity.text()}\n{config}"
+
+
+def split(text: str) -> tuple[str, EnsembleIdentity | None]:
+    """The reverse of `before`. Raises ValueError."""
+    if not text.startswith(_MARK):
+        return text, None
+    line, _, config = text.partition("\n")
+    return config, EnsembleIdentity.parse(line.removeprefix(_MARK))
