@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from zkd.ensemble_identity import EnsembleIdentity
+from zkd.zab.quorum import Verifier
 from zkd.zab.votes import Notification, ServerState
 
 _MARK: Final = "#ensemble "
@@ -38,17 +39,15 @@ def has_history(identity: EnsembleIdentity | None, epoch: int, zxid: int) -> boo
 
 
 class Claims:
-    """The last notification of each server that states an identity."""
+    """The last notification of each server, for the identity in it."""
 
     def __init__(self) -> None:
         self._said: dict[int, Notification] = {}
+        self._outnumbered = False
 
     def hear(self, sid: int, said: Notification) -> None:
         """Remember a notification."""
-        if said.identity is None:
-            self._said.pop(sid, None)
-        else:
-            self._said[sid] = said
+        self._said[sid] = said
 
     def keep(self, sids: frozenset[int]) -> None:
         """Forget all other servers: any host that reaches the election port can send a claim."""
@@ -70,6 +69,21 @@ class Claims:
             if own.id in theirs.former and self._said[sid].state is not ServerState.LOOKING:
                 return sid
         return None
+
+    def exclude(self, own: EnsembleIdentity, verifier: Verifier) -> bool:
+        """Whether this server's data are the wrong ones: a successor has a leader, or a quorum
+        with a stranger in it has had one. The latter holds as long as any stranger is left, because
+        servers that know no identities would elect this server when that leader stops."""
+        strangers = self.strangers(own)
+        led: dict[tuple[int, int], set[int]] = {}
+        for sid, said in self._said.items() if strangers else ():
+            if said.state is not ServerState.LOOKING:
+                led.setdefault((said.leader, said.peer_epoch), set()).add(sid)
+        found = any(
+            verifier.contains_quorum(one) and one & strangers.keys() for one in led.values()
+        )
+        self._outnumbered = found or (self._outnumbered and bool(strangers))
+        return self._outnumbered or self.successor(own) is not None
 
     def under(self, leader: int, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
         """The servers that follow or vote for this leader, without those of other ensembles."""

@@ -274,13 +274,13 @@ class Peer:
             if not theirs.settled and identities.rank(theirs) < identities.rank(state.identity):
                 self._elect(self.election.answer_outsider(sid))
 
-    def _abstains(self) -> bool:
+    def abstains(self) -> bool:
         """Whether this server's data must not take part in an election."""
         state = self.state
         if state.identity is None:
             return False
-        replaced = self.election.claims.successor(state.identity) is not None
-        return replaced or state.abstention.holds(state.now_ms)
+        excluded = self.election.claims.exclude(state.identity, state.committed_verifier)
+        return excluded or state.abstention.holds(state.now_ms)
 
     def _heard_oracle(self, said: str | None) -> None:
         self.state.oracle = said
@@ -360,7 +360,7 @@ class Peer:
         idle = self.role is None and not self.election.searching
         if idle and state.settled and state.now_ms >= self._look_at_ms:
             self._look()
-        elif self.election.searching and self._abstains() != self._abstained:
+        elif self.election.searching and self.abstains() != self._abstained:
             self._search()
         if self.serving and not self._established:
             assert self.role is not None
@@ -412,7 +412,7 @@ class Peer:
 
     def _search(self) -> None:
         state = self.state
-        self._abstained = self._abstains()
+        self._abstained = self.abstains()
         own = (MUST_NOT_VOTE if self._abstained else state.last_zxid, state.current, state.now_ms)
         empty = state.identity is not None and state.current == 0
         self._elect(self.election.start(*own, candidate=state.sound, empty=empty))

@@ -196,6 +196,17 @@ def test_old_members_stop_voting_when_their_successor_serves():
     assert not of(hand.tick(200), o.RoleChanged)
 
 
+def test_a_stranger_gives_servers_of_apache_zookeeper_no_chance_to_elect_it():
+    hand = Hand(3, rows("9:1-9"), accepted=9, current=9, identity=THEIRS)
+    says(hand, 1, 1, z("1:9"), OURS, LEADING)
+    assert not hand.peer.abstains(), "one stranger may be a machine that has taken an address"
+    says(hand, 2, 1, z("1:9"), None, FOLLOWING)
+    outputs = says(hand, 1, 1, z("1:9"), OURS)
+    assert {one.notification.zxid for one in of(outputs, o.Notify)} == {MUST_NOT_VOTE}
+    says(hand, 1, 1, 0, NONE)
+    assert not hand.peer.abstains(), "the operator has emptied the other side"
+
+
 def refused(hand):
     hand.learn(2, conn=hand.now + 1)
     outputs = hand.packets(hand.now + 1, leader_info(1))

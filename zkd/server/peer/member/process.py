@@ -526,7 +526,8 @@ class MemberProcess:
 
     def _perhaps_read_only(self, now: float) -> None:
         """Serve reads, when no leader has been found for a while."""
-        looking = self.driver.core is not None and self._looking
+        core = self.driver.core
+        looking = core is not None and self._looking and not core.abstains()
         idle = self.service.role is None and self.validator.tree is not None
         if looking and idle and read_only.allowed(self.config, now - self._looking_since):
             self.log.warning("member.read_only", zxid=hex(self.service.announced))
