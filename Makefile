@@ -25,7 +25,7 @@ PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constr
 
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 
-.PHONY: run test compile check docs bench chaos simulation large moments crowds apache-folders ensembles runbooks alerts console console-screenshots console-libraries differential configurations kazoo fuzz installs deb packages system setup clean
+.PHONY: run test compile check docs bench chaos simulation large moments backups crowds apache-folders ensembles runbooks alerts console console-screenshots console-libraries differential configurations kazoo fuzz installs deb packages system setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -83,6 +83,15 @@ large: $(VENV)/.dev $(VENV)/.compiled
 # Restores to many random zxids under load, of the tree and of subtrees, against a model.
 moments: $(VENV)/.dev $(VENV)/.compiled
 	$(BIN)/python -m pytest -m slow tests/integration/test_restore_moments.py
+
+# The commands of docs/backup.md with restic and rclone: Debian's, and current ones in CURRENT/bin.
+# Those are installed if micromamba is there. To use your own: make backups CURRENT=/usr/local
+CURRENT ?= $(VENV)/current
+backups: $(VENV)/.dev $(VENV)/.compiled system
+	@[ -d $(CURRENT)/bin ] || ! command -v micromamba >/dev/null || \
+	    micromamba create -q -y -p $(abspath $(CURRENT)) -c conda-forge 'restic>=0.17' 'rclone>=1.65'
+	ZKD_CURRENT=$(abspath $(CURRENT))/bin $(BIN)/python -m pytest -m 'slow or not slow' -s \
+	    tests/integration/test_backup_programs.py $(PYTEST_ARGS)
 
 # 10,000 clients that come back at once, and a million watches.
 crowds: $(VENV)/.dev $(VENV)/.compiled
@@ -174,10 +183,10 @@ $(VENV)/.kerberos: $(VENV)/.dev
 	@touch $@
 
 # What tests need of Debian: Apache ZooKeeper, the C client's library, Node.js, systemd, a wall clock
-# that jumps, curl, a Kerberos realm, a browser.
+# that jumps, curl, a Kerberos realm, a browser, programs for backups.
 system:
 	@./.ci/system-packages gcc zookeeper libzookeeper-mt-dev libssl-dev npm procps systemd faketime curl \
-	    prometheus krb5-kdc krb5-admin-server krb5-user chromium
+	    prometheus krb5-kdc krb5-admin-server krb5-user chromium restic rclone
 
 clean:
 	find zkd zkd__mypyc*.so -name '*.so' -delete
