@@ -27,6 +27,7 @@ from zkd.plugins.api import (
 from zkd.plugins.trees import TreeSource
 from zkd.storage import schema
 from zkd.storage.check import check_tree_file
+from zkd.storage.identity import META_KEY
 from zkd.storage.reader import TreeReader
 from zkd.tree import ephemeral, stat
 from zkd.tree.settings import TreeSettings
@@ -102,6 +103,8 @@ class ZkdFormat(SnapshotFormat):
                         "data_bytes": size,
                     },
                 )
+                if source.ensemble:
+                    schema.put_meta(db, {META_KEY: source.ensemble})
         finally:
             db.close()
 

@@ -58,7 +58,7 @@ def test_a_snapshot_of_the_first_version_is_restored(tmp_path: Path) -> None:
     seen = unpacked("stopped", tmp_path / "zkd")
     (snapshot,) = (tmp_path / "zkd" / "snapshots").glob("snapshot.*.zkd")
     data = tmp_path / "new"
-    assert cli.main(["restore", str(snapshot), "--data", str(data)]) == 0
+    assert cli.main(["restore", str(snapshot), "--data", str(data), "--keep-sessions"]) == 0
     with testing.server({"dataDir": data}) as server:
         assert tree_of(server) == expected(seen)
 

@@ -28,6 +28,10 @@ OFTEN = {"log.retain": 300, "flush.interval": 100}
 """The log is short, so that restores read segments and the log."""
 
 
+KEEP = "--keep-sessions"
+"""The model has the ephemeral znodes of each moment."""
+
+
 def files(server: Server, kind: type) -> list[Path]:
     found = sorted((server.data_dir / "history").glob("*"))
     return [path for path in found if isinstance(parse(path.name), kind)]
@@ -48,7 +52,9 @@ def _written() -> Iterator[tuple[Server, Load]]:
 
 
 def restored_equals_model(server: Server, load: Load, zxid: int, folder: Path, run_zkd) -> None:
-    status, printed = run_zkd("restore", server.data_dir, "--data", folder, "--to-zxid", hex(zxid))
+    status, printed = run_zkd(
+        "restore", server.data_dir, "--data", folder, "--to-zxid", hex(zxid), KEEP
+    )
     assert status == 0, printed
     assert f"the server continues at 0x{zxid:x}" in printed
     with zkd.testing.server(dataDir=folder) as again:
@@ -141,8 +147,9 @@ def test_a_killed_restore_leaves_the_old_data_or_the_new(
     server, load = written
     old, new = sorted(load.done)[100], sorted(load.done)[-1]
     target = tmp_path / "data"
-    assert run_zkd("restore", server.data_dir, "--data", target, "--to-zxid", old)[0] == 0
+    assert run_zkd("restore", server.data_dir, "--data", target, "--to-zxid", old, KEEP)[0] == 0
     arguments = ["restore", server.data_dir, "--data", target, "--to-zxid", new, "--replace"]
+    arguments.append(KEEP)
     for sign in ("tmp/zkd-*/snapshot.*", "data/restore-transactions.db", "data/tree-[2-9].db"):
         (tmp_path / "tmp").mkdir(exist_ok=True)
         command = [
@@ -251,7 +258,7 @@ def test_a_stopped_server_goes_back_in_time_and_then_to_a_later_moment(
     for value in (b"1", b"2", b"3"):
         until(lambda: time.time() * 1000 > max(times.values(), default=0) + 2)
         times[value] = client.set("/a", value).mtime
-    twice = client.last_zxid
+    last = client.last_zxid
     restore = "restore", "--data", zookeeper.data_dir
 
     status, printed = run_zkd(*restore, "--to-time", time_text(times[b"1"]), "--replace")
@@ -283,8 +290,7 @@ def test_a_stopped_server_goes_back_in_time_and_then_to_a_later_moment(
     listed = run_zkd("history", "/a", zookeeper.data_dir, "--json", "--data")[1].splitlines()
     values = [json.loads(line)["data"] for line in listed if line.startswith("{")]
     assert values == ["", "1", "2", "3", "after 1", "after 2"]
-    status, printed = run_zkd("show", "/a", zookeeper.data_dir, "--at", twice)
-    assert (status, "--timeline" in printed) == (2, True)
+    assert run_zkd("show", "/a", zookeeper.data_dir, "--at", last, "--raw") == (0, "3")
 
 
 def test_the_data_of_another_ensemble_are_refused(

@@ -6,9 +6,9 @@ import json
 import re
 import shlex
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
-from itertools import takewhile
+from itertools import chain, takewhile
 from pathlib import Path
 
 import apsw
@@ -21,7 +21,8 @@ from zkd.config.derived import tree_settings
 from zkd.errors import OperatorError
 from zkd.escape import printable
 from zkd.plugins.current import data_missing, open_current
-from zkd.storage.apache_export import Exported, ExportSource, export_folders
+from zkd.storage import identity
+from zkd.storage.apache_export import Exported, ExportSource, export_folders, first_transactions
 from zkd.storage.apache_folders import ID_MAX, MYID, outer, read_number
 from zkd.storage.apache_log import FOLDER
 from zkd.storage.check import scan_all
@@ -30,6 +31,7 @@ from zkd.storage.files import find_log
 from zkd.storage.log import LogReader
 from zkd.storage.schema import split
 from zkd.storage.snapshot import opened
+from zkd.storage.stored_settings import is_member
 
 _PATH = click.Path(path_type=Path)
 _ADDRESS = re.compile(r"[^/]+:\d+(/.*)?")
@@ -141,7 +143,11 @@ def _server(server: Config) -> Iterator[ExportSource]:
         closing(open_current(server.data_dir, server.data_log_dir, settings)) as tree,
         closing(LogReader(find_log(server.data_log_dir))) as log,
     ):
-        meta = log.meta()
+        meta, last = log.meta(), max(tree.zxid, log.last())
+        floor = identity.if_sound(server.data_dir).floor
+        rows: Iterable[tuple[int, bytes]] = log.read(tree.zxid, last)
+        if floor and last >> 32 <= floor and not (server.distributed or is_member(tree.reader.db)):
+            rows = chain(rows, first_transactions(floor, tree.sessions()))
         yield ExportSource(
             tree.zxid,
             tree.digest,
@@ -149,8 +155,8 @@ def _server(server: Config) -> Iterator[ExportSource]:
             lambda: ((one.path, one.data, one.stat, one.acl) for one in tree.nodes()),
             tree.sessions(),
             tree.acls(),
-            log.read(tree.zxid, log.last()),
-            (meta.accepted_epoch, meta.current_epoch),
+            rows,
+            (max(meta.accepted_epoch, floor), meta.current_epoch),
         )
 
 

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import dataclasses
 import json
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import apsw
 import click
 
 from zkd.cli.files import bar, require_folders, server_of, which_server
@@ -23,14 +25,19 @@ from zkd.jute import txn
 from zkd.jute.codec import Malformed
 from zkd.jute.protocol import Op
 from zkd.ownership import give_to_owner
+from zkd.storage import identity
 from zkd.storage.aside import Folders, put_aside
 from zkd.storage.check import Finding, check_tree_readable
 from zkd.storage.check import check as check_files
+from zkd.storage.database import leaving_no_trace
 from zkd.storage.engine import Engine
 from zkd.storage.files import LOG_NAME, find_log
+from zkd.storage.reader import open_tree
 from zkd.storage.recovery import GivenUp
+from zkd.storage.renewal import end_sessions, highest_zxid
 from zkd.storage.replay import replayer
-from zkd.storage.restore import later_snapshots
+from zkd.storage.restore import later_snapshots, locked, writing
+from zkd.storage.stored_settings import is_member
 
 ROWS_SHOWN = 20
 """How many of the transactions that are given up a terminal shows; JSON has all of them."""
@@ -86,14 +93,33 @@ def _accept(server: Config) -> GivenUp:
     for found in check_tree_readable(server.data_dir, server.data_log_dir):
         raise OperatorError(found.what, found.where, found.mend)
     settings = replace(storage_settings(server), accept_log_end=True)
+    folders = Folders(server.data_dir, server.data_log_dir)
+    standalone = not server.distributed and not _was_member(server)
+    reached = highest_zxid(folders)
     engine = Engine(server.data_dir, server.data_log_dir, settings, effects_of=replayer(settings))
     given_up = engine.given_up or GivenUp("", engine.durable, engine.durable, ())
     engine.close()
-    later = later_snapshots(server.data_dir, given_up.end)
-    moved = put_aside(Folders(server.data_dir, server.data_log_dir), later)
+    if standalone and given_up.promised > given_up.end:  # a member gets the rest from its leader
+        with locked(folders.data, folders.log), writing(folders.data):
+            renewed = identity.if_sound(folders.data).renewed(max(reached, given_up.promised))
+            identity.write(folders.data, renewed)
+            end_sessions(folders.data, folders.log, settings)
+        given_up = replace(given_up, renewed=True)
+    moved = put_aside(folders, later_snapshots(server.data_dir, given_up.end))
     for folder in {server.data_dir, server.data_log_dir}:
         give_to_owner(folder)
     return replace(given_up, snapshots=moved)
+
+
+def _was_member(server: Config) -> bool:
+    """Whether the tree is a member's, also if the command was given only its dataDir."""
+    with (
+        suppress(OperatorError, apsw.Error),  # the engine reports a damaged file
+        leaving_no_trace(),
+        closing(open_tree(server.data_dir, server.data_log_dir, cache_bytes=0)) as tree,
+    ):
+        return is_member(tree.db)
+    return False
 
 
 def _report(server: Config, findings: list[Finding], given_up: GivenUp | None) -> dict[str, Any]:
@@ -165,4 +191,6 @@ def _accepted(given_up: GivenUp) -> list[str]:
         lines.append(f"  and {len(given_up.rows) - ROWS_SHOWN} more (--json names them)")
     for folder in given_up.snapshots:
         lines.append(f"snapshots that contain some of them are in {folder}")
+    if given_up.renewed:
+        lines.append("all sessions have ended; new transactions get zxids above those given up")
     return lines

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import (
     AbstractContextManager,
     ExitStack,
@@ -24,7 +24,10 @@ import click
 
 from zkd import rights
 from zkd.archive import names
+from zkd.archive.given_up import with_archive
 from zkd.archive.history import History, Moment
+from zkd.archive.store import Store
+from zkd.backup.destination import is_configured
 from zkd.cli.backup.destination import configured_store
 from zkd.cli.console import folder_of_server
 from zkd.cli.files import arguments_for, bar, is_configuration, server_of, which_server
@@ -32,14 +35,23 @@ from zkd.cli.history import live
 from zkd.cli.history.arguments import BEFORE, MomentType, which_timeline, znode_path
 from zkd.cli.history.past import PastTree, from_history, from_snapshot, require_same_ensemble
 from zkd.cli.history.rewriting import present_tree
-from zkd.cli.history.source import backup_history, opened_history, server_history, server_in
+from zkd.cli.history.source import (
+    backup_history,
+    history_store,
+    opened_history,
+    server_history,
+    server_in,
+)
 from zkd.config import Config
 from zkd.config.derived import storage_settings
 from zkd.config.origin import seal_history
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
+from zkd.escape import printable
 from zkd.plugins.current import data_missing
 from zkd.storage.check import check as check_files
 from zkd.storage.files import find_log
+from zkd.storage.renewal import ZXID_MAX, Renewal
 from zkd.storage.replay import replayer
 from zkd.storage.restore import ExistingData, Restored, locked
 from zkd.storage.restore import restore as restore_files
@@ -88,6 +100,17 @@ class Source:
         return server_history(server)
 
 
+@dataclass(frozen=True, slots=True)
+class Job:
+    """What the options ask of the restore of a stopped server."""
+
+    server: Config
+    existing: ExistingData
+    renewal: Renewal
+    other_ensemble: bool
+    as_json: bool
+
+
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("snapshot", metavar="[SOURCE]", required=False, type=click.Path(path_type=Path))
 @which_server
@@ -121,6 +144,14 @@ class Source:
     is_flag=True,
     help="Bring back the data that the last --replace removed, or the data in the folder SOURCE.",
 )
+@click.option(
+    "--above-zxid",
+    type=MomentType(times=False),
+    help="Give new transactions greater zxids than this one, which no file may know.",
+)
+@click.option(
+    "--keep-sessions", is_flag=True, help="Let the sessions of a stopped server's data continue."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @rights.private()
 def restore(
@@ -141,6 +172,8 @@ def restore(
     keep_log: bool,
     replace: bool,
     undoes: bool,
+    above_zxid: Moment | None,
+    keep_sessions: bool,
     as_json: bool,
 ) -> None:
     """Bring back the tree of a past moment, or one subtree of it.
@@ -155,7 +188,8 @@ def restore(
 
     With --path or --live the server has to run, and its ensemble gets ordinary transactions.
     Otherwise it has to be stopped, and if it has data, --replace or --keep-log has to say what to
-    do with it. --undo needs no SOURCE: `zkd restore --undo CONFIG`.
+    do with it. --undo needs no SOURCE: `zkd restore --undo CONFIG`. Unless the log is kept, the
+    sessions end, and new transactions get zxids above all that are known.
     """
     moments = [one for one in (to_zxid, to_time, before) if one is not None]
     serving = is_live or path is not None
@@ -167,12 +201,18 @@ def restore(
         raise click.UsageError("--path and --live write to a running server, and replace no files")
     if only_missing and not serving:
         raise click.UsageError("--only-missing needs --path or --live")
+    if (above_zxid or keep_sessions) and (serving or keep_log):
+        raise click.UsageError("--above-zxid and --keep-sessions are for data that are replaced")
+    above = (above_zxid and above_zxid.zxid) or 0
+    if above > ZXID_MAX:
+        raise click.UsageError(f"--above-zxid takes a zxid up to 0x{ZXID_MAX:x}")
+    renewal = Renewal(highest_zxid=above, keep_sessions=keep_sessions)
     if undoes:
         if moments or serving or plan or from_backup:
             raise click.UsageError("--undo brings back a stopped server's files, and nothing else")
         if snapshot is not None and not snapshot.is_dir() and config is None:
             snapshot, config = None, snapshot
-        _undo(server_of(config, data, log_dir), snapshot, as_json)
+        _undo(server_of(config, data, log_dir), snapshot, renewal, as_json)
         return
     if snapshot is not None and config is None and data is None and is_configuration(snapshot):
         snapshot, config = None, snapshot
@@ -195,13 +235,36 @@ def restore(
     existing = ExistingData.REPLACE if replace else ExistingData.REFUSE
     existing = ExistingData.KEEP_LOG if keep_log else existing
     if snapshot is not None and source.is_snapshot:
-        _restore(snapshot, str(snapshot), server, existing, as_json)
+        if not keep_log:
+            renewal = _with_archives(renewal, server)
+        job = Job(server, existing, renewal, other_ensemble, as_json)
+        _restore(snapshot, str(snapshot), job)
         return
     _require_stopped(server, existing)
     with source.opened(server, ROOT, as_json) as past:
         if not other_ensemble:
             _require_own(past, server)
-        _restore(past.reader.path, past.where, server, existing, as_json, str(past))
+        renewal = Renewal(
+            past.ensemble, max(above, past.highest_zxid), past.given_up, keep_sessions=keep_sessions
+        )
+        if not keep_log:
+            renewal = _with_archives(renewal, server, backup=not from_backup)
+        job = Job(server, existing, renewal, other_ensemble=True, as_json=as_json)
+        _restore(past.reader.path, past.where, job, str(past))
+
+
+def _with_archives(renewal: Renewal, server: Config, *, backup: bool = True) -> Renewal:
+    """Add what the server's history and its configured backup know. Their faults are warnings."""
+    stores: dict[str, Callable[[Config], Store]] = {"history": history_store}
+    if backup and is_configured(server):
+        stores["backup"] = configured_store
+    for name, store_of in stores.items():
+        try:
+            renewal = with_archive(renewal, store_of(server))
+        except OperatorError as error:
+            text = f"the {name} cannot be read, so its zxids are not considered: {error.what}"
+            click.echo(f"warning: {printable(text)}", err=True)
+    return renewal
 
 
 def _require_stopped(server: Config, existing: ExistingData) -> None:
@@ -232,15 +295,9 @@ def _require_own(past: PastTree, server: Config) -> None:
         require_same_ensemble(past, server, present, present.node_count)
 
 
-def _restore(
-    snapshot: Path,
-    shown: str,
-    server: Config,
-    existing: ExistingData,
-    as_json: bool,
-    moment: str = "",
-) -> None:
+def _restore(snapshot: Path, shown: str, job: Job, moment: str = "") -> None:
     """Make a stopped server's files of a snapshot. `shown` names it, `moment` its zxid and time."""
+    server, existing, as_json = job.server, job.existing, job.as_json
     settings = storage_settings(server)
     with bar(as_json) as progress:
         done = restore_files(
@@ -252,20 +309,22 @@ def _restore(
             progress=progress,
             existing=existing,
             before_replacing=lambda: seal_history(server),
+            renewal=job.renewal,
+            other_ensemble=job.other_ensemble,
         )
         if done.refusal is None:
             _verify(server, progress)
     if as_json:
-        click.echo(json.dumps(_report(shown, server, done)))
+        click.echo(json.dumps(_report(shown, server, done) | _renewed(done.ensemble)))
     else:
         moment = moment or f"0x{done.snapshot_zxid:x}"
         click.echo(f"restored {shown} ({moment}) into {server.data_dir}")
-        _print(server, done, existing)
+        _print(done, job)
     if done.refusal is not None:
         raise done.refusal
 
 
-def _undo(server: Config, folder: Path | None, as_json: bool) -> None:
+def _undo(server: Config, folder: Path | None, renewal: Renewal, as_json: bool) -> None:
     settings = storage_settings(server)
     done = undo(
         server.data_dir,
@@ -274,6 +333,7 @@ def _undo(server: Config, folder: Path | None, as_json: bool) -> None:
         effects_of=replayer(settings),
         folder=None if folder is None else folder.absolute(),
         before_replacing=lambda: seal_history(server),
+        renewal=_with_archives(renewal, server),
     )
     if as_json:
         report = {
@@ -285,12 +345,13 @@ def _undo(server: Config, folder: Path | None, as_json: bool) -> None:
             "moved": [str(moved) for moved in done.moved],
             "starts": done.refusal is None,
         }
-        click.echo(json.dumps(report))
+        click.echo(json.dumps(report | _renewed(done.ensemble)))
     else:
         click.echo(f"brought back what was in {done.folder}")
         if done.refusal is None:
             nodes = "" if done.nodes is None else f"{done.nodes} znodes, "
             click.echo(f"{nodes}the server continues at 0x{done.zxid:x}")
+        _print_renewal(server, done.ensemble)
         for moved in done.moved:
             click.echo(f"the previous data is in {moved}")
     if done.refusal is not None:
@@ -319,10 +380,24 @@ def _report(snapshot: str, server: Config, done: Restored) -> dict[str, Any]:
     }
 
 
-def _print(server: Config, done: Restored, existing: ExistingData) -> None:
+def _renewed(ensemble: EnsembleIdentity | None) -> dict[str, Any]:
+    return {"new_zxids_above": None if ensemble is None else hex((ensemble.floor + 1) << 32)}
+
+
+def _print_renewal(server: Config, ensemble: EnsembleIdentity | None) -> None:
+    if ensemble is None:
+        return
+    click.echo(f"new transactions get zxids above 0x{(ensemble.floor + 1) << 32:x}")
+    if server.distributed:
+        click.echo("this member joins only members that are restored in the same way, or empty")
+
+
+def _print(done: Restored, job: Job) -> None:
+    server, existing = job.server, job.existing
     if done.replayed:
         click.echo(f"and {done.replayed} transactions of the log above it")
     click.echo(f"{done.nodes} znodes, the server continues at 0x{done.zxid:x}")
+    _print_renewal(server, done.ensemble)
     for folder in done.moved:
         click.echo(f"the previous data is in {folder}")
     if done.moved and existing is ExistingData.REPLACE:

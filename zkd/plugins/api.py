@@ -359,6 +359,9 @@ class SnapshotSource(ABC):
 
     zxid: int
     digest: int | None = None
+    ensemble: str = ""
+    """The identity of the ensemble, as one line of text; empty if it is unknown. A format that
+    stores it lets a restore refuse the snapshot of another ensemble."""
 
     @abstractmethod
     def sessions(self) -> Mapping[int, int]:

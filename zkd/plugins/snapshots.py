@@ -31,6 +31,7 @@ from zkd.ownership import give_to_owner, make_folder
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
 from zkd.plugins.current import CurrentTree, Progress, data_missing, open_current, quiet
+from zkd.storage import identity
 from zkd.storage.files import SNAPSHOTS_NAME, sync_folder
 from zkd.storage.log import MAX_ZXID
 from zkd.storage.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous
@@ -102,6 +103,7 @@ def take(
             progress=progress,
         )
         with contextlib.closing(tree):
+            tree.ensemble = identity.if_sound(config.data_dir).text()
             taken = _write(config, form, tree, output)
     except apsw.Error as error:
         raise OperatorError(

@@ -7,7 +7,9 @@ from pathlib import Path
 
 from zkd.plugins.api import SnapshotNode, SnapshotSource
 from zkd.storage.check import scan_all
+from zkd.storage.identity import META_KEY
 from zkd.storage.reader import TreeReader
+from zkd.storage.schema import read_meta
 
 
 class TreeSource(SnapshotSource):
@@ -20,6 +22,7 @@ class TreeSource(SnapshotSource):
         self._reader = reader
         self.zxid = reader.zxid
         self.digest = reader.digest or None
+        self.ensemble = str(read_meta(reader.db).get(META_KEY, ""))
 
     @property
     def path(self) -> Path:

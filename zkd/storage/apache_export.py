@@ -9,6 +9,7 @@ import contextlib
 import fcntl
 import os
 import shutil
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
@@ -20,6 +21,8 @@ import apsw
 
 from zkd import failpoints
 from zkd.errors import OperatorError
+from zkd.jute.protocol import Op
+from zkd.jute.txn import HEADER
 from zkd.ownership import adopt, give_to_owner, make_folder
 from zkd.storage.apache_folders import EPOCH_FILES, ID_MAX, MYID, ApacheFolders, read_number
 from zkd.storage.apache_format import write_snapshot, write_txn_log
@@ -29,6 +32,7 @@ from zkd.storage.apache_source import apply_log, counted, load_snapshot
 from zkd.storage.check import Progress
 from zkd.storage.files import TREES, find_log, sync_folder
 from zkd.storage.generation import NodeRow
+from zkd.tree.ephemeral import ENDED_SESSION_MS
 
 UNFINISHED: Final = "zkd-export.tmp"
 MAXBUFFER: Final = 0xFFFFF
@@ -66,6 +70,15 @@ class Exported:
     transactions: int
     epochs: tuple[int, int]
     properties: dict[str, str]
+
+
+def first_transactions(floor: int, sessions: Mapping[int, int]) -> Iterator[tuple[int, bytes]]:
+    """What a restored standalone server would write at its first start: it begins the epoch above
+    `floor`, and closes the ended sessions (renewal.py). Closing session 0 changes nothing."""
+    ended = sorted(one for one, timeout in sessions.items() if timeout == ENDED_SESSION_MS)
+    now_ms = time.time_ns() // 1_000_000
+    for zxid, session in enumerate(ended or [0], ((floor + 1) << 32) + 1):
+        yield zxid, HEADER.pack(session, 0, zxid, now_ms, Op.CLOSE_SESSION)
 
 
 def export_folders(

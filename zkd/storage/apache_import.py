@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -27,11 +28,10 @@ from zkd.storage.generation import NodeRow
 from zkd.storage.log import LogReader
 from zkd.storage.reader import TreeReader
 from zkd.storage.renaming import take_new_names
+from zkd.storage.renewal import Renewal
 from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
-
-LOST_SESSION_MS = 1
-"""The timeout of a session that exists only so that its end deletes its ephemeral znodes."""
+from zkd.tree.ephemeral import ENDED_SESSION_MS
 
 TreeAfter = Callable[
     [TreeReader, Iterator[tuple[int, bytes]]], tuple[Iterable[NodeRow], Mapping[int, int]]
@@ -111,7 +111,7 @@ def import_folders(
             source.require_unchanged(before)
         _judge_digest(source, state, options)
         count = model.node_count()
-        ended = dict.fromkeys(model.lost_sessions(), LOST_SESSION_MS)
+        ended = dict.fromkeys(model.lost_sessions(), ENDED_SESSION_MS)
         if ended:
             model.sessions |= ended
             state.warnings.append(
@@ -143,7 +143,9 @@ def import_folders(
         reader = stack.enter_context(closing(TreeReader(path)))
         job = restore.Restore(reader, data_dir, log_dir, settings, replayer(settings), progress)
         logged = islice(logged_above(source.log_dir, reader.zxid), state.transactions)
-        job.anew(logged, fuzzy=True, epochs=epochs, verify=compare)
+        standalone = settings.commit_on_append and not any(epochs)
+        identity_at = partial(Renewal().of_import, job.folders, standalone=standalone)
+        job.anew(logged, fuzzy=True, identity_at=identity_at, epochs=epochs, verify=compare)
         needed = model.needed_settings()
     _, _, refusal = restore.opened_once(data_dir, log_dir, settings, replayer(settings))
     return Imported(state, count, len(model.sessions), job.epochs, needed, job.moved, refusal)

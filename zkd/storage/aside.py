@@ -41,12 +41,12 @@ class Folders:
     def all(self) -> tuple[Path, ...]:
         return tuple(dict.fromkeys((self.log, self.data, self.data / SNAPSHOTS_NAME)))
 
-    def sets(self, kind: str) -> list[str]:
-        """The names of all that was put aside in this way, the newest first."""
+    def sets(self, *kinds: str) -> list[str]:
+        """The names of all that was put aside in these ways, the newest first."""
         found = {
             (match[2], int(match[3] or 1)): path.name
             for path in self._asides()
-            if (match := _NAME.fullmatch(path.name)) and match[1] == kind
+            if (match := _NAME.fullmatch(path.name)) and match[1] in kinds
         }
         return [found[key] for key in sorted(found, reverse=True)]
 

@@ -35,6 +35,14 @@ def read(data_dir: Path) -> EnsembleIdentity:
         raise OperatorError(f"is damaged: {error}", str(path), mend) from error
 
 
+def if_sound(data_dir: Path) -> EnsembleIdentity:
+    """The identity of a data directory, empty if it cannot be read: for saving and repairing."""
+    try:
+        return read(data_dir)
+    except OperatorError:
+        return EnsembleIdentity()
+
+
 def write(data_dir: Path, identity: EnsembleIdentity) -> None:
     """Replace the identity of a data directory, durably. Raises OperatorError."""
     path = data_dir / IDENTITY_NAME

@@ -70,6 +70,8 @@ class GivenUp:
     """The log's rows up to here are gone, one of them was damaged; the tree holds what they did."""
     snapshots: tuple[Path, ...] = ()
     """Where those now are that hold transactions above `end`."""
+    renewed: bool = False
+    """The data have a renewed identity, and their sessions have ended (renewal.py)."""
 
 
 @dataclass

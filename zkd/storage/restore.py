@@ -5,7 +5,7 @@ it; nothing that the log holds is lost. That the two belong together is shown by
 log's transactions. `REPLACE`: the server begins anew with the snapshot and an empty log of another
 id; all else is given up. To a snapshot in a folder of Apache ZooKeeper's belongs what that server
 has logged above it (apache_log.py), and to a tree-N.db what its own log has: it becomes the
-beginning of the new log.
+beginning of the new log. `REPLACE` also renews the identity and ends the sessions (renewal.py).
 
 Everything is written and checked beside what is there. Then one transaction, or moves that are all
 done or none (aside.py), make it valid, and what was there before goes into a folder `replaced-...`,
@@ -21,12 +21,14 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from enum import Enum
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
 import apsw
 
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
 from zkd.jute import txn
 from zkd.jute.codec import Malformed
@@ -65,9 +67,16 @@ from zkd.storage.log import LogReader, LogWriter
 from zkd.storage.reader import TreeReader, tree_path
 from zkd.storage.recovery import EffectsOf, Opened, explained, replay
 from zkd.storage.renaming import take_new_names
+from zkd.storage.renewal import (
+    NEW_IDENTITY,
+    Renewal,
+    end_sessions_in,
+    identity_moves,
+    with_ended_sessions,
+)
 from zkd.storage.retention import by_hand_mark
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snapshot import opened, restore_into
+from zkd.storage.snapshot import ensemble_of, opened, require_related, restore_into
 from zkd.storage.treewriter import TreeWriter
 
 NEW_LOG = f"restore-{LOG_NAME}"
@@ -100,6 +109,8 @@ class Restored:
     """The folders that hold what was there before."""
     refusal: OperatorError | None
     """Why the server would still refuse to start (the log lacks something); None if it starts."""
+    ensemble: EnsembleIdentity | None = None
+    """The renewed identity; None if no later data were given up."""
 
 
 def restore(
@@ -112,9 +123,13 @@ def restore(
     progress: Progress,
     existing: ExistingData = ExistingData.REFUSE,
     before_replacing: Callable[[], None] = lambda: None,
+    renewal: Renewal | None = None,
+    other_ensemble: bool = False,
 ) -> Restored:
     """Make a server's files anew out of a snapshot. OperatorError: nothing was changed.
-    `before_replacing` is called when the snapshot is checked, while the old files are in place."""
+    `before_replacing` is called when the snapshot is checked, while the old files are in place.
+    `other_ensemble` allows a snapshot of another ensemble."""
+    renewal = renewal or Renewal()
     if snapshot.is_dir():
         if find_log(snapshot).exists():
             raise OperatorError(
@@ -140,6 +155,9 @@ def restore(
             reader = stack.enter_context(_opened(snapshot, data_dir, settings))
         stack.enter_context(writing(data_dir))
         _check(reader.path, None, settings, progress, f"{snapshot} is damaged")
+        source = ensemble_of(snapshot, reader)
+        if existing is ExistingData.REPLACE and not other_ensemble:
+            require_related(source, str(snapshot), data_dir, log_dir, "--other-ensemble")
         before_replacing()
         job = Restore(reader, data_dir, log_dir, settings, effects_of, progress)
         if existing is ExistingData.KEEP_LOG:
@@ -150,21 +168,34 @@ def restore(
                 rows = apache_log.rows_above(snapshot, reader.zxid)
             else:
                 rows = _rows_above(snapshot, reader, log_dir)
-            replayed = job.anew(rows, fuzzy=foreign)
+            if _is_in_apache_folder(snapshot):
+                standalone = settings.commit_on_append
+                imported = partial(renewal.of_import, job.folders, standalone=standalone)
+                replayed = job.anew(rows, fuzzy=True, identity_at=imported)
+            else:
+                renewed = partial(renewal.of_restore, source, job.folders)
+                ends = not renewal.keep_sessions
+                replayed = job.anew(rows, fuzzy=foreign, identity_at=renewed, ends_sessions=ends)
     snapshot_zxid = reader.zxid
     zxid, nodes, refusal = opened_once(data_dir, log_dir, settings, effects_of)
     if refusal is not None:
         zxid = snapshot_zxid
     nodes = job.node_count if nodes is None else nodes
-    return Restored(snapshot_zxid, zxid, nodes, replayed, job.moved, refusal)
+    return Restored(snapshot_zxid, zxid, nodes, replayed, job.moved, refusal, job.ensemble)
+
+
+def _is_in_apache_folder(snapshot: Path) -> bool:
+    """Whether a snapshot comes with the log of Apache ZooKeeper. Its restore is a migration, as by
+    `zkd import`."""
+    in_folder = snapshot.parent.name == apache_log.FOLDER and zxid_of(snapshot.name) >= 0
+    return in_folder and is_snapshot(snapshot)
 
 
 @contextmanager
 def _opened(snapshot: Path, data_dir: Path, settings: StorageSettings) -> Iterator[TreeReader]:
     """A snapshot to read from. One in Apache ZooKeeper's folder is at the zxid in its name, where
     it was begun: the log has to be applied from there, not from the zxid at its end."""
-    in_folder = snapshot.parent.name == apache_log.FOLDER and zxid_of(snapshot.name) >= 0
-    if not (in_folder and is_snapshot(snapshot)):
+    if not _is_in_apache_folder(snapshot):
         with opened(snapshot, data_dir, settings.tree) as reader:
             yield reader
         return
@@ -315,6 +346,8 @@ class Restore:
         self.node_count = reader.node_count
         self.epochs = (0, 0)
         """The accepted and the current epoch of a new log."""
+        self.ensemble: EnsembleIdentity | None = None
+        """The identity that a new log has got."""
 
     def _write_tree(self, number: int, tree_id: bytes) -> Path:
         writer = GenerationWriter(self.data_dir, number, tree_id, self.settings.tree)
@@ -332,29 +365,39 @@ class Restore:
         rows: Iterable[tuple[int, bytes]],
         *,
         fuzzy: bool,
+        identity_at: Callable[[int], EnsembleIdentity | None],
+        ends_sessions: bool = False,
         epochs: tuple[int, int] = (0, 0),
         verify: Callable[[Path, Path], None] = lambda tree, log: None,
     ) -> int:
         """REPLACE, or into folders without data. `rows`: the log above the snapshot; their number.
         `fuzzy`: the snapshot may hold changes of these rows. `epochs`: the least accepted and
         current one. `verify` gets the new tree and log, and raises if they must not become valid.
+        `identity_at` gets the zxid at which the new log ends, and returns the identity of the data.
 
         The next start brings them into the tree, as after a crash."""
         old = [int(match[1]) for p in self.data_dir.iterdir() if (match := TREE_FILE.match(p.name))]
         number = max(old, default=0) + 1
         fresh = self.log_dir / NEW_LOG
         remove_tree(fresh)
+        rows = with_ended_sessions(rows) if ends_sessions else iter(rows)
         try:
-            tree_id, count, end = self._write_log(fresh, number, iter(rows), epochs)
+            tree_id, count, end = self._write_log(fresh, number, rows, epochs)
+            self.ensemble = identity_at(end)
             path = self._write_tree(number, tree_id)
+            if ends_sessions:
+                end_sessions_in(path, self.settings)
             _check(path, tree_id, self.settings, self.progress, "the written data is damaged")
             if count and fuzzy:
                 self._let_be_fuzzy(path, end)
             verify(path, fresh)
             old_files = [p for p in self._all_files() if not p.name.startswith(path.name)]
             later = later_snapshots(self.data_dir, self.reader.zxid)
-            self._put_aside([*old_files, *later], Move(fresh, self.log_dir / LOG_NAME, aside=False))
+            old_identity, new_identity = identity_moves(self.data_dir, self.ensemble)
+            new_log = Move(fresh, self.log_dir / LOG_NAME, aside=False)
+            self._put_aside([*old_files, *later, *old_identity], *new_identity, new_log)
         except BaseException:
+            (self.data_dir / NEW_IDENTITY).unlink(missing_ok=True)
             remove_tree(fresh)
             remove_tree(tree_path(self.data_dir, number))
             raise
@@ -480,8 +523,8 @@ class Restore:
 
 
 def later_snapshots(data_dir: Path, zxid: int) -> list[Path]:
-    """The snapshots that a server must not find which goes on at `zxid`: what it writes next gets
-    the zxids that they have, so they would be taken for its own."""
+    """The snapshots that a server must not find which goes on at `zxid`: they hold what it has
+    given up, and would be taken for its own."""
     found = (data_dir / SNAPSHOTS_NAME).glob("snapshot.*")
     later = sorted(path for path in found if path.is_file() and zxid_of(path.name) > zxid)
     return later + [mark for path in later if (mark := by_hand_mark(path)).exists()]

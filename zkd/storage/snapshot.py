@@ -17,25 +17,29 @@ import threading
 import time
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 import apsw
 
 from zkd import failpoints
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
-from zkd.storage import apache_format, database, formats, recognition
+from zkd.jute.codec import Malformed
+from zkd.storage import apache_format, database, formats, identity, recognition
 from zkd.storage.check import Progress, check_tree_file, scan_all
-from zkd.storage.files import find_log, sync_file, sync_folder
+from zkd.storage.files import TREE_FILE, find_log, sync_file, sync_folder
 from zkd.storage.generation import GenerationWriter, NodeRow, remove_tree
 from zkd.storage.log import LogReader
-from zkd.storage.reader import TreeReader, tree_path
+from zkd.storage.reader import TreeReader, open_tree, tree_path
 from zkd.storage.recognition import NoSnapshot
-from zkd.storage.schema import put_meta, read_meta
+from zkd.storage.renewal import line_of
+from zkd.storage.schema import EMPTY_NODES, put_meta, read_meta
 from zkd.storage.snappy import SnappyError
 from zkd.storage.unfinished import claimed, remove_abandoned
 from zkd.tree.settings import TreeSettings
+from zkd.tree.state import TreeState
 
 NAME = re.compile(r"snapshot\.([0-9a-f]+)\.zkd(\.gz)?$")
 TEMPORARY = ".tmp"
@@ -86,7 +90,7 @@ def take(
     copy = target / f"snapshot-{os.getpid()}.zkd{TEMPORARY}"
     try:
         with claimed(copy):
-            _copy(tree_path(data_dir, meta.generation), copy)
+            _copy(tree_path(data_dir, meta.generation), copy, identity.if_sound(data_dir))
             failpoints.hit("snapshot.written")
             zxid = _verified(copy, meta.id, settings, progress)
             return _publish(copy, target, zxid, packed)
@@ -98,7 +102,7 @@ def take(
         remove_tree(copy)
 
 
-def _copy(source: Path, copy: Path) -> None:
+def _copy(source: Path, copy: Path, ensemble: EnsembleIdentity) -> None:
     remove_tree(copy)
     db = database.open_reader(source, 4 << 20)
     try:
@@ -109,7 +113,8 @@ def _copy(source: Path, copy: Path) -> None:
         db.close()
     made = apsw.Connection(str(copy))
     try:
-        put_meta(made, {"taken_ms": time.time_ns() // 1_000_000})
+        taken_ms = time.time_ns() // 1_000_000
+        put_meta(made, {"taken_ms": taken_ms, identity.META_KEY: ensemble.text()})
     finally:
         made.close()
 
@@ -219,6 +224,46 @@ def opened(path: Path, scratch: Path, settings: TreeSettings | None = None) -> I
     finally:
         if plain != path:
             remove_tree(plain)
+
+
+def ensemble_of(path: Path, reader: TreeReader) -> EnsembleIdentity:
+    """The identity of the snapshot `path`, which `reader` reads. A server's tree-N.db has it in the
+    file beside it. Raises OperatorError."""
+    if TREE_FILE.match(path.name):
+        return identity.if_sound(path.parent)
+    return identity.of_snapshot(read_meta(reader.db), str(path))
+
+
+def require_related(
+    ensemble: EnsembleIdentity, where: str, data_dir: Path, log_dir: Path, option: str
+) -> None:
+    """Raises OperatorError if a snapshot with this identity would replace the znodes of another
+    ensemble. `option` names what allows that."""
+    present = identity.if_sound(data_dir)
+    ours, theirs = line_of(present), line_of(ensemble)
+    if ours and theirs and ours.isdisjoint(theirs) and not _is_empty(data_dir, log_dir):
+        raise OperatorError(
+            f"this is a snapshot of another ensemble: its ID is {ensemble}, and the server's is "
+            f"{present}",
+            where,
+            f"nothing was changed; check both, and add {option} if this is intended",
+        )
+
+
+def _is_empty(data_dir: Path, log_dir: Path) -> bool:
+    """Whether a server is known to have no znodes of clients, as after a start without its data."""
+    try:
+        with (
+            database.leaving_no_trace(),
+            closing(open_tree(data_dir, log_dir, cache_bytes=COPY_BYTES)) as tree,
+            closing(LogReader(find_log(log_dir))) as log,
+        ):
+            state = TreeState(tree, cache_bytes=COPY_BYTES, settings=TreeSettings())
+            for _, body in log.read(tree.zxid, log.last()):
+                state.apply(body)
+            return state.node_count <= EMPTY_NODES
+    except (OperatorError, apsw.Error, Malformed, UnicodeDecodeError):
+        return False
 
 
 def _tree_of(plain: Path, path: Path) -> TreeReader:

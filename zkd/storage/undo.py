@@ -2,18 +2,22 @@
 
 The log comes with its write-ahead file, so the state before is whole, with the last transaction
 that was acknowledged. What is there now is put aside in the same way (aside.py), and can come back
-too.
+too. If the present data have served, the undo is a restore like any other: it renews the identity
+and ends the sessions (renewal.py).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
 import apsw
 
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
+from zkd.storage import identity
 from zkd.storage.aside import (
     ABOUT,
     REPLACED,
@@ -27,11 +31,12 @@ from zkd.storage.aside import (
     remove_empty,
     take_back,
 )
-from zkd.storage.database import is_full
-from zkd.storage.files import MARK_NAME, DiskReserve, find_log, read_mark
-from zkd.storage.log import LogWriter
+from zkd.storage.database import is_full, leaving_no_trace
+from zkd.storage.files import IDENTITY_NAME, MARK_NAME, DiskReserve, find_log, read_mark
+from zkd.storage.log import LogReader, LogWriter
 from zkd.storage.recovery import EffectsOf
 from zkd.storage.renaming import take_new_names
+from zkd.storage.renewal import NEW_IDENTITY, Renewal, end_sessions, identity_moves
 from zkd.storage.restore import files_of, later_snapshots, locked, opened_once, writing
 from zkd.storage.settings import StorageSettings
 
@@ -47,6 +52,8 @@ class Undone:
     moved: tuple[Path, ...]
     refusal: OperatorError | None
     """Why the server would refuse to start with these files; None if it starts."""
+    ensemble: EnsembleIdentity | None = None
+    """The renewed identity; None if the files are back with their own."""
 
 
 def undo(
@@ -57,6 +64,7 @@ def undo(
     effects_of: EffectsOf,
     folder: Path | None = None,
     before_replacing: Callable[[], None] = lambda: None,
+    renewal: Renewal | None = None,
 ) -> Undone:
     """Bring back what the last restore has put aside, or what is in `folder`, which a restore or
     this function has made. OperatorError: nothing was changed. `before_replacing` is called while
@@ -65,15 +73,35 @@ def undo(
         if not one.is_dir():
             raise OperatorError("there is no such folder", str(one), "give the server's dataDir")
     folders = Folders(data_dir, log_dir)
+    renewal = renewal or Renewal()
     with locked(data_dir, log_dir):
         take_back(folders)
         take_new_names(log_dir)
         name = _wanted(folders, folder)
         before_replacing()
+        renewed = None
+        if _may_have_served(folders, name):
+            renewed = renewal.of_restore(identity.if_sound(data_dir / name), folders, 0)
         with writing(data_dir):
-            moved = _with_reserve(log_dir, lambda: _exchange(folders, name, settings))
+            moved = _with_reserve(log_dir, lambda: _exchange(folders, name, settings, renewed))
     zxid, nodes, refusal = opened_once(data_dir, log_dir, settings, effects_of)
-    return Undone(log_dir / name, zxid, nodes, moved, refusal)
+    if renewed is not None and refusal is None and not renewal.keep_sessions:
+        with locked(data_dir, log_dir), writing(data_dir):
+            end_sessions(data_dir, log_dir, settings)
+    return Undone(log_dir / name, zxid, nodes, moved, refusal, renewed)
+
+
+def _may_have_served(folders: Folders, name: str) -> bool:
+    """Whether a client may have seen other data than those of `name` since they were put aside."""
+    if identity.if_sound(folders.data).id or name != folders.sets(REPLACED, UNDONE)[0]:
+        return True
+    if not find_log(folders.log).exists():
+        return False
+    try:
+        with leaving_no_trace(), closing(LogReader(find_log(folders.log))) as log:
+            return log.first() is not None or log.last() != common_zxid(folders.log / name)
+    except (apsw.Error, OperatorError, UnicodeDecodeError):
+        return True
 
 
 def _wanted(folders: Folders, folder: Path | None) -> str:
@@ -97,7 +125,9 @@ def _wanted(folders: Folders, folder: Path | None) -> str:
     return folder.name
 
 
-def _exchange(folders: Folders, name: str, settings: StorageSettings) -> tuple[Path, ...]:
+def _exchange(
+    folders: Folders, name: str, settings: StorageSettings, renewed: EnsembleIdentity | None
+) -> tuple[Path, ...]:
     """Put the present files aside, and those of `name` in their place. The folders that hold the
     present ones then."""
     there = [folder / name for folder in folders.all if (folder / name).is_dir()]
@@ -106,15 +136,20 @@ def _exchange(folders: Folders, name: str, settings: StorageSettings) -> tuple[P
         Move(path, folder.parent / path.name, aside=False)
         for folder in there
         for path in sorted(folder.iterdir())
-        if path.name != ABOUT
+        if path.name != ABOUT and (path.name != IDENTITY_NAME or renewed is None)
     ]
-    present = [*files_of(folders.log), *files_of(folders.data)]
+    old_identity, new_identity = identity_moves(folders.data, renewed)
+    present = [*files_of(folders.log), *files_of(folders.data), *old_identity]
     common = common_zxid(folders.log / name)
     if common is not None:
         present += later_snapshots(folders.data, common)
     present += [one.target for one in back if one.target.exists()]
     aside = moves_aside(dict.fromkeys(present), folders.new_set(UNDONE))
-    move(folders, [*aside, *back], common)
+    try:
+        move(folders, [*aside, *new_identity, *back], common)
+    finally:
+        (folders.data / NEW_IDENTITY).unlink(missing_ok=True)
+    (folders.data / name / IDENTITY_NAME).unlink(missing_ok=True)
     for folder in there:
         remove_empty(folder)
     return folders_of(aside)

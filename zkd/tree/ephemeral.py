@@ -25,6 +25,9 @@ NORMAL: Final = 1
 CONTAINER: Final = 2
 TTL: Final = 3
 
+ENDED_SESSION_MS: Final = 1
+"""The timeout of a session that exists only so that its end deletes its ephemeral znodes."""
+
 CONTAINER_OWNER: Final = -0x8000000000000000
 MAX_TTL_MS: Final = 0xFF_FFFF_FFFF
 

@@ -16,6 +16,7 @@ from zkd.storage import aside
 from zkd.storage.aside import Folders, take_back
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME, DiskReserve
 from zkd.storage.log import LogReader
+from zkd.storage.renewal import NEW_IDENTITY
 from zkd.storage.restore import ExistingData, Restored, restore
 from zkd.storage.retention import by_hand_mark
 from zkd.storage.snapshot import take
@@ -180,7 +181,8 @@ def test_an_interruption_changes_nothing(
         assert not take_back(folders)
         found = listing(tmp_path)
         assert {name: found.get(name) for name in before} == before
-        assert all("restore-log" in name or "tree-" in name for name in found.keys() - before)
+        drafts = found.keys() - before - {f"data/{NEW_IDENTITY}"}
+        assert all("restore-log" in name or "tree-" in name for name in drafts)
     assert ended >= 4
 
 
@@ -237,6 +239,7 @@ def test_a_tree_comes_with_its_own_log(tmp_path: Path, damage: str) -> None:
     (log,) = (tmp_path / "log").glob(f"replaced-*/{LOG_NAME}")
     if damage == "log":
         log.write_bytes(b"nothing")
+        log.with_name(f"{LOG_NAME}-wal").unlink(missing_ok=True)
     if damage == "row":
         db = apsw.Connection(str(log))
         db.execute("UPDATE txn SET crc = 0 WHERE zxid = 2")

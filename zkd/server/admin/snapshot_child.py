@@ -7,7 +7,7 @@ Standard input: {"raw": the configuration's texts, ...} and a job. Standard outp
 |---|---|
 | "format", "committed", "by_hand", "scheduled" | what `zkd snapshot --json` prints |
 | "purge" | {"removed": paths} |
-| "verify": a path | {"zxid"} |
+| "verify": a path; "other_ensemble" | {"zxid"} |
 | "restore", "live": paths; "runtime_dir" | what `put_back` returns |
 """
 
@@ -34,12 +34,12 @@ from zkd.server.admin.rewriting import put_back, scratch_folder
 from zkd.server.child import die_with_parent
 from zkd.storage.check import check_tree_file
 from zkd.storage.recognition import NoSnapshot
-from zkd.storage.snapshot import opened
+from zkd.storage.snapshot import ensemble_of, opened, require_related
 
 
-def verify(path: Path, config: Config) -> int:
+def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
     """The zxid of a sound snapshot, Apache ZooKeeper's or zkd's. Raises OperatorError, NoSnapshot
-    for something else."""
+    for something else. `other_ensemble` allows a snapshot of another ensemble."""
     try:
         with (
             rights.private(),
@@ -50,6 +50,10 @@ def verify(path: Path, config: Config) -> int:
             if findings:
                 what = f"it is damaged: {findings[0].what}"
                 raise OperatorError(what, str(path), "send another snapshot")
+            if not other_ensemble:
+                folders = config.data_dir, config.data_log_dir
+                option = "?other_ensemble=true"
+                require_related(ensemble_of(path, reader), str(path), *folders, option)
             return reader.zxid
     except (apsw.Error, UnicodeDecodeError) as error:
         raise OperatorError(
@@ -66,7 +70,8 @@ def main() -> int:
     try:
         config = configuration.load(None, job["raw"])
         if "verify" in job:
-            answer = {"zxid": verify(Path(job["verify"]), config)}
+            other = job.get("other_ensemble", False)
+            answer = {"zxid": verify(Path(job["verify"]), config, other_ensemble=other)}
         elif "restore" in job:
             paths = Path(job["restore"]), Path(job["live"])
             answer = put_back(*paths, config, Path(job["runtime_dir"]))

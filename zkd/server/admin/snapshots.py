@@ -114,11 +114,11 @@ class Snapshots:
             raise (NoSnapshot if answer.get("no_snapshot") else OperatorError)(*answer["error"])
         return answer
 
-    def verify(self, path: Path) -> int:
+    def verify(self, path: Path, *, other_ensemble: bool = False) -> int:
         """Read a snapshot of any form through; its zxid. Raises OperatorError, NoSnapshot for a
-        file that is none."""
+        file that is none. `other_ensemble` allows a snapshot of another ensemble."""
         with self._one:
-            zxid: int = self._run({"verify": str(path)})["zxid"]
+            zxid: int = self._run({"verify": str(path), "other_ensemble": other_ensemble})["zxid"]
             return zxid
 
     def put_back(self, path: Path) -> tuple[int, str]:

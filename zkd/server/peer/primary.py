@@ -24,6 +24,7 @@ from zkd.bus.messages import (
 from zkd.jute.protocol import Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.role import Role
+from zkd.tree.ephemeral import ENDED_SESSION_MS
 
 if TYPE_CHECKING:
     from zkd.logs import Log
@@ -194,6 +195,20 @@ class Primary(Role):
             self._close_session(session)
             ended += 1
         self.expiring = ended == EXPIRED_AT_ONCE
+
+    def close_ended_sessions(self) -> None:
+        """Close the sessions that a restore has ended, before a client can ask for one."""
+        ended = self.ended_sessions()
+        for session in ended:
+            self._close_session(session)
+        if ended:
+            self.log.warning("restore.sessions_closed", sessions=len(ended))
+
+    def ended_sessions(self) -> list[int]:
+        """The sessions that a restore has marked in the tree (zkd/storage/renewal.py)."""
+        tree = self.validator.tree
+        assert tree is not None
+        return sorted(one for one, timeout in tree.sessions.items() if timeout == ENDED_SESSION_MS)
 
     def _close_session(self, session: int) -> None:
         """The server itself ends a session."""

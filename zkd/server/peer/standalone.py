@@ -29,10 +29,13 @@ from zkd.bus.messages import (
     encode,
 )
 from zkd.bus.txns import are_large, without_bodies, without_data
+from zkd.jute.protocol import Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
+from zkd.storage import identity
 from zkd.storage.log import LOG_NAME, LogReader
+from zkd.tree.prepare import TRUSTED
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -234,6 +237,8 @@ class Standalone(Primary):
         for link in frontends.links.values():
             self._begin(link, pending, forget=False)
             failpoints.hit("peer.between-begins")
+        self._rise_above_floor()
+        self.close_ended_sessions()
         waiting, self._waiting = self._waiting, []
         for link, items in waiting:
             if link.life in frontends.links:
@@ -245,6 +250,16 @@ class Standalone(Primary):
             zxid=hex(validator.zxid),
             sessions=len(self.sessions),
         )
+
+    def _rise_above_floor(self) -> None:
+        """After a restore or a recovery, begin an epoch above every zxid that was given up. An
+        empty multi does that at once, so that a client that has seen such a zxid is not refused,
+        but learns that its session has expired."""
+        validator = self.validator
+        floor = identity.if_sound(self._config.data_dir).floor
+        if floor and validator.zxid >> 32 <= floor:
+            validator.zxid = (floor + 1) << 32
+            validator.prepare(0, 0, 0, Op.REWRITE, b"", 0, (TRUSTED,))
 
     def _load(self, durable: int) -> None:
         """The state at `durable`: the tree on disk, then the log above it."""
@@ -260,6 +275,8 @@ class Standalone(Primary):
             log.close()
         validator.begin(base, tree, max(durable, base.zxid), monotonic() - began)
         self.sessions.restart(tree.sessions, monotonic())
+        for session in self.ended_sessions():  # no client gets one, also while the disk is full
+            self.sessions.close(session)
         for link in self.frontends.links.values():
             self._adopt(link)
 

@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd import rights
 from zkd.errors import OperatorError
 from zkd.storage.aside import JOURNAL
-from zkd.storage.files import PENDING_RESTORES, sync_folder
+from zkd.storage.files import HISTORY_NAME, PENDING_RESTORES, sync_folder
 from zkd.storage.generation import remove_tree
 
 if TYPE_CHECKING:
@@ -54,7 +55,10 @@ def _one(
     log: Log,
     alive: Callable[[], None],
 ) -> dict[str, Any]:
+    from zkd.archive.given_up import with_archive
+    from zkd.archive.store import FolderStore
     from zkd.config.origin import seal_history
+    from zkd.storage.renewal import Renewal
     from zkd.storage.replay import replayer
     from zkd.storage.restore import ExistingData, restore
 
@@ -67,6 +71,9 @@ def _one(
             alive()
 
     log.warning("restore.begins", snapshot=str(path))
+    renewal = Renewal()
+    with suppress(OperatorError):  # a damaged history is no reason to refuse
+        renewal = with_archive(renewal, FolderStore(config.data_dir / HISTORY_NAME))
     try:
         with rights.private():
             done = restore(
@@ -78,6 +85,8 @@ def _one(
                 progress=progress,
                 existing=ExistingData.REPLACE,
                 before_replacing=lambda: seal_history(config),
+                renewal=renewal,
+                other_ensemble=True,  # the admin process has compared the identities
             )
     except OperatorError as error:
         log.error("restore.failed", what=error.what, where=error.where, mend=error.mend)

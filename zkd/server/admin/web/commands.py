@@ -145,6 +145,9 @@ COMMANDS: Final = (
         "restored as a whole, while it serves. Needs all permissions on /.",
         special=True,
         post=True,
+        parameters=(
+            ("other_ensemble", False, "true: accept another ensemble's data.", {"type": "boolean"}),
+        ),
         body=("application/octet-stream", {"type": "string", "format": "binary"}),
         errors=DENIED
         | {

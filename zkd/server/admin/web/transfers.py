@@ -213,7 +213,10 @@ class Restore(Action):
         file.flush()
         os.fsync(file.fileno())
         file.close()
-        self.site.snapshots.verify(self.path)
+        self.site.snapshots.verify(self.path, other_ensemble=self._allows("other_ensemble"))
+
+    def _allows(self, parameter: str) -> bool:
+        return self.get_query_argument(parameter, "false").lower() == "true"
 
     async def _restored(self) -> tuple[int, str | None]:
         """Have the server begin anew, and wait until it has the tree. The tree's zxid, and the

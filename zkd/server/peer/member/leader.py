@@ -89,6 +89,7 @@ class Leader(Primary):
         self.validator.zxid = self._first
         self.validator.preparer.next_configuration = self._next_configuration
         self.sessions.lead(tree.sessions, monotonic())
+        self.close_ended_sessions()
 
     # -- this server's clients -----------------------------------------------------------------
 

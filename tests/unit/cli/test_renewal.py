@@ -1,0 +1,151 @@
+"""The identity and the sessions that a restore, an undo, an import and an export leave."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from zkd import cli
+from zkd.archive.names import SegmentFile
+from zkd.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
+from zkd.jute import txn
+from zkd.jute.codec import int_, string
+from zkd.jute.protocol import Op
+from zkd.plugins.current import open_current
+from zkd.storage import identity
+from zkd.storage.apache_format import read_txn_log, write_txn_log
+from zkd.storage.files import LOG_NAME
+from zkd.storage.log import LogReader
+from zkd.tree.acl import WORLD_ALL
+from zkd.tree.ephemeral import ENDED_SESSION_MS
+from zkd.tree.settings import TreeSettings
+
+SESSION, TIMEOUT_MS = 0x77, 30_000
+OWN, OTHER = (EnsembleIdentity(digit * 16, settled=True) for digit in "ab")
+DATA = Path("zkd-data")
+
+
+def zkd(*arguments: object) -> int:
+    return cli.main([str(argument) for argument in arguments])
+
+
+def apache_log(count: int) -> None:
+    """Write a directory of Apache ZooKeeper with one session, which creates ephemeral znodes."""
+    bodies = [txn.HEADER.pack(SESSION, 0, 1, 5, Op.CREATE_SESSION) + int_(TIMEOUT_MS)]
+    for zxid in range(2, count + 1):
+        record = string(f"/{zxid}") + int_(0) + WORLD_ALL + b"\1" + int_(zxid)
+        bodies.append(txn.HEADER.pack(SESSION, 0, zxid, 5, Op.CREATE) + record)
+    with Path("old/version-2/log.1").open("wb") as file:
+        write_txn_log(file, bodies)
+
+
+def sessions(folder: Path = DATA) -> dict[int, int]:
+    with closing(open_current(folder, folder, TreeSettings())) as tree:
+        return dict(tree.sessions())
+
+
+@pytest.fixture(autouse=True)
+def _server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A stopped server with the identity OWN, and its snapshot own.zkd."""
+    monkeypatch.chdir(tmp_path)
+    Path("old/version-2").mkdir(parents=True)
+    apache_log(3)
+    assert zkd("import", "old") == 0
+    assert (identity.read(DATA), sessions()) == (EnsembleIdentity(), {SESSION: TIMEOUT_MS})
+    identity.write(DATA, OWN)
+    assert zkd("snapshot", "--output", "own.zkd") == 0
+
+
+@pytest.mark.parametrize("source", ["own.zkd", "zkd-data/tree-1.db"])
+def test_a_new_server_succeeds_the_source(source: str) -> None:
+    assert zkd("restore", source, "--data", "new") == 0
+    assert identity.read(Path("new")) == EnsembleIdentity(former=(OWN.id,), floor=EPOCH_JUMP)
+    assert sessions(Path("new")) == {SESSION: ENDED_SESSION_MS}
+    assert zkd("snapshot", "compare", "new", "own.zkd") == 0
+
+
+def test_a_session_that_only_the_log_has_ends_too() -> None:
+    Path("zoo.cfg").write_text(
+        "dataDir=member\nclientPort=1\ninitLimit=5\nsyncLimit=2\n"
+        + "".join(f"server.{sid}=127.0.0.1:{sid}1:{sid}2\n" for sid in (1, 2, 3))
+    )
+    Path("old/myid").write_text("1\n")
+    assert zkd("import", "old", "--config", "zoo.cfg") == 0
+    assert zkd("restore", "member/tree-1.db", "zoo.cfg", "--replace") == 0
+    with closing(LogReader(Path("member") / LOG_NAME)) as log:
+        assert log.body(1) == txn.HEADER.pack(SESSION, 0, 1, 5, Op.CREATE_SESSION) + int_(1)
+
+
+@pytest.mark.parametrize("place", ["zkd-data/snapshots", "zkd-data/history", "backup"])
+def test_the_floor_is_above_every_known_zxid(place: str) -> None:
+    zxid = 7000 << 32
+    Path(place).mkdir(exist_ok=True)
+    segment = SegmentFile("0123abcd", zxid - 1, zxid, 5, 5).name
+    Path(place, f"snapshot.{zxid:x}.zkd" if "snapshots" in place else segment).touch()
+    Path("zoo.cfg").write_text(f"dataDir={DATA}\nclientPort=1\nbackup.to={Path.cwd()}/backup\n")
+    assert zkd("restore", "own.zkd", "zoo.cfg", "--replace") == 0
+    assert identity.read(DATA).floor == 7000 + EPOCH_JUMP
+
+
+def test_a_zxid_without_an_epoch_above_it_is_refused() -> None:
+    assert zkd("restore", "own.zkd", "--replace", "--above-zxid", "0x7fffffff00000000") == 2
+    assert identity.read(DATA) == OWN
+
+
+def test_a_snapshot_of_another_ensemble_needs_the_option(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    identity.write(DATA, OTHER)
+    assert zkd("restore", "own.zkd", "--replace") == 2
+    assert "--other-ensemble" in capsys.readouterr().err
+    assert identity.read(DATA) == OTHER
+    assert zkd("restore", "own.zkd", "--replace", "--other-ensemble") == 0
+    assert identity.read(DATA).former == (OWN.id, OTHER.id)
+    assert identity.read(next(DATA.glob("replaced-*"))) == OTHER
+
+
+def test_a_server_that_has_started_empty_takes_any_snapshot() -> None:
+    apache_log(1)
+    shutil.rmtree(DATA)
+    assert zkd("import", "old") == 0
+    identity.write(DATA, OTHER)
+    assert zkd("restore", "own.zkd", "--replace") == 0
+
+
+def test_the_undo_of_a_restore_that_never_served_gives_nothing_up() -> None:
+    """So a member that was restored by mistake returns to its ensemble."""
+    assert zkd("restore", "own.zkd", "--replace") == 0
+    assert zkd("restore", "--undo") == 0
+    assert (identity.read(DATA), sessions()) == (OWN, {SESSION: TIMEOUT_MS})
+
+
+@pytest.mark.parametrize(("epoch", "count"), [(0, 2), (0, 4), (3, 2)])
+def test_an_import_keeps_the_sessions_and_renews_only_a_standalone_server_that_was_ahead(
+    epoch: int, count: int
+) -> None:
+    apache_log(count)
+    if epoch:
+        for name in ("acceptedEpoch", "currentEpoch"):
+            Path("old/version-2", name).write_text(str(epoch))
+    assert zkd("import", "old", "--replace") == 0
+    assert sessions() == {SESSION: TIMEOUT_MS}
+    assert identity.read(DATA) == (
+        OWN.renewed(3) if count < 3 and not epoch else EnsembleIdentity()
+    )
+
+
+def test_an_export_after_a_restore_closes_the_sessions_in_the_next_epoch(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    assert zkd("restore", "own.zkd", "--replace") == 0
+    capsys.readouterr()
+    assert zkd("export", "new", "--json") == 0
+    done = json.loads(capsys.readouterr().out)
+    assert (done["sessions"], done["nodes"], done["current_epoch"]) == (0, 4, EPOCH_JUMP + 1)
+    with next(Path("new/version-2").glob("log.*")).open("rb") as file:
+        (header,) = (txn.decode(record.body).header for record in read_txn_log(file))
+    assert (header.session, header.zxid) == (SESSION, (EPOCH_JUMP + 1 << 32) + 1)

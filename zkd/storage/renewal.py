@@ -1,0 +1,159 @@
+"""What keeps fencing tokens valid when a stopped server gives up later data.
+
+The data get a renewed identity, whose `floor` puts new transactions above every known zxid. Their
+sessions are marked as ended: the server that first orders transactions closes them before it does
+anything else. The marks change neither znodes nor the digest, so members that are restored from one
+source have equal trees, and a snapshot of the restored zxid remains valid.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+from zkd.ensemble_identity import EPOCH_JUMP, EPOCH_MAX, EnsembleIdentity
+from zkd.errors import OperatorError
+from zkd.jute.codec import INT
+from zkd.jute.protocol import Op
+from zkd.jute.txn import HEADER, HEADER_BYTES
+from zkd.storage import identity
+from zkd.storage.apache_format import zxid_of
+from zkd.storage.aside import REPLACED, UNDONE, Folders, Move
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.files import (
+    IDENTITY_NAME,
+    TREES,
+    find_log,
+    find_mark,
+    read_mark,
+    sync_file,
+)
+from zkd.storage.log import LogReader
+from zkd.storage.reader import TreeReader, open_tree
+from zkd.storage.schema import PUT_SESSION, session_row
+from zkd.storage.settings import StorageSettings
+from zkd.storage.treewriter import TreeWriter
+from zkd.tree.ephemeral import ENDED_SESSION_MS
+
+NEW_IDENTITY: Final = f"restore-{IDENTITY_NAME}"
+"""In dataDir: the identity that becomes valid together with the restored files."""
+ZXID_MAX: Final = (EPOCH_MAX - 2 * EPOCH_JUMP << 32) - 1
+"""The highest zxid above which a server can continue."""
+_DAMAGE: Final = (apsw.Error, OperatorError, OSError, UnicodeDecodeError)
+
+
+@dataclass(frozen=True, slots=True)
+class Renewal:
+    """What a restore knows besides the server's own files.
+
+    `source`: the identity of the restored data, unless the snapshot has it. `highest_zxid`: the
+    highest zxid that a history, a backup or the operator knows. `given_up`: the identities of later
+    data there. `archived`: further identities there, of which only the source's successors and
+    predecessors are given up.
+    """
+
+    source: EnsembleIdentity = field(default_factory=EnsembleIdentity)
+    highest_zxid: int = 0
+    given_up: tuple[EnsembleIdentity, ...] = ()
+    archived: tuple[EnsembleIdentity, ...] = ()
+    keep_sessions: bool = False
+
+    def of_restore(self, source: EnsembleIdentity, folders: Folders, zxid: int) -> EnsembleIdentity:
+        """The identity of data that end at `zxid` and replace the data in `folders`. Raises
+        OperatorError."""
+        source = source if self.source == EnsembleIdentity() else self.source
+        highest = max(zxid, self.highest_zxid, highest_zxid(folders))
+        line = line_of(source)
+        related = [one for one in self.archived if not line or line & line_of(one)]
+        replaced = (*self.given_up, *related, identity.if_sound(folders.data))
+        renewed = source.renewed(highest, replaced)
+        if renewed.floor >= EPOCH_MAX - 1:
+            raise OperatorError(
+                f"no epoch is left above the zxid 0x{highest:x}",
+                str(folders.data),
+                "copy the znodes to a new server with `zkd subtree export` and `import`",
+            )
+        return renewed
+
+    def of_import(
+        self, folders: Folders, zxid: int, *, standalone: bool
+    ) -> EnsembleIdentity | None:
+        """The same for data of Apache ZooKeeper, which get no identity: a member has to join its
+        running ensemble. Only a standalone server that was ahead of them gets one."""
+        if standalone and max(self.highest_zxid, highest_zxid(folders)) > zxid:
+            return self.of_restore(EnsembleIdentity(), folders, zxid)
+        return None
+
+
+def line_of(ensemble: EnsembleIdentity) -> set[str]:
+    """The IDs that data have had over their restores and recoveries."""
+    return {ensemble.known, *ensemble.former} - {""}
+
+
+def highest_zxid(folders: Folders) -> int:
+    """The highest zxid that a server is known to have reached, by its files, its snapshots and the
+    files that were put aside. An epoch that it has accepted counts. Damaged files do not."""
+    names = ["", *folders.sets(REPLACED, UNDONE)]
+    places = [folder / name for folder in folders.all for name in names]
+    with leaving_no_trace():
+        return max((zxid for place in places for zxid in _zxids_in(place)), default=0)
+
+
+def _zxids_in(folder: Path) -> Iterator[int]:
+    yield from (zxid_of(path.name) for path in folder.glob("snapshot.*"))
+    claims, _ = read_mark(find_mark(folder))
+    if claims is not None:
+        yield from (claims.zxid, claims.accepted_epoch << 32)
+    if find_log(folder).exists():
+        with suppress(*_DAMAGE), closing(LogReader(find_log(folder))) as log:
+            yield from (log.last(), log.meta().accepted_epoch << 32)
+    for path in folder.glob(TREES):
+        with suppress(*_DAMAGE), closing(TreeReader(path)) as tree:
+            yield tree.zxid
+
+
+def identity_moves(data_dir: Path, new: EnsembleIdentity | None) -> tuple[list[Path], list[Move]]:
+    """Write the next identity beside the present one. Returns the file to put aside, if there is
+    one, and the move that makes the next identity valid. None leaves the data without one."""
+    present, fresh = data_dir / IDENTITY_NAME, data_dir / NEW_IDENTITY
+    aside = [present] if present.exists() else []
+    if new is None:
+        return aside, []
+    fresh.write_text(new.text() + "\n")
+    sync_file(fresh)
+    return aside, [Move(fresh, present, aside=False)]
+
+
+def end_sessions(data_dir: Path, log_dir: Path, settings: StorageSettings) -> None:
+    """Mark the sessions in the tree of a stopped server as ended. The caller has locked the
+    directories. Raises apsw errors, OSError and OperatorError."""
+    with closing(open_tree(data_dir, log_dir, cache_bytes=0)) as reader:
+        path = reader.path
+    end_sessions_in(path, settings)
+
+
+def end_sessions_in(path: Path, settings: StorageSettings) -> None:
+    """Mark the sessions in a tree file as ended, durably."""
+    with closing(TreeReader(path)) as reader:
+        rows = [session_row(session, ENDED_SESSION_MS) for session in reader.sessions()]
+    if rows:
+        with closing(TreeWriter(path, settings)) as tree:
+            tree.db.pragma("synchronous", "FULL")
+            with tree.db:
+                tree.db.execute("DELETE FROM session")
+                tree.db.executemany(PUT_SESSION, rows)
+
+
+def with_ended_sessions(rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
+    """Rows of a log, with the sessions that they create marked as ended."""
+    for zxid, body in rows:
+        if HEADER.unpack_from(body)[4] == Op.CREATE_SESSION:
+            rest = body[HEADER_BYTES + INT.size :]
+            yield zxid, body[:HEADER_BYTES] + INT.pack(ENDED_SESSION_MS) + rest
+        else:
+            yield zxid, body
