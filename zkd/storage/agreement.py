@@ -2,7 +2,7 @@
 
     purged_to <= T <= end of the log         the log's rows above T are what the tree lacks
     end >= what the mark claims              else something durable is missing
-    T >= the mark's tree_synced              else the tree's file was damaged
+    T >= the mark's tree_synced              else the tree's file was damaged, or copied earlier
 
 Pure: the values come from writers at a start, from readers beside a running server. A reader takes
 them in the order mark, meta, T, end: then a server that goes on meanwhile cannot break them.
@@ -15,6 +15,19 @@ from zkd.storage.log import LogMeta
 
 GO_ON = "`zkd check --accept-log-end` continues from the end of the log"
 MEND_TREE = "`zkd restore SNAPSHOT --keep-log`: the log continues from there (docs/recovery.md)"
+MEND_OLD_TREE = (
+    f"{MEND_TREE}. In a copy of a running server's files, `zkd restore DATADIR/tree-N.db "
+    "--replace` continues from the tree alone"
+)
+MEND_WAL = (
+    "`cp DATADIR/tree-N.db ALONE.db`, then `zkd restore ALONE.db --keep-log`; if that is refused, "
+    "give a snapshot (docs/backup.md)"
+)
+MEND_MEMBER = "If the other members serve, `zkd init --empty CONFIG` lets this one take their data"
+MEND_INCOMPLETE = (
+    "nothing, if the other members serve: this one takes a snapshot of the leader, and does not "
+    'vote before. Otherwise see "A member has lost its log" in docs/recovery.md'
+)
 MEND_LOG = (
     "`zkd restore SNAPSHOT --replace`, where SNAPSHOT may be this server's own tree-N.db"
     " (docs/recovery.md)"
@@ -35,10 +48,19 @@ def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: Claims | 
     return ""
 
 
+def was_copied_before_tree(meta: LogMeta, end: int, tree_zxid: int, claims: Claims | None) -> bool:
+    """Whether log and mark agree with each other, and the tree is later than both. A log that loses
+    its end leaves the mark ahead of it; a copy of a running server's files does not."""
+    agree = claims is not None and claims.cut == meta.cut and not missing(meta, end, 0, claims)[0]
+    return agree and tree_zxid > end
+
+
 def missing(meta: LogMeta, end: int, tree_zxid: int, claims: Claims | None) -> tuple[str, int]:
     """What the log lacks of what was said to be durable: (reason, zxid), ("", 0) if nothing."""
     if tree_zxid > end:
         return f"the log ends at 0x{end:x}, before its own tree (0x{tree_zxid:x})", tree_zxid
+    if meta.incomplete_at == meta.cut:
+        return "the log may lack transactions that this server has acknowledged", end
     if claims is None:
         return "", 0
     if claims.log_id != meta.id:

@@ -17,7 +17,7 @@ from typing import Any, Final
 import apsw
 
 from zkd.errors import OperatorError
-from zkd.storage.agreement import GO_ON, MEND_LOG, MEND_TREE, missing, tree_fault
+from zkd.storage.agreement import GO_ON, MEND_LOG, MEND_OLD_TREE, MEND_TREE, missing, tree_fault
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.storage.files import TREES, Claims, find_log, find_mark, read_mark
 from zkd.storage.log import LogMeta, LogReader, follows
@@ -41,6 +41,9 @@ class Finding:
 
 
 EMPTY_LOG: Final = "the log is empty, but 0x{:x} was durable"
+REPLAYED: Final = "start the server: if the tree has no other fault, the log brings it up to date"
+STEPS_BETWEEN_REPORTS: Final = 1_000_000
+"""Steps of SQLite between two reports of progress while it checks the structure of a tree."""
 
 Progress = Callable[[str, int, int], None]
 """(what is being read, done, of how many)"""
@@ -127,7 +130,9 @@ def _check_agreement(
     """What a start would refuse. The values were taken in the order that agreement.py wants."""
     fault = tree_fault(meta, tree_zxid, meta.generation, claims)
     if fault:
-        return [Finding(str(path), fault, MEND_TREE)]
+        return [
+            Finding(str(path), fault, MEND_OLD_TREE if tree_zxid < meta.purged_to else REPLAYED)
+        ]
     reason, _ = missing(meta, log.last(), tree_zxid, claims)
     return [Finding(str(log.path), reason, GO_ON)] if reason else []
 
@@ -210,8 +215,15 @@ def check_tree_file(
         return [Finding(where, e.what)]
     except (apsw.Error, UnicodeDecodeError) as e:
         return [Finding(where, f"cannot be read: {e}")]
+
+    def still_working() -> bool:
+        progress("tree", 0, reader.node_count)
+        return False
+
     try:
+        reader.db.set_progress_handler(still_working, STEPS_BETWEEN_REPORTS)
         texts = _structure(reader.db)
+        reader.db.set_progress_handler(None)
         if contents and not texts:
             texts = _TreeCheck(reader, progress).run()
     except (apsw.Error, UnicodeDecodeError) as e:

@@ -188,7 +188,7 @@ class Engine:
         for path in (self.log_dir / LOG_NAME, *self.data_dir.glob(TREES)):
             with explained(path, ""):
                 shared_wal.recover(path)
-        opened = open_files(self.data_dir, self.log_dir, settings, self._migrating)
+        opened = open_files(self.data_dir, self.log_dir, settings, self._migrating, progress)
         self.log, self.tree, self.mark = opened.log, opened.tree, opened.mark
         self.created = opened.created
         self.must_synchronise = opened.must_synchronise

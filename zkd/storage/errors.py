@@ -41,6 +41,10 @@ class LogCorrupt(OperatorError):
         self.good = good
 
 
+class LogMissing(OperatorError):
+    """There is a tree, but no log."""
+
+
 class LogBehind(OperatorError):
     """The log ends before what this server has said to be durable (or before its own tree):
     `end` is where it ends, `promised` where it should."""

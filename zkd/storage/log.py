@@ -85,6 +85,9 @@ class LogMeta:
     losses: int = 0
     """How often the operator let the log go on below what was durable: since then the same zxid
     may be another transaction."""
+    incomplete_at: int = -1
+    """The `cut` at which a member's log was found to lack something that it had acknowledged. A
+    snapshot of the leader and the operator's word both end that state with the next cut."""
 
     @classmethod
     def read(cls, db: apsw.Connection, path: Path) -> LogMeta:
@@ -260,6 +263,19 @@ class LogWriter:
         for key, value in values.items():
             setattr(self.meta, key, value)
         self._find_end()
+
+    def mark_incomplete(self) -> None:
+        """Remember durably that this log lacks something."""
+        self._update([(PUT_META, ("incomplete_at", self.meta.cut))], "log.truncate")
+        self.meta.incomplete_at = self.meta.cut
+
+    def succeed(self, tree_id: bytes, generation: int, zxid: int, *, losses: int) -> None:
+        """Make this new log the incomplete successor of the lost log of a tree."""
+        with self.db:
+            put_meta(self.db, {"id": tree_id, "losses": losses})
+        self.replace(generation, zxid, (zxid >> 32, zxid >> 32))
+        self.mark_incomplete()
+        self.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
     def unchecked(self, after: int, limit: int) -> list[tuple[int, bytes]]:
         """(zxid, body) of rows above `after` as they are there, good or not."""

@@ -18,10 +18,20 @@ import apsw
 
 from zkd import failpoints, ownership
 from zkd.errors import OperatorError
-from zkd.storage import database, schema
-from zkd.storage.agreement import GO_ON, MEND_LOG, MEND_TREE, missing, tree_fault
-from zkd.storage.check import EMPTY_LOG, last_durable, tree_digest
-from zkd.storage.errors import DiskFull, LogBehind, LogCorrupt, TreeDamaged
+from zkd.storage import database, identity, schema, stored_settings
+from zkd.storage.agreement import (
+    GO_ON,
+    MEND_LOG,
+    MEND_MEMBER,
+    MEND_OLD_TREE,
+    MEND_TREE,
+    MEND_WAL,
+    missing,
+    tree_fault,
+    was_copied_before_tree,
+)
+from zkd.storage.check import EMPTY_LOG, check_tree_file, last_durable, tree_digest
+from zkd.storage.errors import DiskFull, LogBehind, LogCorrupt, LogMissing, TreeDamaged
 from zkd.storage.files import (
     IDENTITY_NAME,
     LOG_NAME,
@@ -34,6 +44,7 @@ from zkd.storage.files import (
 )
 from zkd.storage.log import LogWriter
 from zkd.storage.logkeeper import WAL_START_BYTES
+from zkd.storage.lost_log import replace_lost_log
 from zkd.storage.migration import Migration, migrated
 from zkd.storage.reader import TreeReader, main_zxid, tree_path
 from zkd.storage.renaming import take_new_names
@@ -114,11 +125,37 @@ def explained(path: Path, mend: str) -> Iterator[None]:
 
 
 def open_files(
-    data_dir: Path, log_dir: Path, settings: StorageSettings, migrating: Progress | None = None
+    data_dir: Path,
+    log_dir: Path,
+    settings: StorageSettings,
+    migrating: Progress | None = None,
+    progress: Progress | None = None,
 ) -> Opened:
     """Open (or make) the files of a server whose folders are locked by the caller. `migrating` is
-    told how far the copy of a tree of an earlier storage format is."""
+    told how far the copy of a tree of an earlier storage format is. `progress` is called while
+    a doubtful tree is checked."""
     take_new_names(log_dir)
+    try:
+        return _open_files(data_dir, log_dir, settings, migrating, progress)
+    except (LogMissing, LogBehind, TreeDamaged) as refusal:
+        with explained(log_dir, MEND_LOG):
+            note = replace_lost_log(data_dir, log_dir, settings)
+        if not note:
+            if not settings.commit_on_append:
+                refusal.mend = f"{refusal.mend}. {MEND_MEMBER}"
+            raise
+    opened = _open_files(data_dir, log_dir, settings, migrating, progress)
+    opened.notes.insert(0, note)
+    return opened
+
+
+def _open_files(
+    data_dir: Path,
+    log_dir: Path,
+    settings: StorageSettings,
+    migrating: Progress | None,
+    progress: Progress | None,
+) -> Opened:
     log_path = log_dir / LOG_NAME
     created = not log_path.exists()
     if created:
@@ -143,7 +180,8 @@ def open_files(
             tree = _open_tree(log, data_dir, settings)
             opened = Opened(log, tree, mark, created)
             if not created:
-                _check(opened, settings)
+                _check_tree(opened, settings, progress)
+                _check_log(opened, settings, progress)
             tree, opened.migration = migrated(log, tree, settings, migrating)
             opened.tree = tree
             database.extend_wal(log_path, min(settings.log_wal_bytes, WAL_START_BYTES))
@@ -160,7 +198,7 @@ def _refuse_strangers(data_dir: Path, log_dir: Path, settings: StorageSettings) 
     """No log: make one, unless the folder holds something that a new one would hide."""
     trees = [p for p in data_dir.iterdir() if TREE_FILE.match(p.name)]
     if trees:
-        raise OperatorError(
+        raise LogMissing(
             f"there is a tree ({trees[0].name}) but no {LOG_NAME}",
             str(log_dir),
             f"is dataLogDir the same as before? Otherwise: {MEND_LOG}",
@@ -239,21 +277,51 @@ def _open_tree(log: LogWriter, data_dir: Path, settings: StorageSettings) -> Tre
             f"put the files of one server back together, or {MEND_TREE}",
         )
     if main is not None and not tree.based <= main <= tree.zxid:
+        database.keep_wal(tree.db)  # a checkpoint would mix the two for good
         tree.close()
         raise TreeDamaged(
             "this file and its -wal do not match: were they copied while their server ran?",
             str(path),
-            MEND_TREE,
+            MEND_WAL,
         )
     return tree
 
 
-def _check(opened: Opened, settings: StorageSettings) -> None:
-    """Whether log, mark and tree fit together, and the log's rows above the tree are good."""
+def _check_tree(opened: Opened, settings: StorageSettings, progress: Progress | None) -> None:
+    """Whether the log can continue from the tree. A tree that is older than the mark says was
+    copied earlier or has lost the end of its WAL: it is used only if all of it is sound."""
     log, tree, claims = opened.log, opened.tree, opened.mark.claims
     fault = tree_fault(log.meta, tree.zxid, tree.generation, claims)
-    if fault and not (settings.trust_empty and tree.zxid == log.meta.purged_to == 0):
-        raise TreeDamaged(fault, str(tree.path), MEND_TREE)
+    if not fault or (settings.trust_empty and tree.zxid == log.meta.purged_to == 0):
+        return
+    if tree.zxid < log.meta.purged_to:
+        raise TreeDamaged(fault, str(tree.path), MEND_OLD_TREE)
+    if stored_settings.has_foreign_log(tree.db, tree.path.parent, log.path.parent):
+        mend = "this is a copy, and dataLogDir has the original's log: copy that directory, too"
+        raise TreeDamaged(fault, str(tree.path), mend)
+    _require_sound(opened, settings, fault, progress)
+    opened.notes.append(f"{fault}: the tree is sound, and the log brings it up to date")
+
+
+def _require_sound(
+    opened: Opened, settings: StorageSettings, fault: str, progress: Progress | None
+) -> None:
+    """Read the whole tree. Only the digest shows that its pages are all of one moment."""
+    tree, rows = opened.tree, max(1, opened.log.count(opened.tree.zxid))
+
+    def report(_what: str, _done: int, _total: int) -> None:
+        if progress is not None:
+            progress(0, rows)
+
+    if tree.zxid and not tree.digest:
+        raise TreeDamaged(f"{fault}, and it has no digest", str(tree.path), MEND_OLD_TREE)
+    for found in check_tree_file(tree.path, tree.id, settings.tree, report):
+        raise TreeDamaged(f"{fault}; {found.what}", str(tree.path), MEND_TREE)
+
+
+def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | None) -> None:
+    """Whether the log has all that was durable, and its rows above the tree are good."""
+    log, tree, claims = opened.log, opened.tree, opened.mark.claims
     if claims is None:
         opened.notes.append(
             f"{MARK_NAME} has no valid content: it is unknown whether transactions are "
@@ -266,10 +334,27 @@ def _check(opened: Opened, settings: StorageSettings) -> None:
         _accept(opened, reason, max(promised, log.end))
     elif not reason:
         return
-    elif settings.commit_on_append:
-        raise LogBehind(reason, str(log.path), end=log.end, promised=promised, mend=GO_ON)
-    else:
+    elif not settings.commit_on_append:
+        log.mark_incomplete()  # the mark is about to be overwritten
         opened.must_synchronise = f"{log.path}: {reason}"
+    elif _is_copy(opened, settings):
+        _require_sound(opened, settings, reason, progress)
+        data_dir = tree.path.parent
+        identity.write(data_dir, identity.read(data_dir).renewed(tree.zxid))
+        _accept(opened, f"{reason}, as in a copy of a running server's files", promised)
+    else:
+        raise LogBehind(reason, str(log.path), end=log.end, promised=promised, mend=GO_ON)
+
+
+def _is_copy(opened: Opened, settings: StorageSettings) -> bool:
+    """Whether only a copy explains a tree that is ahead of its log. A dataLogDir of its own may be
+    an older volume, and with forceSync=no a power failure takes log and mark back together."""
+    log, tree = opened.log, opened.tree
+    return (
+        settings.force_sync
+        and log.path.parent.samefile(tree.path.parent)
+        and was_copied_before_tree(log.meta, log.end, tree.zxid, opened.mark.claims)
+    )
 
 
 def _verify(opened: Opened) -> tuple[str, int]:

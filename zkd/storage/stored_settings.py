@@ -64,6 +64,13 @@ def log_dir_of(data_dir: Path) -> Path:
     return folder
 
 
+def has_foreign_log(db: apsw.Connection, data_dir: Path, log_dir: Path) -> bool:
+    """Whether the tree is a copy, and `log_dir` has the log of its original."""
+    meta = read_meta(db)
+    is_named = meta.get("log_dir") == str(log_dir.resolve())
+    return is_named and _is_copy(data_dir, meta.get("data_dir"), log_dir)
+
+
 def _is_copy(data_dir: Path, original: object, log_dir: Path) -> bool:
     """Whether the log in `log_dir` belongs to another directory that still has a tree. A tree of an
     earlier release does not name its directory; then only a running server's locks show it."""

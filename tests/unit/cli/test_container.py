@@ -214,3 +214,15 @@ def test_with_bitnamis_variables_a_member_waits_for_its_own_name(start) -> None:
     assert start(ZOO_SERVERS=THREE, ZOO_SERVER_ID="1").election_port_bind_retry == 0
     flag = "-Dzookeeper.electionPortBindRetry=7"
     assert start(ZOO_SERVERS=THREE, ZOO_SERVER_ID="1", JVMFLAGS=flag).election_port_bind_retry == 7
+
+
+def test_a_new_log_is_in_the_data_volume_and_an_existing_one_stays(
+    start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    monkeypatch.setattr(variables, "LOG_VOLUME", volume)
+    assert start(ZOO_DATA_LOG_DIR="").data_log_dir == tmp_path / "data"
+    (volume / "transactions.db").touch()
+    assert start(ZOO_DATA_LOG_DIR="").data_log_dir == volume
+    assert start().data_log_dir == tmp_path / "datalog"

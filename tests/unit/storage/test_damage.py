@@ -154,14 +154,14 @@ def test_a_bit_flipped_in_the_logs_main_file_is_never_silent(image: Image) -> No
     assert found >= {"whole", "noticed"}
 
 
-def test_a_bit_flipped_in_the_trees_wal_is_refused(image: Image) -> None:
+def test_a_bit_flipped_in_the_trees_wal_loses_nothing(image: Image) -> None:
     found = set()
     for at in range(40, 32 + 4120 * 3, 701):
         copy = image.copy()
         flip(copy / TREE_WAL, at)
         found.add(verdict(copy, image))
         shutil.rmtree(copy)
-    assert found == {"refused"}
+    assert found == {"whole"}, "the log has all that the WAL had"
 
 
 def test_a_bit_flipped_in_the_trees_main_file_is_never_silent(image: Image) -> None:

@@ -5,20 +5,23 @@ Nothing here reads a file. A variable that is empty counts as not set.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
 
 from zkd.config import keys
 from zkd.config.reader import GivenKey
 from zkd.errors import OperatorError
+from zkd.storage.files import LOG_NAME, OLD_LOG_NAME
 
 DEFAULT = "the container's defaults"
 """The origin of a setting that no variable gives."""
 CLIENT_PORT = "2181"
+LOG_VOLUME = Path("/datalog")
 
 DEFAULTS = {
     "dataDir": "/data",
-    "dataLogDir": "/datalog",
     "tickTime": "2000",
     "initLimit": "5",
     "syncLimit": "2",
@@ -143,6 +146,8 @@ def settings(environ: Mapping[str, str], my_id: str = "1") -> list[GivenKey]:
     defaults = (GivenKey(key, text, DEFAULT) for key, text in usual.items())
     extra = _pairs(environ, "ZOO_CFG_EXTRA", "KEY=VALUE")
     found = merged([*defaults, *flags(environ), *_single(environ), *_servers(environ), *extra])
+    if "dataLogDir" not in found and _has_log(LOG_VOLUME):
+        found["dataLogDir"] = GivenKey("dataLogDir", str(LOG_VOLUME), DEFAULT)
     lines = [one.text for name, one in found.items() if re.fullmatch(r"server\.[0-9]+", name)]
     alone = not lines and "dynamicConfigFile" not in found
     standalone = found.get("standaloneEnabled")
@@ -154,6 +159,12 @@ def settings(environ: Mapping[str, str], my_id: str = "1") -> list[GivenKey]:
     if alone or (lines and not has_port):
         found.setdefault("clientPort", GivenKey("clientPort", CLIENT_PORT, DEFAULT))
     return list(found.values())
+
+
+def _has_log(volume: Path) -> bool:
+    """Whether an earlier container has its log there. A new log goes into dataDir, because many
+    compose files keep only that volume."""
+    return any(os.path.lexists(volume / name) for name in (LOG_NAME, OLD_LOG_NAME, "version-2"))
 
 
 def merged(given: Iterable[GivenKey]) -> dict[str, GivenKey]:

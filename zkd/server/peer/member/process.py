@@ -52,6 +52,7 @@ from zkd.server.peer.member.upkeep import Upkeep
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.primary import HAND_ON_AT
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
+from zkd.storage.agreement import MEND_INCOMPLETE
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.peer import Peer
@@ -287,7 +288,7 @@ class MemberProcess:
         self._looking_since = monotonic()
         self.service.start_at(committed)
         if must:
-            self.log.warning("member.must_synchronise", reason=must)
+            self.log.warning("member.must_synchronise", reason=must, mend=MEND_INCOMPLETE)
         found = settings.standing_of(
             self.config,
             durable,
