@@ -62,6 +62,7 @@ zkd/server/frontend/other_frontends.py
 zkd/server/frontend/packed.py
 zkd/server/frontend/process.py
 zkd/server/frontend/reads.py
+zkd/server/frontend/renewals.py
 zkd/server/frontend/replica.py
 zkd/server/frontend/replies.py
 zkd/server/frontend/shared.py

@@ -7,11 +7,12 @@ interpreter and trust each other.
 Who sends what to whom:
 
     front-end -> peer      JOIN, REQUESTS, TOUCH, CONN_CLOSED
+                           in an ensemble also CONFIRM
     front-end -> storage   JOIN
     peer      -> storage   OPEN, TXNS
                            in an ensemble also COMMITTED, EPOCHS, TRUNCATE, INSTALL
     peer      -> front-end BEGIN, TXNS, ANSWERS, GRANT, CLOSE_CONN, REJOIN
-                           in an ensemble also COMMITTED, CONFIGURED
+                           in an ensemble also COMMITTED, CONFIGURED, CONFIRMED
     storage   -> peer      OPENED, DURABLE, FAILED
                            in an ensemble also SAVED, TRUNCATED, INSTALLED
     storage   -> front-end DURABLE
@@ -125,6 +126,12 @@ INSTALLED: Final = 24
 """(INSTALLED, incarnation, zxid, generation): INSTALL is durable."""
 CONFIGURED: Final = 25
 """(CONFIGURED, text, version, time_ms): what /zookeeper/config shows from the next BEGIN on."""
+CONFIRM: Final = 50
+"""(CONFIRM, life, asked_ms, [(session, password, timeout_ms)]): have the leader confirm every TOUCH
+before this message (zkd/zab/leases.py). The list has the clients that wait for the confirmation
+before their REATTACH: their sessions are touched."""
+CONFIRMED: Final = 51
+"""(CONFIRMED, asked_ms, late_ms): the answer, as `Confirmed` in zkd/zab/outputs.py."""
 
 # For the history.
 CALLERS: Final = 26
@@ -152,7 +159,8 @@ GONE: Final = -22
 SYNCED: Final = 1
 """payload = None: the reply to sync may go out once after_zxid is applied."""
 ATTACHED: Final = 2
-"""payload = (session, timeout_ms, password)"""
+"""payload = (session, timeout_ms, password). For a session of an ensemble, which needs a lease, a
+fourth item is its timeout in the tree."""
 REFUSED: Final = 3
 """payload = None: no such session, wrong password, or closing."""
 THROTTLED: Final = 5

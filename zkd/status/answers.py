@@ -105,6 +105,8 @@ class Peer(TypedDict):
     """The epoch, and the last zxid on this server's disk, committed or not; only in an ensemble."""
     proposal_sizes: NotRequired[tuple[int, int, int]]
     """Leader only: last, least and greatest proposal in bytes; -1 before the first."""
+    behind_ms: NotRequired[int]
+    """Learner only: how long it is known to have lacked something that its leader has sent."""
     observer_master_id: NotRequired[int]
     """Observer only: the server that brings it up to date."""
     leader_id: NotRequired[int]

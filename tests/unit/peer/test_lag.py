@@ -26,6 +26,14 @@ def test_how_far_each_learner_is_behind() -> None:
     ]
 
 
+def test_an_observer_is_behind_by_what_it_has_not_received_while_a_ping_waits() -> None:
+    observer = link(3, 4, 0, 0, None)
+    observer.observer, observer.read = True, 20
+    observer.asked.append((0, 1000))
+    assert behind([observer], lambda conn: 0, 1100, 70) == [Behind(4, 0, 100, 0)]
+    assert behind([observer], lambda conn: 0, 4000, 70) == [Behind(4, 50, 3000, 0)]
+
+
 def test_who_lags_is_reported_once_and_once_more_when_in_step() -> None:
     monitor = LagMonitor(waiting_ms_max=500, bytes_max=1000)
     late, full, fine = Behind(1, 9, 501, 0), Behind(2, 0, 0, 1001), Behind(3, 9, 500, 1000)

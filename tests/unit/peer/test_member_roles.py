@@ -248,7 +248,7 @@ def test_a_learner_asks_the_leader_about_sessions_that_come_back(member: Member)
     member.packets((Kind.REVALIDATE, -1, quorum.revalidated(session, True), None))
     attached = answers(member.bus.take("frontend 1"))[0]
     assert (attached[0], attached[3]) == (6, bus.ATTACHED)
-    assert attached[4] == (session, 10000, password)
+    assert attached[4] == (session, 10000, password, 10000)
 
 
 # -- without a leader --------------------------------------------------------------------------

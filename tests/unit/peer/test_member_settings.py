@@ -63,12 +63,18 @@ def test_how_long_an_observer_waits_before_it_looks_for_a_leader(tmp_path: Path)
 def test_an_observer_tries_every_master_before_it_waits(tmp_path: Path) -> None:
     keys = {"observerMasterPort": "2889", "observer.reconnectDelayMs": "4000"}
     masters = settings.Masters(member(tmp_path, 4, **keys), random.Random(7))
-    tried = [masters.next() for _ in range(6)]
+    tried = [masters.next(9) for _ in range(6)]
     everybody = {f"10.0.0.{n}" for n in (1, 2, 3)}
     for a_round in (tried[:3], tried[3:]):
-        assert {addresses[0][0] for addresses, _ in a_round} == everybody
+        assert {next(iter(addresses))[0] for addresses, _ in a_round} == everybody
     assert [bool(pause_s) for _, pause_s in tried] == [False, False, False, True, False, False]
     assert 0 < tried[3][1] < 4
+
+
+def test_an_observer_dials_all_followers_in_one_attempt_and_not_the_leader(tmp_path: Path) -> None:
+    masters = settings.Masters(member(tmp_path, 4, observerMasterPort="2889"), random.Random(7))
+    for _ in range(3):
+        assert masters.next(2)[0] == {("10.0.0.1", 2889): 1, ("10.0.0.3", 2889): 3}
 
 
 @pytest.mark.parametrize(("sid", "port"), [(1, "2889"), (4, "0")])

@@ -141,6 +141,6 @@ def test_an_observer_asks_a_master_unless_the_leader_needs_its_vote(
     hand.elect(3)
     assert hand.peer.server_state is state
     leading.member.driver.core = hand.peer
-    asked, ((host, found), *_), _ = leading.network.whom_to_ask(3)
+    ((host, found), asked), *_ = leading.network.whom_to_ask(3)[0].items()
     assert (host, found) == (f"10.0.0.{asked}", port)
-    assert asked == 3 or state is ServerState.OBSERVING
+    assert (asked == 3) != observes

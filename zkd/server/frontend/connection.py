@@ -129,7 +129,7 @@ class Connection(Client):
             return
         shared = self.shared
         now = monotonic()
-        if now > shared.grant.deadline:
+        if now > shared.grant.deadline or now > shared.grant.leases_due:
             if not shared.lapsed():
                 self.data_received(data)
             return
@@ -379,7 +379,8 @@ class Connection(Client):
 
     def serve_backlog(self, most: int) -> bool:
         shared, backlog = self.shared, self.backlog
-        if backlog is None or (monotonic() > shared.grant.deadline and shared.lapsed()):
+        due = monotonic() > min(shared.grant.deadline, shared.grant.leases_due)
+        if backlog is None or (due and shared.lapsed()):
             return False
         if (shared.has_others and shared.other_frontends.ahead()) or self in shared.to_peer.paused:
             return True
@@ -438,8 +439,11 @@ class Connection(Client):
             return
         handshake.begin(self.shared, self, b"".join(self.buffer))
 
-    def attached(self, session: int, timeout_ms: int, password: bytes) -> None:
-        """The peer has made this connection the owner of the session."""
+    def attached(
+        self, session: int, timeout_ms: int, password: bytes, created_with_ms: int = 0
+    ) -> None:
+        """The peer has made this connection the owner of the session. `created_with_ms`: the
+        session's timeout in the tree of an ensemble; 0 if it needs no lease."""
         entry = self.pending.pop(0)
         self.sent += 1
         self.note(0, self.shared.replica.applied, (monotonic() - entry[states.ARRIVED]) * 1000)
@@ -449,6 +453,12 @@ class Connection(Client):
         self.last_op = Op.CREATE_SESSION
         self._respond(timeout_ms, session, password)
         self.shared.clients.attach(self)
+        if created_with_ms:
+            self.shared.renewals.begin(self, entry[states.ARRIVED], created_with_ms)
+            if monotonic() > self.shared.grant.leases_due:  # the answer may have come too late
+                self.shared.renewals.close_overdue()
+            if self.state == states.CLOSED:
+                return
         self.resume()
 
     def _respond(self, timeout_ms: int, session: int, password: bytes) -> None:
@@ -512,7 +522,9 @@ class Connection(Client):
         if op == NEW_SESSION:
             pending.insert(0, entry)
             session, timeout_ms, password = txn[RESULTS]
-            self.attached(session, timeout_ms, password)
+            self.attached(
+                session, timeout_ms, password, 0 if shared.from_peer.alone else timeout_ms
+            )
             return
         assert xid == txn[XID], f"reply {txn[XID]} to request {xid}"
         err: int = txn[ERR]
@@ -695,6 +707,7 @@ class Connection(Client):
             shared.callers.disconnected(self, shared.replica.applied)
         shared.to_peer.remove(self)
         shared.clients.remove(self)
+        shared.renewals.remove(self)
         if self.admitted:
             shared.admission.gone(self.address[0], secure=self.secure)
         shared.request_metrics.disconnected(self)

@@ -13,6 +13,8 @@ class Grant:
     def __init__(self) -> None:
         self.deadline = 0.0
         """Until when this front-end may answer clients (CLOCK_MONOTONIC)."""
+        self.leases_due = float("inf")
+        """After this time the lease of some client may have ended (renewals.py)."""
         self.writes: int = REFUSE
         """What may be done with clients' writes: REFUSE, ACCEPT, HOLD or READ_ONLY of
         zkd/bus/messages.py."""

@@ -120,10 +120,19 @@ def _start(shared: Shared, client: Client, session: int, timeout_ms: int) -> Non
     client.pending.append((SENT, 0, op, client.heard))
     if session == 0:
         shared.to_peer.ask(client, 0, NEW_SESSION, (timeout_ms, client.identities))
+    elif shared.from_peer.alone or shared.grant.writes == READ_ONLY:
+        _reattach(shared, client, session, timeout_ms)
     else:
-        shared.to_peer.ask(
-            client, 0, REATTACH, (session, client.password, timeout_ms, client.identities)
+        # Meanwhile the socket is read: a request that its client gave up long ago, while this
+        # server stood still, does not take the session from a later connection.
+        shared.renewals.wait(
+            client, session, timeout_ms, lambda: _reattach(shared, client, session, timeout_ms)
         )
+
+
+def _reattach(shared: Shared, client: Client, session: int, timeout_ms: int) -> None:
+    claim = (session, client.password, timeout_ms, client.identities)
+    shared.to_peer.ask(client, 0, REATTACH, claim)
 
 
 # -- four-letter words --------------------------------------------------------------------------

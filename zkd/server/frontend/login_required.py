@@ -54,7 +54,7 @@ def proven(shared: Shared, client: Client) -> bool:
 def look(shared: Shared, client: Client) -> None:
     """Take the first request that an unproven connection has sent, if it is there whole."""
     now = monotonic()
-    if now > shared.grant.deadline:
+    if now > shared.grant.deadline or now > shared.grant.leases_due:
         if not shared.lapsed() and client.state == states.UNPROVEN:
             look(shared, client)
         return

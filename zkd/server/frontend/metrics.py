@@ -48,6 +48,7 @@ class FrontEndMetrics:
         self.token_deficit = registry.summary("connection_token_deficit")
         self.queued_buffer = registry.summary("netty_queued_buffer_capacity")
         self.not_serving = registry.counter("cnxn_closed_without_zk_server_running")
+        self.unconfirmed = registry.counter("zkd_connections_unconfirmed_total")
         self.refused = registry.counter_set("zkd_requests_refused_total")
         self.denied = registry.counter_set("zkd_acl_denied_total")
         self._stalls = Stalls(registry, config, log)

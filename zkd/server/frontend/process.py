@@ -25,6 +25,7 @@ from zkd.bus.messages import (
     CLOSE_CONN,
     COMMITTED,
     CONFIGURED,
+    CONFIRMED,
     CONN_CLOSED,
     COUNTS,
     DENIED,
@@ -42,7 +43,6 @@ from zkd.bus.messages import (
     SYNCED,
     TENANTS,
     THROTTLED,
-    TOUCH,
     TXNS,
     UNREADABLE,
     decode,
@@ -72,6 +72,7 @@ from zkd.server.frontend.memory_guard import MemoryGuard
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.rate_limits import RateLimits
+from zkd.server.frontend.renewals import Renewals
 from zkd.server.frontend.replica import Replica
 from zkd.server.frontend.request_metrics import RequestMetrics
 from zkd.server.frontend.shared import Shared
@@ -156,6 +157,7 @@ class FrontEnd:
             apply_ready=self.apply_ready,
             begun=self._on_begun,
         )
+        self.renewals = Renewals(config, child.life, loop, log, clients, grant, to_peer, metrics)
         counter = ConnectionCounter(config)
         self.rates = RateLimits(config, counter, loop, clients.touched)
         self.admission = Admission(config, counter, self.rates, Reserve(log))
@@ -175,6 +177,7 @@ class FrontEnd:
         shared.to_peer, shared.from_peer = to_peer, from_peer
         shared.other_frontends, shared.questions = self.other_frontends, self.questions
         shared.counters, shared.metrics, shared.audit = counters, metrics, self.audit
+        shared.renewals = self.renewals
         shared.callers = self.callers
         shared.tenants = self.tenants
         shared.request_metrics = self.request_metrics = RequestMetrics(
@@ -230,6 +233,7 @@ class FrontEnd:
             COUNTS: lambda message: self.admission.others(message[1], message[2]),
             TENANTS: lambda message: self.tenants.reported(message[1], message[2]),
             GRANT: self._on_grant,
+            CONFIRMED: self.renewals.confirmed,
             CLOSE_CONN: self._on_close_conn,
             REJOIN: lambda message: from_peer.join_again(),
             QUERY: self._on_query,
@@ -259,6 +263,8 @@ class FrontEnd:
         What takes longer than `within_s` is continued after other work of the loop."""
         replica, counters, to_peer = self.replica, self.counters, self.to_peer
         self._now = monotonic()
+        if self._now > self.grant.leases_due:
+            self.renewals.close_overdue()
         before, done, answered = replica.applied, len(counters.done_ops), 0
         more = self.from_peer.each_ready(self._apply, self._answer, self._now + within_s)
         if more and not self._applies_more:
@@ -344,16 +350,18 @@ class FrontEnd:
             if self.audit is not None:
                 self.audit.completed_later(txn)
         if effects and effects[-1][0] >= fx.QUOTA:
-            self._end_sessions(txn)
+            self._follow_sessions(txn)
 
-    def _end_sessions(self, txn: tuple[Any, ...]) -> None:
-        """Close the connections of sessions that the transaction has ended. (QUOTA effects come
-        behind CLOSED.)"""
+    def _follow_sessions(self, txn: tuple[Any, ...]) -> None:
+        """Close the connections of sessions that the transaction has ended, and begin the leases of
+        those that were local. (QUOTA effects come behind CLOSED.)"""
         for effect in txn[EFFECTS]:
             if effect[0] == fx.CLOSED:
                 if self.audit is not None:
                     self.audit.session_ended(effect[1], txn)
                 self.clients.end_session(effect[1])
+            elif effect[0] == fx.SESSION and not self.from_peer.alone:
+                self.renewals.created(effect[1], effect[2])
 
     def _answer(self, answer: tuple[Any, ...]) -> None:
         """What the peer answers without a transaction."""
@@ -511,6 +519,7 @@ class FrontEnd:
         if self.grant.lapsed():
             self._stop_serving("grant.lapsed")
             return True
+        self.renewals.close_overdue()
         return False
 
     def tick(self) -> None:
@@ -531,10 +540,7 @@ class FrontEnd:
         if self.tenants.on:
             self.other_frontends.send_tenants(self.tenants.tick(now))
         clients.touched |= to_peer.paused
-        if to_peer.peer is not None:
-            touches = [(c.session, int(c.heard * 1000)) for c in clients.touched if c.session]
-            clients.touched.clear()
-            to_peer.peer.send((TOUCH, self.child.life, int(now * 1000), touches))
+        self.renewals.send_touches(now)
         self.other_frontends.send_counts()
         self.memory.look(now)
         if now >= self._collect_at:

@@ -17,6 +17,7 @@ from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.rate_limits import RateLimits
+from zkd.server.frontend.renewals import Renewals
 from zkd.server.frontend.replica import Replica
 from zkd.server.frontend.request_metrics import RequestMetrics
 from zkd.server.frontend.slow_requests import SlowRequests
@@ -48,6 +49,7 @@ class Shared:
     tenants: Tenants
     clients: Clients
     grant: Grant
+    renewals: Renewals
     replica: Replica
     to_peer: ToPeer
     from_peer: FromPeer
@@ -65,8 +67,8 @@ class Shared:
     serving: bool
     """Clients get their sessions here."""
     lapsed: Callable[[], bool]
-    """To be called when the grant is over: waits for a new one. True if none has come; then all
-    clients have been closed."""
+    """To be called when the grant is over or leases are due: closes the clients whose leases have
+    ended, and waits for a new grant. True if none has come; then all clients have been closed."""
     board: Any
     """The zxid that each front-end of the server has applied, in shared memory."""
     slot: int

@@ -110,7 +110,8 @@ class FrontEnds:
         if answer is None:
             link.answers.append((conn.number, 0, 0, REFUSED, None))
         else:
-            link.answers.append((conn.number, 0, self._seen_zxid(), ATTACHED, answer))
+            payload = self._sessions.attached(answer)
+            link.answers.append((conn.number, 0, self._seen_zxid(), ATTACHED, payload))
 
     def _admit_after(self, life: int, number: int) -> None:
         """Attach whoever has waited for the end of this connection."""

@@ -111,6 +111,10 @@ class Sessions:
         self.tracker.create(session, timeout_ms, int(now_s * 1000))
         return session, timeout_ms, expected
 
+    def attached(self, answer: tuple[int, int, bytes]) -> tuple[Any, ...]:
+        """The payload of ATTACHED for a session's id, timeout and password."""
+        return answer
+
     def adopt(self, conn: Conn) -> bool:
         """A front-end says that conn has its session; False if that is over."""
         if conn.session not in self.owners:

@@ -66,6 +66,9 @@ def _disk(gathered: Gathered, config: Config) -> str:
 
 def _lag(gathered: Gathered, config: Config) -> str:
     """Zxids of different epochs say nothing about a distance."""
+    behind_ms = gathered.peer.get("behind_ms", 0) if gathered.peer is not None else 0
+    if behind_ms and behind_ms > config.sync_limit * config.tick_time:
+        return f"the server is {behind_ms / 1000:.0f} s behind its leader"
     storage = gathered.storage
     if storage is None:
         return ""
@@ -86,7 +89,10 @@ CHECKS: Final[Mapping[str, Check]] = {
     ),
     "serving": Check("Clients are served.", _serving),
     "disk": Check("The log accepts writes.", _disk),
-    "lag": Check(f"Reads are less than {LAG_MAX} transactions old.", _lag),
+    "lag": Check(
+        f"Reads are less than {LAG_MAX} transactions old, and at most syncLimit behind the leader.",
+        _lag,
+    ),
 }
 
 

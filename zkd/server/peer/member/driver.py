@@ -19,7 +19,15 @@ if TYPE_CHECKING:
 
 LATE_S: Final = 0.05
 """A tick that comes later than this lets the sockets be read first."""
-OF_A_ROLE: Final = (i.Propose, i.LearnerSync, i.RevalidateAnswer, i.Forward, i.Revalidate, i.Sync)
+OF_A_ROLE: Final = (
+    i.Propose,
+    i.LearnerSync,
+    i.RevalidateAnswer,
+    i.Forward,
+    i.Revalidate,
+    i.Sync,
+    i.Report,
+)
 """Inputs that mean nothing once the role is over."""
 
 

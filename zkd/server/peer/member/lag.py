@@ -1,22 +1,26 @@
 """Learners that do not keep up: logged when they fall behind, and when they are in step again.
 
     a follower lags   its oldest proposal has waited for an ack longer than half of syncLimit
+    an observer lags  the oldest PING has waited for its answer as long
     any learner lags  more than `bytes_max` bytes wait for it to read
 
-Beyond the whole of syncLimit, or of the queue, its connection is closed, which is logged as well.
+A follower's connection is closed beyond the whole of syncLimit, any learner's when the queue is
+full. That is logged as well.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from zkd.storage.log import count_between
 
 if TYPE_CHECKING:
     from zkd.metrics.registry import Metrics
     from zkd.zab.learner_link import LearnerLink
+
+IN_TIME_MS: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,20 +29,27 @@ class Behind:
 
     sid: int
     txns: int
-    """Proposals that it has not acknowledged; of an observer 0, which acknowledges nothing."""
+    """Proposals that it has not acknowledged; of an observer, commits that it has not received."""
     waiting_ms: int
     """How long the oldest of them has waited."""
     queued_bytes: int
 
 
-def behind(links: Iterable[LearnerLink], queued: Callable[[int], int], now_ms: int) -> list[Behind]:
-    """All learners. `queued`: bytes that wait for a connection's peer to read."""
+def behind(
+    links: Iterable[LearnerLink], queued: Callable[[int], int], now_ms: int, committed: int = 0
+) -> list[Behind]:
+    """All learners. `queued`: bytes that wait for a connection's peer to read. An observer
+    acknowledges nothing: it counts as up to date while it answers PINGs within a second."""
     found = []
     for link in links:
         if link.sid is None:
             continue
-        txns = 0 if link.observer else count_between(link.acked, link.sent)
-        waiting_ms = now_ms - link.oldest[1] if link.oldest is not None else 0
+        if link.observer:
+            waiting_ms = now_ms - link.asked[0][1] if link.asked else 0
+            txns = count_between(link.read, committed) if waiting_ms > IN_TIME_MS else 0
+        else:
+            txns = count_between(link.acked, link.sent)
+            waiting_ms = now_ms - link.oldest[1] if link.oldest is not None else 0
         found.append(Behind(link.sid, txns, waiting_ms, queued(link.conn)))
     return found
 

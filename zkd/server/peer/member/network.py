@@ -260,13 +260,13 @@ class Network:
         await asyncio.sleep(self.retry_delay.pause_s(sid))
         if role != self._role:
             return
-        asked, addresses, pause_s = self.whom_to_ask(sid)
+        servers, pause_s = self.whom_to_ask(sid)
         try:
             if pause_s:
                 await asyncio.sleep(pause_s)
             link = await connect(
                 self._loop,
-                addresses,
+                list(servers),
                 self.link_settings,
                 self,
                 within_s=config.connect_to_learner_master_limit * config.tick_time / 1000,
@@ -280,18 +280,45 @@ class Network:
             link.abort("the role is over")
         else:
             self.retry_delay.connected(sid)
-            self.learner_master = asked
+            self.learner_master = servers[link.dialed]
             self._driver.feed(i.Connected(self._number(link)))
 
-    def whom_to_ask(self, leader: int) -> tuple[int, list[Address], float]:
-        """Who brings this learner up to date, where it is, and how long to wait first: an observer
-        master if this server observes, and there are any. A leader needs to hear its followers,
-        also one that is an observer by the files of this server."""
+    def connect_side(self, output: o.ConnectSide) -> None:
+        main = self.links.get(output.conn)
+        if main is not None:
+            self.spawn(self._connect_side(main.dialed, self._role))
+
+    async def _connect_side(self, address: Address, role: int) -> None:
+        """One attempt, at the address that has just worked. No session is reported meanwhile."""
+        within_s = self._config.sync_limit * self._config.tick_time / 2000
+        try:
+            link = await connect(
+                self._loop, [address], self.link_settings, self, within_s=within_s, tries=1
+            )
+        except OSError as e:
+            if role == self._role:
+                self._driver.feed(i.ConnectFailed(str(e) or "no connection in time"))
+            return
+        if role != self._role:
+            link.abort("the role is over")
+        else:
+            self._driver.feed(i.Connected(self._number(link)))
+
+    def notice_long_packets(self) -> None:
+        """A packet may take longer than syncLimit on a slow line: its first bytes count, too."""
+        for number, link in list(self.links.items()):
+            if link.unfinished:
+                link.unfinished = False
+                self._driver.feed(i.Receiving(number))
+
+    def whom_to_ask(self, leader: int) -> tuple[dict[Address, int], float]:
+        """Where this learner can be brought up to date, by whom, and how long to wait first: by an
+        observer master if this server observes, and there are any. A leader needs to hear its
+        followers, also one that is an observer by the files of this server."""
         core = self._driver.core
         if self._masters and core is not None and core.server_state is ServerState.OBSERVING:
-            addresses, pause_s = self._masters.next()
-            return self._masters.sid, addresses, pause_s
-        return leader, self._addresses(leader), 0.0
+            return self._masters.next(leader)
+        return dict.fromkeys(self._addresses(leader), leader), 0.0
 
     def _addresses(self, sid: int) -> list[Address]:
         """The quorum port of a leader."""
@@ -317,7 +344,7 @@ class Network:
         if core is None or not isinstance(core.role, Leader):
             return []
         now_ms = int(monotonic() * 1000)
-        return lag.behind(core.role.links.values(), self._queued, now_ms)
+        return lag.behind(core.role.links.values(), self._queued, now_ms, core.role.committed)
 
     def in_step(self) -> set[int]:
         """The followers of this leader that are up to date and acknowledge within a tick."""

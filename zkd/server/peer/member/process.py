@@ -8,7 +8,7 @@ the disk says then.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
@@ -16,6 +16,7 @@ import uvloop
 
 from zkd import logs
 from zkd.bus.messages import (
+    CONFIRM,
     CONN_CLOSED,
     DURABLE,
     FAILED,
@@ -33,6 +34,7 @@ from zkd.server.child import SupervisorGone
 from zkd.server.peer import statistics
 from zkd.server.peer.member import belonging, lag, read_only, settings, status
 from zkd.server.peer.member.configurations import Configurations
+from zkd.server.peer.member.confirmations import Confirmations
 from zkd.server.peer.member.disk import Disk, LogHistory
 from zkd.server.peer.member.disk_stall import DiskStall
 from zkd.server.peer.member.divergence import Divergence
@@ -98,6 +100,7 @@ class MemberProcess:
         self.frontends = parts.frontends
         self.sessions = sessions
         self.validator = parts.validator
+        sessions.known = self._sessions_of_tree
         self.metrics = parts.metrics
         self.member_metrics = MemberMetrics(parts.metrics, parts.metrics.marks)
         self.driver = Driver(loop, config.tick_time)
@@ -110,6 +113,7 @@ class MemberProcess:
             self.member_metrics,
             leader_serves=config.leader_serves,
         )
+        self.confirmations = Confirmations(self.driver, self.service, parts.frontends, sessions)
         self.upkeep = Upkeep(loop, parts.validator, self.service)
         self.network = Network(
             loop,
@@ -181,6 +185,7 @@ class MemberProcess:
             INSTALLED: self._on_disk,
             JOIN: self._on_join,
             TOUCH: self.frontends.on_touch,
+            CONFIRM: self.confirmations.on_confirm,
             CONN_CLOSED: self.frontends.on_conn_closed,
             QUERY: self._on_query,
         }
@@ -193,6 +198,9 @@ class MemberProcess:
         self.metrics.before_dump.append(self.member_metrics.refresh)
         status.register(self.metrics, lambda: self.driver.core, self._led_ms)
         lag.register(self.metrics, self.network.behind)
+        self.metrics.gauge(
+            "zkd_replication_lag_seconds", lambda: status.behind_ms(self.driver.core) / 1000
+        )
         self.metrics.gauge("local_sessions", lambda: len(sessions.local))
         child.on_lives = self._on_lives
 
@@ -362,6 +370,7 @@ class MemberProcess:
             o.Notify: network.notify,
             o.ConnectAll: lambda _: network.election.connect_all(),
             o.Connect: network.connect,
+            o.ConnectSide: network.connect_side,
             o.Close: lambda output: network.close(output, logged=self.refusal.repeats),
             o.SendPackets: network.packets,
             o.SendProposals: network.proposals,
@@ -378,6 +387,7 @@ class MemberProcess:
             o.RevalidateAsked: self._revalidate_asked,
             o.Touched: service.touched,
             o.Synced: service.synced,
+            o.Confirmed: self.confirmations.confirmed,
             o.Revalidated: self._revalidated,
             o.ConfigurationSeen: lambda output: self.configurations.saw(output.membership),
             o.ConfigurationActivated: self._activated,
@@ -545,6 +555,7 @@ class MemberProcess:
     def _role_over(self) -> None:
         """Serve nobody, be connected to nobody."""
         self.driver.role_over()
+        self.confirmations.role_over()
         self._end_service()
         self.network.role_over()
         self.leader_move.role_over()
@@ -559,7 +570,8 @@ class MemberProcess:
         self._look_at = now + LOOK_S
         self.loop.call_later(LOOK_S, self._look)
         self.child.alive(now, self._about)
-        self.roles.local_clients.expire(now)
+        if self.service.role is not None and self.validator.tree is not None:
+            self.roles.local_clients.expire(now)
         self.disk_stall.look(self.driver.core, now)
         self._perhaps_read_only(now)
         self.belonging.watch(self.driver.core, now)
@@ -573,6 +585,7 @@ class MemberProcess:
         if self.service.begun and now >= self._next_grant:
             self._next_grant = now + self.frontends.grant_every_s
             self.service.grant()
+        self.network.notice_long_packets()
         self.network.watch_learners(now)
         role = self.service.role
         loaded = self.validator.tree is not None
@@ -606,6 +619,10 @@ class MemberProcess:
         cut_off = role is not None and role.read_only
         mode = status.mode(core, read_only=cut_off) if core is not None else "looking"
         return f"{mode} at zxid {self.service.seen_zxid():#x}"
+
+    def _sessions_of_tree(self) -> Mapping[int, int]:
+        tree = self.validator.tree
+        return {} if tree is None else tree.sessions
 
     def _led_ms(self) -> int | None:
         """How long this server has led; None if it does not."""

@@ -1,14 +1,15 @@
 """Sessions of a member: all of them while it leads, those of its own clients while it learns.
 
 A leader tracks every session of the ensemble; an owner is a connection here, or a learner. A
-learner tracks nothing: it tells the leader, with its answer to each PING, whom it has heard of.
+learner tracks nothing: it reports to the leader whom it has heard of (`zkd/zab/reports.py`).
+Local sessions outlive elections.
 Source: `LeaderSessionTracker.java`, `LearnerSessionTracker.java`, `LearnerHandler.java` of Apache
 ZooKeeper; docs/development/quorum-protocol.md 9.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -28,11 +29,32 @@ class MemberSessions(Sessions):
 
     def __init__(self, config: Config) -> None:
         super().__init__(config)
+        self.known: Callable[[], Mapping[int, int]] = dict
+        """The sessions of the tree, with their timeouts; set when there is a validator."""
+        self.local = LocalSessions(
+            config.tick_time, upgrading=config.local_sessions_upgrading_enabled
+        )
+        """Those that only this server knows."""
         self.rest()
 
     def __len__(self) -> int:
-        local = len(self.local)
-        return len(self.owners) - local if self.leading else len(self.timeouts)
+        """The sessions of the whole ensemble."""
+        return len(self.known())
+
+    def attached(self, answer: tuple[int, int, bytes]) -> tuple[Any, ...]:
+        session, timeout_ms, _ = answer
+        return answer if session in self.local else (*answer, self.known().get(session, timeout_ms))
+
+    def returning(self, session: int, password: bytes, timeout_ms: int, now_s: float) -> None:
+        """A client waits for a confirmation before it gets its session back: that is a sign of
+        life. The confirmation may wait behind data for longer than the timeout."""
+        now_ms = int(now_s * 1000)
+        if not self.password_fits(session, password) or self.local.touch(session, now_ms):
+            return
+        if self.leading:
+            self.tracker.touch(session, now_ms)
+        else:
+            self.table[session] = timeout_ms
 
     def lead(self, sessions: dict[int, int], now_s: float) -> None:
         """All sessions of the ensemble, each with its full time; nobody has one yet."""
@@ -41,18 +63,21 @@ class MemberSessions(Sessions):
         self.restart(sessions, now_s)
 
     def rest(self) -> None:
-        """Of no role, or beginning one: nobody is served."""
+        """Of no role, or beginning one: nobody is served. Local sessions get their full time, as
+        the ensemble's do from a new leader. Without localSessionsEnabled they are those of
+        read-only mode, and end with it."""
         self.leading = False
         self.owners = {}
         self.timeouts: dict[int, int] = {}
         """Of a learner's own clients."""
         self.table: dict[int, int] = {}
-        """Heard of since the last PING: session -> timeout."""
-        upgrading = self.config.local_sessions_upgrading_enabled
-        self.local = LocalSessions(
-            self.config.tick_time, upgrading=upgrading, now_ms=int(monotonic() * 1000)
-        )
-        """Those that only this server knows."""
+        """Heard of since the last report: session -> timeout."""
+        known, now_ms = self.known(), int(monotonic() * 1000)
+        for session in list(self.local.tracker):
+            if self.config.local_sessions_enabled and session not in known:
+                self.local.touch(session, now_ms)
+            else:
+                self.local.close(session)
         self._waiting.clear()
 
     # -- the leader's, for learners ------------------------------------------------------------

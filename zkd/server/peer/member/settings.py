@@ -45,6 +45,8 @@ def core_settings(config: Config) -> Settings:
         epoch_wait_ms=wait_ms if wait_ms >= 0 else None,
         force_snapshot=config.force_snapshot_sync,
         observer_master=serves_observers(config),
+        behind_master=config.observer_master_port > 0 and is_observer(config),
+        side_connections=True,
         observer_delay_ms=config.observer_election_delay,
         election=election.ElectionSettings(
             min_interval_ms=config.fastleader_min_notification_interval,
@@ -224,16 +226,16 @@ class Masters:
         ]
         self._rng.shuffle(self._all)
         self._tried = 0
-        self.sid = -1
-        """The one that `next` has named."""
 
     def __bool__(self) -> bool:
         return bool(self._all)
 
-    def next(self) -> tuple[list[Address], float]:
-        """The addresses of the next one, and how long to wait first: when all have been tried."""
+    def next(self, leader: int) -> tuple[dict[Address, int], float]:
+        """The addresses to try, in order, with their servers; and how long to wait first, when each
+        has been the first once. The leader's port is closed, and the last choice may be dead."""
         at = self._tried % len(self._all)
         pause_s = self._rng.random() * self._delay_s if self._tried and not at else 0.0
         self._tried += 1
-        self.sid, addresses = self._all[at]
-        return addresses, pause_s
+        order = self._all[at:] + self._all[:at]
+        masters = [master for master in order if master[0] != leader] or order
+        return {address: sid for sid, addresses in masters for address in addresses}, pause_s

@@ -67,6 +67,8 @@ def statistics(core: Peer, *, read_only: bool = False) -> dict[str, Any]:
         "state": detailed_state(core),
         "logged": (core.state.current, core.state.positions.logged),
     }
+    if isinstance(core.role, Learner):
+        answer["behind_ms"] = behind_ms(core)
     leader = leader_of(core)
     if leader is not None:
         answer["leader_id"] = leader
@@ -74,6 +76,12 @@ def statistics(core: Peer, *, read_only: bool = False) -> dict[str, Any]:
         if line is not None:
             answer["leader_address"] = line.addresses[0].host
     return answer
+
+
+def behind_ms(core: Peer | None) -> int:
+    """How long this server is known to have lacked something that its leader has sent."""
+    role = core.role if core is not None else None
+    return role.reports.behind_ms() if isinstance(role, Learner) and role.reports else 0
 
 
 def leader_of(core: Peer) -> int | None:

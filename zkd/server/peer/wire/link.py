@@ -28,7 +28,7 @@ from zkd.jute import quorum
 from zkd.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.jute.quorum import Kind, Packet, PacketDecoder
 from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
-from zkd.server.peer.wire.sockets import Exchange, log
+from zkd.server.peer.wire.sockets import Address, Exchange, log
 
 QUEUE_BYTES_MAX = 256 << 20
 WRITE_BYTES = 1 << 20
@@ -106,7 +106,7 @@ class Link(asyncio.Protocol):
         read_timeout_s: float | None = None,
     ) -> None:
         """`limit`: jute.maxbuffer and its extra size. `learner_first`: the first packet must be
-        FOLLOWERINFO or OBSERVERINFO, and short."""
+        FOLLOWERINFO, OBSERVERINFO or SIDE, and short."""
         self.loop = loop
         self.events = events
         self.where = where
@@ -116,6 +116,10 @@ class Link(asyncio.Protocol):
         self.ended: asyncio.Future[None] = loop.create_future()
         """Done as soon as `closed` is true."""
         self.closed = False
+        self.dialed: Address = ("", 0)
+        """The address to which this server has connected, if it has."""
+        self.unfinished = False
+        """Bytes have come that completed no packet. Whoever looks at it resets it."""
         self.traffic = Traffic()
         self._limit = limit
         self._learner_first = learner_first
@@ -421,11 +425,13 @@ class Link(asyncio.Protocol):
         if packets:
             self.traffic.count(packets)
             self.events.on_packets(self, packets)
+        else:
+            self.unfinished = True
 
     def _first(self, packets: list[Packet]) -> list[Packet]:
         """Check the first packet; what the decoder finds under its true limit."""
         kind = packets[0][0]
-        if kind not in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO):
+        if kind not in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO, Kind.SIDE):
             raise Malformed(f"its first packet is {quorum.name(kind)}: it is not a learner")
         self._learner_first = False
         self._decoder.limit = self._limit

@@ -21,7 +21,7 @@ from typing import Any, Protocol
 from zkd.errors import OperatorError
 from zkd.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.jute.election import ANONYMOUS
-from zkd.jute.quorum import LearnerInfo, Packet
+from zkd.jute.quorum import Kind, LearnerInfo, Packet
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.election_claims import ANSWER_S, Replacements, fit, host_of
 from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link, LinkEvents
@@ -130,7 +130,7 @@ class LearnerListener:
         """The first packet of a link has come: it is a learner's, perhaps with another one's
         number."""
         try:
-            sid = LearnerInfo.read(packets[0][2]).sid
+            sid = None if packets[0][0] == Kind.SIDE else LearnerInfo.read(packets[0][2]).sid
         except Malformed:  # the core answers it
             sid = None
         if sid is None or not 0 <= sid < ANONYMOUS:  # observers without a number may be many
@@ -262,7 +262,8 @@ async def _connect_once(
     events: LinkEvents,
     timeout_s: float,
 ) -> Link:
-    sock, (host, _) = await sockets.dial(loop, addresses, timeout_s, settings.options)
+    sock, address = await sockets.dial(loop, addresses, timeout_s, settings.options)
+    host = address[0]
     make = settings.security.client_exchange
     inner = _Connecting(events)
     link = Link(
@@ -274,6 +275,7 @@ async def _connect_once(
         exchange=make(host) if make else None,
         read_timeout_s=settings.read_timeout_s,
     )
+    link.dialed = address
     await sockets.adopt(loop, link, sock, settings.security, host)
     try:
         await asyncio.shield(link.ready)
