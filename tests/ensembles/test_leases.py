@@ -159,6 +159,7 @@ def test_a_session_lives_behind_a_saturated_line(direction: str) -> None:
         if direction == "to the observer":
             assert metric(leader.port, 'zkd_follower_lag_txns{sid="4"}') >= 1
         until(lambda: metric(observer.port, "approximate_data_size") > (2 if upwards else 3) * 1e6)
+        writer.drop()
         assert not holder.closed.is_set()
         with wire.Client(leader.port) as other:
             assert other.call(wire.CREATE, LOCK)[0] == Err.NODE_EXISTS

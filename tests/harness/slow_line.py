@@ -58,15 +58,26 @@ class Line:
         with contextlib.suppress(OSError):
             while True:
                 near = listener.accept()[0]
-                far = socket.socket()
-                self._sockets += (near, far)
-                if self._cut or far.connect_ex(target):
+                self._sockets.append(near)
+                if (far := self._connect(target)) is None:
                     _shut(near)
                     continue
                 self._callers.append(near)
                 for ends in ((near, far, 0), (far, near, 1)):
                     ends[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     threading.Thread(target=self._pass_on, args=ends, daemon=True).start()
+
+    def _connect(self, target: Address) -> socket.socket | None:
+        """Try as often as a server would: the caller cannot see that a port is not open yet."""
+        for _ in range(5):
+            if self._cut:
+                break
+            with contextlib.suppress(OSError):
+                far = socket.create_connection(target)
+                self._sockets.append(far)
+                return far
+            time.sleep(0.1)
+        return None
 
     def _pass_on(self, source: socket.socket, target: socket.socket, direction: int) -> None:
         with contextlib.suppress(OSError):

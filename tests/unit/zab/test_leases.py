@@ -1,0 +1,96 @@
+"""When a member must stop serving a session."""
+
+from __future__ import annotations
+
+from zkd.zab.leases import NEVER, Leases
+
+
+def leased(timeout_ms: int = 3000) -> Leases:
+    leases = Leases()
+    leases.begin(1, timeout_ms, 0)
+    return leases
+
+
+def report(leases: Leases, at_ms: int) -> None:
+    leases.heard(1, at_ms)
+    leases.ask(at_ms)
+
+
+def test_a_lease_without_a_confirmation_ends_after_two_thirds_of_the_timeout() -> None:
+    leases = leased()
+    report(leases, 1000)
+    assert (leases.due_ms, leases.overdue(1999), leases.overdue(2000)) == (2000, [], [1])
+    assert (leases.due_ms, leases.ask_ms) == (NEVER, NEVER)
+
+
+def test_a_confirmation_vouches_for_the_time_at_which_it_was_asked_for() -> None:
+    leases = leased()
+    report(leases, 100)
+    report(leases, 1000)
+    leases.confirmed(100, 0, 1900)
+    assert leases.until(1) == 2100
+
+
+def test_confirmations_do_not_renew_the_lease_of_a_silent_client() -> None:
+    leases = leased()
+    leases.ask(2500)
+    leases.confirmed(2500, 0, 2501)
+    assert (leases.overdue(2699), leases.overdue(2700)) == ([], [1])
+
+
+def test_a_late_confirmation_does_not_revive_a_session_that_may_have_expired() -> None:
+    leases = leased()
+    report(leases, 2600)
+    leases.confirmed(2600, 0, 3100)
+    assert leases.overdue(3100) == [1]
+
+
+def test_a_sign_of_life_that_a_master_may_still_hold_does_not_count() -> None:
+    leases = leased()
+    report(leases, 1000)
+    leases.confirmed(1000, 500, 1001)
+    assert leases.until(1) == 2700
+    leases.ask(1500)
+    leases.confirmed(1500, 500, 1501)
+    assert leases.until(1) == 3500
+
+
+def test_a_new_leader_would_use_the_timeout_with_which_the_session_was_created() -> None:
+    leases = Leases()
+    leases.begin(1, 30_000, 0, created_with_ms=3000)
+    assert leases.until(1) == 2000
+
+
+def test_a_client_that_pings_keeps_its_lease_with_round_trips_of_half_its_timeout() -> None:
+    leases = leased()
+    asked: list[int] = []
+    for now in range(30_000):
+        if now % 1000 == 0:
+            leases.heard(1, now)
+        if now >= leases.ask_ms:
+            leases.ask(now)
+            asked.append(now)
+        if asked and now == asked[0] + 1500:
+            leases.confirmed(asked.pop(0), 0, now)
+        assert not leases.overdue(now), now
+
+
+def test_the_shortest_timeout_decides_how_often_to_ask() -> None:
+    leases = leased(32_000)
+    leases.ask(0)
+    leases.begin(2, 1600, 0)
+    assert leases.ask_ms == 100
+    leases.end(2)
+    assert leases.ask_ms == 2000
+
+
+def test_a_returning_client_waits_for_a_confirmation_that_was_asked_for_after_it_came() -> None:
+    leases = leased()
+    leases.ask(10)
+    leases.wait(2, 3000)
+    leases.wait(3, 3000)
+    leases.end(3)
+    assert leases.confirmed(10, 0, 12) == []
+    assert leases.ask_ms <= 12, "at once"
+    leases.ask(12)
+    assert leases.confirmed(12, 0, 13) == [2]
