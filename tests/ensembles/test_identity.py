@@ -12,7 +12,7 @@ from contextlib import closing
 import pytest
 
 from tests.harness import wire
-from tests.harness.ensemble import Ensemble, copy_data, go_back, lines, member, seen
+from tests.harness.ensemble import Ensemble, copy_data, go_back, lines, member, seen, wipe
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, last_zxid, metric, mode
 from zkd.storage import identity
@@ -47,12 +47,6 @@ def says(server, words):
 
 def ids(ensemble):
     return {identity.read(server.data_dir).known for server in ensemble.servers.values()}
-
-
-def wipe(server, sid):
-    shutil.rmtree(server.data_dir)
-    server.data_dir.mkdir()
-    (server.data_dir / "myid").write_text(f"{sid}\n")
 
 
 def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():

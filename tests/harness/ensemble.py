@@ -148,6 +148,13 @@ class Ensemble:
         return client
 
 
+def wipe(server: Server, sid: int) -> None:
+    """Empty a stopped server's directory, but for `myid`."""
+    shutil.rmtree(server.data_dir)
+    server.data_dir.mkdir()
+    (server.data_dir / "myid").write_text(f"{sid}\n")
+
+
 def copy_data(source: Path, target: Path) -> None:
     """Replace a stopped server's directory by a copy of another one; `myid` stays."""
     kept = (target / "myid").read_text() if (target / "myid").exists() else None

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.harness.ensemble import Ensemble, Writer
+from tests.harness.ensemble import Ensemble, Writer, wipe
 from tests.harness.waiting import until
+from tests.harness.words import four_letters
 
 
 def test_each_server_killed_in_turn_under_load_loses_nothing() -> None:
@@ -66,7 +66,7 @@ def test_storage_dies_while_a_snapshot_is_received(
     assert learner.pids()["peer"] == peer
 
 
-def test_a_member_goes_along_with_a_majority_that_has_lost_what_was_committed(
+def test_a_member_keeps_what_a_majority_of_empty_servers_lacks(
     made: Callable[..., Ensemble],
 ) -> None:
     """Of two members one has lost its files, and the third has never had any."""
@@ -75,13 +75,14 @@ def test_a_member_goes_along_with_a_majority_that_has_lost_what_was_committed(
     ensemble.client(2, 3).create("/lost")
     ensemble.kill(2)
     ensemble.kill(3)
-    folder = ensemble.servers[2].data_dir
-    shutil.rmtree(folder)
-    folder.mkdir()
-    (folder / "myid").write_text("2\n")
+    wipe(ensemble.servers[2], 2)
     ensemble.start(1, 2)
     ensemble.all_serve()
     ensemble.start(3)
-    ensemble.all_serve()
+    until(lambda: "has the wrong data" in four_letters(ensemble.servers[3].port, "srvr"))
+    for sid in (1, 2):
+        ensemble.kill(sid)
+        wipe(ensemble.servers[sid], sid)
+    ensemble.start(1, 2)
     ensemble.client(3).create("/w")
-    assert "/lost" not in ensemble.alike(set())
+    assert "/lost" in ensemble.alike(set())

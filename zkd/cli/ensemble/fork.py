@@ -11,7 +11,7 @@ from zkd import config as configuration
 from zkd import rights
 from zkd.cli.files import require_folders
 from zkd.escape import printable
-from zkd.storage.forking import fork as fork_data
+from zkd.storage.separation import fork as fork_data
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})

@@ -21,13 +21,15 @@ from zkd.cli.ensemble.losses import Held, refusals
 from zkd.cli.files import require_folders
 from zkd.cli.status_table import duration
 from zkd.config import Config, dynamic_files, properties, remembered
+from zkd.config.derived import storage_settings
 from zkd.config.remembered import Remembered
 from zkd.config.servers import PARTICIPANT, Membership, ServerLine
 from zkd.errors import OperatorError
 from zkd.escape import printable
 from zkd.ownership import give_to_owner
-from zkd.storage import identity
 from zkd.storage.files import Lock
+from zkd.storage.renewal import Renewal
+from zkd.storage.separation import recovered
 
 BACKUP = ".before-recovery"
 _ALONE = "standaloneEnabled"
@@ -41,6 +43,9 @@ _ALONE = "standaloneEnabled"
 )  # fmt: skip
 @asking
 @click.option("--plan", "only_plan", is_flag=True, help="Show what may be lost; change nothing.")
+@click.option(
+    "--keep-sessions", is_flag=True, help="Let the sessions of this server's data continue."
+)
 @click.option("-y", "--yes", is_flag=True, help="Do it without asking.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @click.pass_context
@@ -52,6 +57,7 @@ def recover(
     ca: str | None,
     cert: str | None,
     only_plan: bool,
+    keep_sessions: bool,
     yes: bool,
     as_json: bool,
 ) -> None:
@@ -60,6 +66,7 @@ def recover(
     Run this on the server that has most, while it is stopped, with its configuration. It is refused
     if the members that run are a majority together with this server, or if another one has later
     transactions. What the lost servers had acknowledged after the time that is shown is lost.
+    The ensemble gets a new ID and higher zxids, and all sessions end.
 
     The old configuration stays beside the new one, with the ending .before-recovery.
     """
@@ -80,8 +87,13 @@ def recover(
             _show(old, sid, running, own, held)
         if not refused and not only_plan:
             _agree(yes=yes)
-            _renew(server, [own, *held])
-            backup = _begin(server, config, sid, old, own)
+            assert lock is not None
+            lock.release()
+            lock = None
+            highest = max(max(one.zxid, one.epoch << 32) for one in (own, *held))
+            renewal = Renewal(highest_zxid=highest, keep_sessions=keep_sessions)
+            with recovered(server.data_dir, server.data_log_dir, storage_settings(server), renewal):
+                backup = _begin(server, config, sid, old, own)
             found["backup"] = str(backup)
             if not as_json:
                 _tell_next(old, sid, config, backup)
@@ -158,12 +170,6 @@ def _agree(*, yes: bool) -> None:
             "nothing was changed: this needs your agreement", "", "add --yes if the others are lost"
         )
     click.confirm("Begin a new ensemble with this server alone?", abort=True, err=True)
-
-
-def _renew(server: Config, held: Sequence[Held]) -> None:
-    """End the old identity, so that old members stay out and zxids continue above theirs."""
-    highest = max(max(one.zxid, one.epoch << 32) for one in held)
-    identity.write(server.data_dir, identity.read(server.data_dir).renewed(highest))
 
 
 def _begin(server: Config, config: Path, sid: int, old: Membership, own: Held) -> Path:

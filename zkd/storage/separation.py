@@ -1,8 +1,10 @@
-"""Separating a copy of a data directory from the ensemble of its original."""
+"""Separating a stopped server's data from their ensemble: as a fork, or as its successor."""
 
 from __future__ import annotations
 
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import apsw
@@ -11,9 +13,13 @@ from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
 from zkd.ownership import give_to_owner
 from zkd.storage import identity
+from zkd.storage.aside import Folders
 from zkd.storage.files import MEMBERS_NAME, find_log, sync_folder
 from zkd.storage.log import LogReader
-from zkd.storage.restore import locked, writing
+from zkd.storage.renewal import Renewal, end_sessions
+from zkd.storage.replay import replayer
+from zkd.storage.restore import locked, opened_once, writing
+from zkd.storage.settings import StorageSettings
 
 
 def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
@@ -38,3 +44,23 @@ def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
     for folder in {data_dir, log_dir}:
         give_to_owner(folder)
     return before
+
+
+@contextmanager
+def recovered(
+    data_dir: Path, log_dir: Path, settings: StorageSettings, renewal: Renewal
+) -> Iterator[None]:
+    """Make a member's data the beginning of a new ensemble: its whole log is committed, its
+    sessions end, and its identity is renewed. The directories stay locked within the block. Raises
+    OperatorError."""
+    alone = replace(settings, commit_on_append=True)
+    zxid, _, refusal = opened_once(data_dir, log_dir, alone, replayer(alone))
+    if refusal is not None:
+        raise refusal
+    with locked(data_dir, log_dir):
+        own = identity.read(data_dir)
+        identity.write(data_dir, renewal.of_restore(own, Folders(data_dir, log_dir), zxid))
+        if not renewal.keep_sessions:
+            with writing(data_dir):
+                end_sessions(data_dir, log_dir, settings)
+        yield
