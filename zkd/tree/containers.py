@@ -21,6 +21,7 @@ from zkd.tree.errors import ClientRefusal
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import owner
 from zkd.tree.state import TreeState
+from zkd.tree.wall_clock import WallClock
 
 _fields = Struct(">24xq4xi").unpack_from  # mtime, cversion
 _LOOKS_AT_ONCE: Final = 500
@@ -57,7 +58,10 @@ class ContainerManager:
     A long list is looked at in slices.
     """
 
-    def __init__(self, containers: ContainerSettings, settings: TreeSettings, now_ms: int) -> None:
+    def __init__(
+        self, containers: ContainerSettings, settings: TreeSettings, now_ms: int, clock: WallClock
+    ) -> None:
+        self._clock = clock
         self.containers = containers
         self.settings = settings
         self._pause_ms = 60_000 / max(1, containers.max_per_minute)
@@ -67,6 +71,7 @@ class ContainerManager:
 
     def due(self, tree: TreeState, now_ms: int, wall_ms: int) -> list[str]:
         """Paths to delete now. To be called often: a call does little."""
+        self._clock.observe(now_ms, wall_ms)
         if now_ms >= self._next_check_ms and not self._waiting:
             self._next_check_ms = now_ms + self.containers.check_interval_ms
             self._waiting.extend(path for path, _ in tree.specials())
@@ -80,9 +85,10 @@ class ContainerManager:
                 node = tree.get(path)
             except ClientRefusal:  # its row on disk is damaged, which the base has reported
                 continue
-            if node is not None and is_candidate(
-                node.stat, wall_ms, self.containers, self.settings
-            ):
+            if node is None or owner(node.stat) in tree.sessions:  # see ephemeral.py
+                continue
+            steady_ms = self._clock.now_for(_fields(node.stat)[0])
+            if is_candidate(node.stat, steady_ms, self.containers, self.settings):
                 found.append(path)
                 self._next_ms += self._pause_ms
         return found

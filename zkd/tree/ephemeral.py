@@ -9,8 +9,12 @@ With the emulation of 3.5.3 every other negative owner is a TTL node. An extende
 unknown feature counts as a session.
 
 Apache ZooKeeper takes a TTL node for a session's when extendedTypesEnabled is not set. Here that
-setting only allows to create them: data must not mean something else when a setting is missing. No
-session has such an id: it would be one of server 255, from within five hours in the year 2039.
+setting only allows to create them: data must not mean something else when a setting is missing.
+
+Apache ZooKeeper makes session IDs from the time since the machine started, so those of its server
+255 look like a TTL for 4.6 hours after a boot. A node with such an owner is listed with the TTL
+nodes. While that session exists, it is the session's ephemeral (`ephemerals` in mutable.py).
+
 Source: `EphemeralType.java`, `EphemeralTypeEmulate353.java` of Apache ZooKeeper.
 """
 

@@ -275,6 +275,12 @@ class MutableTree(NodeStore):
         self.sessions[session] = timeout_ms
         effects.append((fx.SESSION, session, timeout_ms))
 
+    def ephemerals(self, session: int) -> set[str]:
+        """The paths of a session's ephemerals, also if its ID looks like a TTL (ephemeral.py)."""
+        if session < 0 and kind(session, self.settings) == TTL and session in self.sessions:
+            return {path for path, raw in self.specials() if raw == session}
+        return super().ephemerals(session)
+
     def close_session(
         self, session: int, paths: list[str], zxid: int, effects: list[Effect]
     ) -> None:

@@ -156,7 +156,9 @@ class Operations:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
         if path == ROOT or state.exists_below(parent, parent_path, path):
             raise ClientRefusal(Err.NODE_EXISTS)
-        if parent_owner and kind(parent_owner, self.settings) == NORMAL:
+        if parent_owner and (
+            kind(parent_owner, self.settings) == NORMAL or parent_owner in state.sessions
+        ):
             raise ClientRefusal(Err.NO_CHILDREN_FOR_EPHEMERALS)
         data = body[data_start:acl_start] if data_size >= 0 else None
         if path.startswith(QUOTA):

@@ -172,7 +172,7 @@ class _Rewrite:
         if parent is None or state.get(path) is not None:
             return False
         parents_owner = _fields(parent.stat)[1]
-        if parents_owner and kind(parents_owner, settings) == NORMAL:
+        if parents_owner in state.sessions or kind(parents_owner, settings) == NORMAL:
             return False
         if counter == -1:  # which says "one more" to whoever applies it
             counter = -2

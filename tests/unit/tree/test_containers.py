@@ -5,13 +5,16 @@ docs/development/client-protocol.md 8.3.
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from tree_support import TTL_OWNER, Server, raw_stat
 
 from zkd.jute.codec import string
-from zkd.jute.protocol import Op
+from zkd.jute.protocol import Err, Op
 from zkd.tree.containers import ContainerManager, ContainerSettings, is_candidate
 from zkd.tree.settings import TreeSettings
+from zkd.tree.wall_clock import WallClock
 
 EXTENDED = TreeSettings(extended_types_enabled=True)
 NOW = 1_000_000
@@ -59,7 +62,7 @@ def server_with_containers(count: int) -> Server:
 
 def test_deletions_are_paced_evenly_and_by_interval() -> None:
     server = server_with_containers(30)
-    manager = ContainerManager(ContainerSettings(1000, 600), EXTENDED, 0)
+    manager = ContainerManager(ContainerSettings(1000, 600), EXTENDED, 0, WallClock(0, NOW))
     assert manager.due(server.state, 999, NOW) == []
     gone: list[str] = []
     for now_ms in range(1000, 4001, 50):
@@ -73,7 +76,7 @@ def test_deletions_are_paced_evenly_and_by_interval() -> None:
 
 def test_what_got_a_child_meanwhile_stays() -> None:
     server = server_with_containers(3)
-    manager = ContainerManager(ContainerSettings(1000, 600), EXTENDED, 0)
+    manager = ContainerManager(ContainerSettings(1000, 600), EXTENDED, 0, WallClock(0, NOW))
     first = manager.due(server.state, 1000, NOW)
     assert len(first) == 1
     for number in range(3):
@@ -87,6 +90,54 @@ def test_a_long_list_is_looked_at_in_slices() -> None:
         server.create(f"/c{number:04d}", op=Op.CREATE_CONTAINER, flags=4)
     server.create("/c1199/x")
     server.delete("/c1199/x")
-    manager = ContainerManager(ContainerSettings(1000), EXTENDED, 0)
+    manager = ContainerManager(ContainerSettings(1000), EXTENDED, 0, WallClock(0, NOW))
     calls = [manager.due(server.state, 1000 + number, NOW) for number in range(4)]
     assert calls == [[], [], ["/c1199"], []]
+
+
+DAY = 86_400_000
+
+
+def test_a_step_of_the_clock_neither_ends_old_ttl_nodes_nor_prolongs_new_ones() -> None:
+    clock = WallClock(0, NOW)
+    clock.observe(5000, NOW + 5000)
+    clock.observe(6000, NOW + DAY + 6000)
+    clock.observe(9000, NOW + DAY + 9000)
+    for mtime, age in ((NOW - 1000, 10_000), (NOW + 5500, 3500), (NOW + DAY + 5500, 3500)):
+        assert clock.now_for(mtime) - mtime == age
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_no_age_is_overstated_after_any_steps(seed: int) -> None:
+    chance = random.Random(seed)
+    offset, written = 100 * DAY, []
+    clock = WallClock(0, offset)
+    for now in range(10_000, 600_000, 10_000):
+        written.append((now - 5000, now - 5000 + offset))
+        offset += chance.choice((0, 0, DAY, -DAY, 30_000, -30_000))
+        clock.observe(now, now + offset)
+        assert all(clock.now_for(mtime) - mtime <= now - then for then, mtime in written)
+
+
+def test_a_ttl_node_from_after_a_step_is_deleted_in_time() -> None:
+    server = Server(EXTENDED)
+    server.create_ttl("/t", 1)
+    mtime = server.stat("/t")["mtime"]
+    manager = ContainerManager(ContainerSettings(1000), EXTENDED, 0, WallClock(0, mtime - DAY))
+    assert manager.due(server.state, 1000, mtime + 500) == ["/t"]
+
+
+def test_the_ephemeral_of_a_session_that_looks_like_a_ttl_ends_with_it() -> None:
+    """Apache ZooKeeper's server 255 makes such sessions."""
+    session = TTL_OWNER | 5
+    server = Server(EXTENDED)
+    server.create_ttl("/lock", 5)  # the same owner
+    server.create_ttl("/other", 10 * DAY)
+    server.state.sessions[session] = 4000
+    later = server.stat("/lock")["mtime"] + 1000
+    manager = ContainerManager(ContainerSettings(1000), EXTENDED, 0, WallClock(0, later))
+    assert manager.due(server.state, 1000, later + 1000) == []
+    assert server.create("/lock/child")[0] == Err.NO_CHILDREN_FOR_EPHEMERALS
+    assert server.ask(Op.CLOSE_SESSION, b"", session=session)[0] == 0
+    assert server.state.get("/lock") is None
+    assert server.state.get("/other") is not None

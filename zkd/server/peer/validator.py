@@ -23,6 +23,7 @@ from zkd.storage.tree import TreeReader, open_tree
 from zkd.tree.containers import ContainerManager, ContainerSettings
 from zkd.tree.prepare import Preparer
 from zkd.tree.state import TreeState
+from zkd.tree.wall_clock import WallClock
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -90,8 +91,7 @@ class Validator:
         """The tree's state has more to forget that is on disk now."""
         self.digests: deque[tuple[int, int]] = deque(maxlen=DIGESTS_MAX)
         """Zxids, and the tree's digest after each."""
-        self._clock_ahead_s = time() - monotonic()
-        """Of the wall clock, when this process began."""
+        self._clock = WallClock(int(monotonic() * 1000), int(time() * 1000))
 
     # -- the tree's state ----------------------------------------------------------------------
 
@@ -129,6 +129,7 @@ class Validator:
             ),
             self.settings,
             int(monotonic() * 1000),
+            self._clock,
         )
         self.tenants.use(tree.tenants)
         self._metrics.loaded(base, tree, zxid, took_s)
@@ -183,9 +184,7 @@ class Validator:
     def delete_containers(self, now: float) -> None:
         """Delete containers and TTL nodes whose time has come."""
         assert self.tree is not None
-        # A wall clock that jumps ahead ends no TTL node before its time.
-        wall_s = min(time(), monotonic() + self._clock_ahead_s)
-        for path in self.containers.due(self.tree, int(now * 1000), int(wall_s * 1000)):
+        for path in self.containers.due(self.tree, int(now * 1000), int(time() * 1000)):
             request = self.containers.request(path)
             self.prepare(0, 0, 0, Op.DELETE_CONTAINER, request, 0, ())
 
