@@ -17,6 +17,7 @@ import apsw
 import click
 
 from zkd import config as configuration
+from zkd.cli.acknowledged import acknowledged_tree
 from zkd.cli.files import folders_of, is_configuration
 from zkd.cli.znodes import (
     Counts,
@@ -26,10 +27,8 @@ from zkd.cli.znodes import (
     node_text,
     print_differences_json,
 )
-from zkd.config.derived import tree_settings
 from zkd.errors import OperatorError
 from zkd.plugins.api import SnapshotNode
-from zkd.plugins.current import data_missing, open_current
 from zkd.storage.check import scan_all
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.snapshot import opened
@@ -70,11 +69,7 @@ def _current(given: Path) -> Iterator[Tree]:
         config = configuration.load(None, folders_of(given))
     else:
         config = configuration.load(given, {})
-    refused = data_missing(config.data_dir, config.data_log_dir)
-    if refused is not None:
-        raise refused
-    settings = tree_settings(config)
-    with closing(open_current(config.data_dir, config.data_log_dir, settings)) as found:
+    with closing(acknowledged_tree(config)) as found:
         yield Tree(found.zxid, found.nodes())
 
 
