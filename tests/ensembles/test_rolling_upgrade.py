@@ -1,9 +1,12 @@
-"""An ensemble of the first version with the same promises gets this one under load, and back."""
+"""Ensembles of earlier releases get this one under load, and go back."""
 
 from __future__ import annotations
 
 import asyncio
+import os
+import shutil
 import subprocess
+import sys
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
@@ -15,12 +18,19 @@ from tests.chaos.load import Shape
 from tests.ensembles.load import EnsembleLoad, clients
 from tests.ensembles.scenes import same_trees
 from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
+from tests.harness.ports import free_port
 from tests.harness.restarts import by, operator
+from tests.harness.waiting import until, until_async
+from tests.harness.words import four_letters
+from zkd import cli
 from zkd.cli.ensemble.command import ensemble as command
+from zkd.storage import identity
 
 ROOT = Path(__file__).resolve().parents[2]
 FIRST = "4caec1a"
 """The first version of storage format 1: docs/operations.md."""
+PREVIOUS = "b080f3f"
+"""The last release without ensemble IDs. It has the present storage format."""
 
 KNOWN = subprocess.run(
     ["git", "-C", ROOT, "cat-file", "-e", f"{FIRST}^{{commit}}"], capture_output=True, check=False
@@ -31,11 +41,11 @@ pytestmark = [
 ]
 
 
-def unpacked(folder: Path) -> Path:
-    """The sources of the first version."""
+def unpacked(release: str, folder: Path) -> Path:
+    """The sources of an earlier release."""
     folder.mkdir()
     archive = subprocess.run(
-        ["git", "-C", ROOT, "archive", FIRST, "zkd", "plugins"], capture_output=True, check=True
+        ["git", "-C", ROOT, "archive", release, "zkd", "plugins"], capture_output=True, check=True
     )
     subprocess.run(["tar", "x", "-C", folder], input=archive.stdout, check=True)
     return folder
@@ -67,10 +77,17 @@ async def rolling(
     return waited
 
 
-def test_members_get_this_version_one_by_one_and_go_back(tmp_path: Path) -> None:
-    """No session ends and no acknowledged write is lost. The storage format has changed, so a
-    member that goes back gets its data from the others."""
-    first = unpacked(tmp_path / "first")
+def settled_id(members: MixedEnsemble) -> str:
+    """The ensemble ID that all members have settled; empty if they have not."""
+    found = {identity.read(members.member_folder(sid) / "data").known for sid in members.places}
+    return found.pop() if len(found) == 1 else ""
+
+
+@pytest.mark.parametrize("release", [FIRST, PREVIOUS])
+def test_members_get_this_version_one_by_one_and_go_back(release: str, tmp_path: Path) -> None:
+    """No session ends and no acknowledged write is lost. The storage format has changed since the
+    first release, so a member that goes back to that one gets its data from the others."""
+    first = unpacked(release, tmp_path / "first")
 
     async def work() -> None:
         async with ensemble("ZZZ") as members:
@@ -84,7 +101,8 @@ def test_members_get_this_version_one_by_one_and_go_back(tmp_path: Path) -> None
 
             async def go_back(sid: int) -> None:
                 await members.stop(sid)
-                members.drop_data(sid)
+                if release == FIRST:
+                    members.drop_data(sid)
                 members.sources[sid] = first
                 await members.start(sid)
 
@@ -92,9 +110,34 @@ def test_members_get_this_version_one_by_one_and_go_back(tmp_path: Path) -> None
                 there = await rolling(
                     members, load, tmp_path / "there", upgrade, "upgrade", "--install", "echo {id}"
                 )
+                await until_async(lambda: settled_id(members))
                 back = await rolling(members, load, tmp_path / "back", go_back, "restart")
                 print(f"longest wait of a writer: {there:.2f} s, on the way back {back:.2f} s")
                 await load.come_to_rest()
                 await same_trees(members)
 
     asyncio.run(work())
+
+
+def test_commands_tell_a_server_of_the_previous_release_from_its_copy(tmp_path: Path) -> None:
+    """The server has its sockets outside dataDir, as under systemd."""
+    sources = unpacked(PREVIOUS, tmp_path / "previous")
+    port = free_port()
+    own, copied = tmp_path / "data.cfg", tmp_path / "copy.cfg"
+    for file in (own, copied):
+        lines = [f"dataDir={file.with_suffix('')}", f"runtime.dir={tmp_path / 'run'}"]
+        lines += [f"clientPort={port}", "clientPortAddress=127.0.0.1", "admin.enableServer=false"]
+        file.write_text("\n".join([*lines, ""]))
+    environment = os.environ | {"PYTHONPATH": f"{sources}:{sources}/plugins"}
+    serve = [sys.executable, "-m", "zkd", "serve", str(own)]
+    with subprocess.Popen(serve, cwd=sources, env=environment) as server:
+        try:
+            until(lambda: "Mode: standalone" in four_letters(port, "srvr"))
+            until((tmp_path / "data" / "runtime.dir").exists)
+            assert not (tmp_path / "run" / "holds").exists(), "it is the previous release"
+            shutil.copytree(tmp_path / "data", tmp_path / "copy")
+            for name in ("sessions", "status"):
+                assert cli.main([name, str(own)]) == 0
+                assert cli.main([name, str(copied)]) == 2
+        finally:
+            server.terminate()
