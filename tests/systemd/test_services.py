@@ -156,3 +156,26 @@ def test_backups_run_in_their_closed_units(booted: Machine) -> None:
     booted.run("systemctl start zkd-backup@kept && systemctl start zkd-backup-verify@kept")
     booted.until("journalctl -u zkd-backup-verify@kept", "digest: equal to the server's")
     booted.run(f"systemctl disable --now {service} zkd-backup-follow@kept")
+
+
+@pytest.mark.slow
+def test_the_units_work_beside_root_and_after_a_new_destination(booted: Machine) -> None:
+    config = "/etc/zkd/late.cfg"
+    lines = ["dataDir=/var/lib/zkd/late", "clientPort=2185", "admin.enableServer=false"]
+    service = install(booted, config, *lines)
+    booted.run(f"install -d -o zkd /srv/backup/late; echo backup.to=/srv/backup/late >> {config}")
+    booted.run("! systemctl start zkd-backup@late")
+    booted.until("journalctl -u zkd-backup@late", f"run `zkd install-service {config}`")
+    booted.run(f"zkd install-service {config} --program /usr/bin/zkd && systemctl daemon-reload")
+    booted.run("systemctl start zkd-backup@late")
+
+    put = "backup.put=cat > /var/lib/zkd/late/sent-{name}"
+    booted.run(f"sed -i 's|^backup.to=.*|{put}|' {config} && systemctl start zkd-backup@late")
+    booted.run("ls /var/lib/zkd/late/sent-*-tree-*")
+
+    unfinished = "/var/lib/zkd/late/snapshots/snapshot.1.zkd-1.tmp"
+    snapshot = "systemctl start zkd-snapshot@late"
+    booted.run(f"{snapshot} && install -o zkd /dev/null {unfinished}.lock && touch {unfinished}")
+    booted.run(f"flock {unfinished}.lock {snapshot} && test -e {unfinished}")
+    booted.run(f"{snapshot} && test ! -e {unfinished}")
+    booted.run(f"systemctl disable --now {service} zkd-snapshot@late.timer")
