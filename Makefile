@@ -83,6 +83,7 @@ large: $(VENV)/.dev $(VENV)/.compiled
 # Restores to many random zxids under load, of the tree and of subtrees, against a model.
 moments: $(VENV)/.dev $(VENV)/.compiled
 	$(BIN)/python -m pytest -m slow tests/integration/test_deleted_data.py \
+	    tests/integration/test_restore_fencing.py \
 	    tests/integration/test_restore_moments.py
 
 # The commands of docs/backup.md with restic and rclone: Debian's, and current ones in CURRENT/bin.

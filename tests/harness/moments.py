@@ -58,10 +58,10 @@ def served(port: int) -> Tree:
     return found
 
 
-def content(tree: Tree, top: str) -> dict[str, tuple[bytes | None, bytes, int, int]]:
+def content(tree: Tree, top: str) -> dict[str, tuple[bytes | None, bytes]]:
     """What a restore by transactions brings back of a subtree."""
     return {
-        path: (node.data, node.acl, node.version, node.aversion)
+        path: (node.data, node.acl)
         for path, node in tree.items()
         if is_below(path, top) and not node.owner
     }

@@ -32,6 +32,7 @@ SETTINGS = ON | {
     "metrics.exporters": "none",
     "DigestAuthenticationProvider.superDigest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
 }
+WRITTEN = (TOP, f"{TOP}/empty", f"{TOP}/locked")
 SUPER = ("digest", "super:test")
 VERSION, CVERSION, OWNER = 4, 5, 7
 
@@ -47,8 +48,8 @@ def snapshot(server: Logging) -> bytes:
     return ask_all(port_of(server), "/commands/snapshot", authorization="ip").body
 
 
-def restore(server: Logging, body: bytes) -> Answer:
-    path = "/commands/restore"
+def restore(server: Logging, body: bytes, query: str = "") -> Answer:
+    path = f"/commands/restore{query}"
     return ask_all(port_of(server), path, method="POST", authorization="ip", body=body)
 
 
@@ -63,10 +64,15 @@ def address(server: Server) -> tuple[str, int]:
 
 
 def what_stays(tree: Tree) -> dict[str, Any]:
-    """Of each node all but zxids and times, without ephemerals. Where clients have created nodes in
-    the meantime, the counter has gone on."""
+    """Of each node all but zxids and times, without ephemerals. Where clients have written in the
+    meantime, counters and versions have grown."""
     return {
-        path: (node.data, node.stat[VERSION + (path == TOP) * 2 : 10], node.acl, node.children)
+        path: (
+            node.data,
+            node.stat[OWNER if path in WRITTEN else VERSION : 10],
+            node.acl,
+            node.children,
+        )
         for path, node in tree.items()
         if path not in (CONFIG, "/") and not node.stat[OWNER]
     }
@@ -107,7 +113,9 @@ def test_it_is_restored_by_any_member_while_clients_go_on(ensemble: Ensemble) ->
         client.create(f"/mine-{sid}", b"alive", ephemeral=True)
         seen = threading.Event()
         client.get(f"{TOP}/empty", watch=lambda event, seen=seen: seen.set())
-        done = restore(ensemble.servers[sid], taken)
+        assert restore(ensemble.servers[sid], taken).status == 200
+        assert client.get_children("/later") == ["mine"]
+        done = restore(ensemble.servers[sid], taken, "?delete_ephemerals=true")
         assert (done.status, done.json["error"]) == (200, None)
         assert seen.wait(10)
         for server in ensemble.servers.values():

@@ -245,7 +245,8 @@ def test_a_znode_of_another_kind_is_replaced(zookeeper: Server, run_zkd) -> None
     zxid = client.last_zxid
     client.delete("/a/b", recursive=True)
     client.create("/a/b", ephemeral=True)
-    assert run_zkd("restore", "--data", zookeeper.data_dir, "--to-zxid", zxid, "--live")[0] == 0
+    restore = "restore", "--data", zookeeper.data_dir, "--to-zxid", zxid, "--live"
+    assert run_zkd(*restore, "--delete-ephemerals")[0] == 0
     assert client.get("/a/b/c")[0] == b"x"
 
 

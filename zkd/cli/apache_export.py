@@ -16,11 +16,13 @@ import click
 
 from zkd import rights
 from zkd.cli.files import bar, server_of
+from zkd.cli.termination import unwound_on_sigterm
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.errors import OperatorError
 from zkd.escape import printable
 from zkd.plugins.current import data_missing, open_current
+from zkd.plugins.reading import native_file
 from zkd.storage import identity
 from zkd.storage.apache_export import Exported, ExportSource, export_folders, first_transactions
 from zkd.storage.apache_folders import ID_MAX, MYID, outer, read_number
@@ -32,6 +34,7 @@ from zkd.storage.log import LogReader
 from zkd.storage.schema import split
 from zkd.storage.snapshot import opened
 from zkd.storage.stored_settings import is_member
+from zkd.tree.settings import TreeSettings
 
 _PATH = click.Path(path_type=Path)
 _ADDRESS = re.compile(r"[^/]+:\d+(/.*)?")
@@ -53,6 +56,7 @@ _ADDRESS = re.compile(r"[^/]+:\d+(/.*)?")
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @rights.private()
+@unwound_on_sigterm()
 def export(
     target: Path,
     target_log: Path | None,
@@ -164,7 +168,8 @@ def _server(server: Config) -> Iterator[ExportSource]:
 def _snapshot(path: Path) -> Iterator[ExportSource]:
     with (
         tempfile.TemporaryDirectory(prefix="zkd-") as scratch,
-        opened(path, Path(scratch)) as reader,
+        native_file(path, {}, TreeSettings()) as file,
+        opened(file, Path(scratch)) as reader,
     ):
         yield ExportSource(
             reader.zxid,

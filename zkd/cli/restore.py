@@ -42,13 +42,15 @@ from zkd.cli.history.source import (
     server_history,
     server_in,
 )
+from zkd.cli.termination import unwound_on_sigterm
 from zkd.config import Config
-from zkd.config.derived import storage_settings
+from zkd.config.derived import storage_settings, tree_settings
 from zkd.config.origin import seal_history
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
 from zkd.escape import printable
 from zkd.plugins.current import data_missing
+from zkd.plugins.reading import native_file
 from zkd.storage.check import check as check_files
 from zkd.storage.files import find_log
 from zkd.storage.renewal import ZXID_MAX, Renewal
@@ -130,6 +132,11 @@ class Job:
 @click.option(
     "--only-missing", is_flag=True, help="With --path or --live: leave existing znodes alone."
 )
+@click.option(
+    "--delete-ephemerals",
+    is_flag=True,
+    help="With --path or --live: delete ephemeral znodes that are in the way, even held locks.",
+)
 @click.option("--plan", is_flag=True, help="Show what would change, and change nothing.")
 @click.option("--other-ensemble", is_flag=True, help="Accept the data of another ensemble.")
 @click.option(
@@ -154,6 +161,7 @@ class Job:
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @rights.private()
+@unwound_on_sigterm()
 def restore(
     snapshot: Path | None,
     config: Path | None,
@@ -167,6 +175,7 @@ def restore(
     path: str | None,
     is_live: bool,
     only_missing: bool,
+    delete_ephemerals: bool,
     plan: bool,
     other_ensemble: bool,
     keep_log: bool,
@@ -178,7 +187,7 @@ def restore(
 ) -> None:
     """Bring back the tree of a past moment, or one subtree of it.
 
-    SOURCE is the folder of a backup, a snapshot of zkd or Apache ZooKeeper, or a tree-N.db. Without
+    SOURCE is the folder of a backup, a snapshot of any installed format, or a tree-N.db. Without
     it the server's own history is read; another server's CONFIG or dataDir means that one's. A
     history needs --to-zxid, --to-time or --before; a backup without them gives its last state.
 
@@ -201,6 +210,8 @@ def restore(
         raise click.UsageError("--path and --live write to a running server, and replace no files")
     if only_missing and not serving:
         raise click.UsageError("--only-missing needs --path or --live")
+    if delete_ephemerals and (only_missing or not serving):
+        raise click.UsageError("--delete-ephemerals needs --path or --live, without --only-missing")
     if (above_zxid or keep_sessions) and (serving or keep_log):
         raise click.UsageError("--above-zxid and --keep-sessions are for data that are replaced")
     above = (above_zxid and above_zxid.zxid) or 0
@@ -224,7 +235,9 @@ def restore(
     may_be_service = not (config or data or log_dir) and (snapshot is None or serving or plan)
     server = (server_in(None) if may_be_service else None) or server_of(config, data, log_dir)
     if serving or plan:
-        request = live.Request(server, path or ROOT, only_missing, other_ensemble, as_json)
+        request = live.Request(
+            server, path or ROOT, only_missing, other_ensemble, as_json, delete_ephemerals
+        )
         if not plan:
             folder_of_server(server)
         elif (missing := data_missing(server.data_dir, server.data_log_dir)) is not None:
@@ -238,7 +251,8 @@ def restore(
         if not keep_log:
             renewal = _with_archives(renewal, server)
         job = Job(server, existing, renewal, other_ensemble, as_json)
-        _restore(snapshot, str(snapshot), job)
+        with native_file(snapshot, server.raw, tree_settings(server)) as file:
+            _restore(file, str(snapshot), job)
         return
     _require_stopped(server, existing)
     with source.opened(server, ROOT, as_json) as past:

@@ -19,6 +19,7 @@ import click
 from zkd import config as configuration
 from zkd.cli.acknowledged import acknowledged_tree
 from zkd.cli.files import folders_of, is_configuration
+from zkd.cli.termination import unwound_on_sigterm
 from zkd.cli.znodes import (
     Counts,
     difference_line,
@@ -29,10 +30,12 @@ from zkd.cli.znodes import (
 )
 from zkd.errors import OperatorError
 from zkd.plugins.api import SnapshotNode
+from zkd.plugins.reading import native_file
 from zkd.storage.check import scan_all
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.snapshot import opened
 from zkd.tree.paths import is_below
+from zkd.tree.settings import TreeSettings
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +57,8 @@ def opened_tree(given: Path) -> Iterator[Tree]:
         else:
             with (
                 tempfile.TemporaryDirectory(prefix="zkd-") as scratch,
-                opened(given, Path(scratch)) as reader,
+                native_file(given, {}, TreeSettings()) as file,
+                opened(file, Path(scratch)) as reader,
             ):
                 yield Tree(reader.zxid, (SnapshotNode(*node) for node in scan_all(reader)))
     except (apsw.Error, UnicodeDecodeError) as error:
@@ -85,6 +89,7 @@ def _below(tree: Tree, path: str | None) -> Iterator[SnapshotNode]:
 @click.option("--path", help="Only this znode and those below it.")
 @click.option("--data", "with_data", is_flag=True, help="Also show the data.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each, one a line.")
+@unwound_on_sigterm()
 def dump(file: Path, path: str | None, with_data: bool, as_json: bool) -> None:
     """Print the znodes of a snapshot with type, Stat and ACL.
 
@@ -112,6 +117,7 @@ def dump(file: Path, path: str | None, with_data: bool, as_json: bool) -> None:
 @click.argument("b", type=click.Path(path_type=Path, exists=True))
 @click.option("--path", help="Only this znode and those below it.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@unwound_on_sigterm()
 def compare(a: Path, b: Path, path: str | None, as_json: bool) -> None:
     """Show which znodes are only in one of two snapshots, and what differs in the others.
 

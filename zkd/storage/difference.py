@@ -5,9 +5,10 @@ kept, in a file. Parts (zkd/tree/rewrite.py) come parents first where nodes are 
 first where they are deleted.
 
     a snapshot's ephemerals are left out: their sessions are over
-    live ephemerals stay, unless their parent has to go
+    live ephemerals stay with all znodes above them: they may be locks that clients hold
     a node of another kind (container, TTL, ephemeral) has to go with all below it; the next
     comparison creates it again
+    data and ACL are written in an order that shows nobody what is closed to them (acl_change.py)
     /zookeeper/config is each server's own, and so is what a quota has counted
 """
 
@@ -22,7 +23,9 @@ import apsw
 
 from zkd.storage.rows import Row, Rows, subtree
 from zkd.storage.schema import join, split
+from zkd.tree import acl as acls
 from zkd.tree import rewrite
+from zkd.tree.acl_change import admits_readers_of, between
 from zkd.tree.ephemeral import CONTAINER, NORMAL, TTL, kind, ttl_ms
 from zkd.tree.paths import CONFIG, QUOTA, ROOT, SPECIAL
 from zkd.tree.quota import STATS_NODE
@@ -49,9 +52,13 @@ class Difference:
         scratch: Path,
         below: str = ROOT,
         leaves: Leaves | None = None,
+        *,
+        delete_ephemerals: bool = False,
     ) -> None:
         """`scratch`: a file that is not there yet. `below`: only this subtree is compared, and what
-        is missing above it is created."""
+        is missing above it is created. `delete_ephemerals`: live ephemerals that are in the way are
+        deleted."""
+        self._delete_ephemerals = delete_ephemerals
         self._live = live
         self._wanted = wanted
         self._below = below
@@ -62,6 +69,10 @@ class Difference:
         """Nodes that differ."""
         self.going: set[str] = set()
         """Nodes of another kind: they are deleted, and only the next comparison creates them."""
+        self.ephemerals: dict[str, int] = {}
+        """The live ephemerals that are in the way, and their sessions."""
+        self._spared: set[str] = set()
+        """The znodes above those that stay."""
         self._parent = "?"
         self._parents_counter: int | None = None
         """In the snapshot; None if no such node is there to stay."""
@@ -78,8 +89,9 @@ class Difference:
             yield from self._above()
             yield from self._walk()
             for (path,) in gone.execute("SELECT path FROM gone ORDER BY rowid DESC"):
-                self.found += 1
-                yield rewrite.delete(path)
+                if path not in self._spared:
+                    self.found += 1
+                    yield rewrite.delete(path, ephemeral=path in self.ephemerals)
         finally:
             gone.close()
 
@@ -121,27 +133,53 @@ class Difference:
         if path == CONFIG:
             return []
         if self._kind(mine) != self._kind(other):
-            self.going.add(path)
-            self._drop_all(path)
-            return []
+            self._note_ephemerals(path)
+            if self._delete_ephemerals or not (path in self._spared or path in self.ephemerals):
+                self.going.add(path)
+                self._drop_all(path)
+            if path not in self._spared:
+                return []
         parts = []
         version, counter, aversion, _, _ = _numbers(mine[3])
         its_version, its_counter, its_aversion, _, _ = _numbers(other[3])
         counted = path.startswith(QUOTA) and path.endswith("/" + STATS_NODE)
-        if (mine[2] != other[2] or version != its_version) and not counted:
+        if (mine[2] != other[2] or rewrite.is_ahead(its_version, version)) and not counted:
             parts.append(rewrite.set_data(path, other[2], its_version))
-        if 0 < (its_counter - counter & 0xFFFFFFFF) < 0x80000000:
+        if rewrite.is_ahead(its_counter, counter):
             parts.append(rewrite.set_counter(path, its_counter))
-        if mine[4] != other[4] or aversion != its_aversion:
-            parts.append(rewrite.set_acl(path, other[4], its_aversion))
-        return parts
+        if mine[4] == other[4] and not rewrite.is_ahead(its_aversion, aversion):
+            return parts
+        set_acl = rewrite.set_acl(path, other[4], its_aversion)
+        old, new = acls.parse(mine[4]), acls.parse(other[4])
+        if mine[2] == other[2] or admits_readers_of(new, old):
+            return [*parts, set_acl]
+        if admits_readers_of(old, new):
+            return [set_acl, *parts]
+        return [rewrite.set_acl(path, acls.encode(between(old, new)), aversion), *parts, set_acl]
 
     def _only_live(self, row: Row) -> None:
         path = join(*row[:2])
         if path in SPECIAL:
             return
-        if self._kind(row)[0] != NORMAL or self._counter_of(row[0]) is None:
+        if self._kind(row)[0] != NORMAL:
             self._drop(path)
+        elif self._counter_of(row[0]) is None:
+            self._in_the_way(row)
+            if self._delete_ephemerals:
+                self._drop(path)
+
+    def _note_ephemerals(self, path: str) -> None:
+        """Note the ephemerals that keep a live node from being replaced."""
+        for row in subtree(self._live, path):
+            if self._kind(row)[0] == NORMAL:
+                self._in_the_way(row)
+
+    def _in_the_way(self, ephemeral: Row) -> None:
+        parent = ephemeral[0]
+        self.ephemerals[join(*ephemeral[:2])] = _numbers(ephemeral[3])[3]
+        while not self._delete_ephemerals and parent and parent not in self._spared:
+            self._spared.add(parent)
+            parent = split(parent)[0]
 
     def _only_wanted(self, row: Row) -> list[bytes]:
         parent, name, data, stat, acl = row
@@ -181,9 +219,9 @@ class Difference:
         return self._parents_counter
 
     def _goes(self, parent: str) -> bool:
-        """Does this parent, or one above it, go because of its kind?"""
-        while self.going and parent:
-            if parent in self.going:
+        """Does this parent, or one above it, go because of its kind, or is it an ephemeral?"""
+        while (self.going or self.ephemerals) and parent:
+            if parent in self.going or parent in self.ephemerals:
                 return True
             parent = parent[: parent.rfind("/")]
         return False

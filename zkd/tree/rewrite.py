@@ -8,6 +8,8 @@ so such a part is alone in its request). What clients have changed meanwhile so 
 longer fits is left as it is: whoever compares the trees again will see it.
 
     a parent's counter of creates never goes back: names of sequential nodes come from it
+    versions never go back: a write with a version that a client read earlier has to fail
+    an ephemeral is never changed, and deleted only by DELETE_EPHEMERAL: it may be a held lock
     pzxid >= the zxid of every change of the children: watches that are set again depend on it
 
 A create that does not move the counter leaves pzxid alone, too (`DataTree.createNode`). Then, and
@@ -30,8 +32,11 @@ from zkd.tree.paths import CONFIG, ROOT, SPECIAL
 from zkd.tree.state import TreeState
 
 DELETE: Final = b"d"
+DELETE_EPHEMERAL: Final = b"e"
 CREATE: Final = b"c"
 SET_DATA: Final = b"s"
+SET_FULL: Final = b"f"
+"""SET_DATA with the data last and without their length: no longer than a client's setData."""
 SET_COUNTER: Final = b"n"
 SET_ACL: Final = b"a"
 
@@ -40,6 +45,7 @@ PASSING: Final = "zkd-restore"
 
 _numbers: Final = Struct(">qiii")
 _fields: Final = Struct(">36xi4xq8xq").unpack  # cversion, ephemeralOwner, pzxid
+_versions: Final = Struct(">32xi4xi24x").unpack  # version, aversion
 _part: Final = Struct(">ii").pack
 _tail: Final = Struct(">?i").pack
 _ttl_tail: Final = Struct(">iq").pack
@@ -48,9 +54,9 @@ _ttl_tail: Final = Struct(">iq").pack
 # ---- the parts of a request
 
 
-def delete(path: str) -> bytes:
-    """Delete a node; one that has children stays."""
-    return DELETE + string(path)
+def delete(path: str, *, ephemeral: bool = False) -> bytes:
+    """Delete a node; one that has children stays. An ephemeral stays unless `ephemeral` is true."""
+    return (DELETE_EPHEMERAL if ephemeral else DELETE) + string(path)
 
 
 def create(
@@ -70,7 +76,7 @@ def create(
 
 
 def set_data(path: str, data: bytes | None, version: int) -> bytes:
-    """Give a node data and version."""
+    """Give a node data and a version, or its next version if that is higher."""
     return SET_DATA + string(path) + buffer(data) + INT.pack(version)
 
 
@@ -80,8 +86,29 @@ def set_counter(path: str, counter: int) -> bytes:
 
 
 def set_acl(path: str, acl: bytes | None, aversion: int) -> bytes:
-    """Give a node an ACL and its version. The only part of its request."""
+    """Give a node an ACL and its version, as `set_data` does. The only part of its request."""
     return SET_ACL + string(path) + buffer(acl) + INT.pack(aversion)
+
+
+def shortened(part: bytes) -> list[bytes]:
+    """Parts that do the same, each of which fits into a request if a client could write the data.
+    SET_FULL is the last part of its request."""
+    reader = Reader(part, 1)
+    path = reader.string() or ""
+    if part[:1] not in (CREATE, SET_DATA) or not (data := reader.buffer()):
+        return [part]
+    if part[:1] == SET_DATA:
+        return [SET_FULL + string(path) + part[-4:] + data]
+    acl = reader.buffer()
+    raw_owner, version, counter, parents_counter = _numbers.unpack(reader.raw(_numbers.size))
+    numbers = _numbers.pack(raw_owner, 0, counter, parents_counter)
+    empty = CREATE + string(path) + buffer(None) + buffer(acl) + numbers
+    return [empty, SET_FULL + string(path) + INT.pack(version) + data]
+
+
+def is_ahead(number: int, other: int) -> bool:
+    """Whether a version or counter is later than another one; both wrap around at 32 bits."""
+    return 0 < (number - other & 0xFFFFFFFF) < 0x80000000
 
 
 def path_of(part: bytes) -> str:
@@ -109,10 +136,14 @@ def prepare(
             raise Malformed("a path that is not rewritten")
         if what == CREATE:
             work.create(path, reader)
-        elif what == DELETE:
-            work.delete(path)
+        elif what in (DELETE, DELETE_EPHEMERAL):
+            if what == DELETE_EPHEMERAL or not _is_ephemeral(state, path):
+                work.delete(path)
         elif what == SET_DATA:
-            work.set_data(path, reader.buffer(), reader.int_())
+            work.change(path, reader.buffer(), reader.int_())
+        elif what == SET_FULL:
+            version = reader.int_()
+            work.change(path, reader.raw(reader.remaining()), version)
         elif what == SET_COUNTER:
             work.pass_through(path, reader.int_())
         else:
@@ -128,10 +159,23 @@ def _set_acl(state: TreeState, reader: Reader, ask: Ask, effects: list[Effect]) 
     if path is None or path == CONFIG or reader.remaining():
         raise Malformed("a setACL that is no rewrite")
     node = state.get(path)
-    if node is None:
+    if node is None or _is_ephemeral(state, path):
         raise ClientRefusal(Err.NO_NODE)
+    aversion = _later(aversion, _versions(node.stat)[1])
     state.set_acl(path, node, acl, aversion, ask.zxid, effects)
     return string(path) + acls.expand(acl) + INT.pack(aversion)
+
+
+def _is_ephemeral(state: TreeState, path: str) -> bool:
+    node = state.get(path)
+    return node is not None and kind(_fields(node.stat)[1], state.settings) == NORMAL
+
+
+def _later(wanted: int, present: int) -> int:
+    """The wanted version if it is ahead of the present one, otherwise the next version."""
+    if is_ahead(wanted, present):
+        return wanted
+    return -0x80000000 if present == 0x7FFFFFFF else present + 1
 
 
 class _Rewrite:
@@ -190,6 +234,11 @@ class _Rewrite:
         state.create(path, parent_path, parent, data, acl, *rest)
         self._add(op, string(path) + buffer(data) + acls.expand(acl) + tail)
         return True
+
+    def change(self, path: str, data: bytes | None, version: int) -> None:
+        node = self.state.get(path)
+        if node is not None and not _is_ephemeral(self.state, path):
+            self.set_data(path, data, _later(version, _versions(node.stat)[0]))
 
     def set_data(self, path: str, data: bytes | None, version: int) -> None:
         node = self.state.get(path)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.plugins import PluginFolder
 from zkd import cli
 from zkd.archive.names import SegmentFile
 from zkd.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
@@ -149,3 +150,54 @@ def test_an_export_after_a_restore_closes_the_sessions_in_the_next_epoch(
     with next(Path("new/version-2").glob("log.*")).open("rb") as file:
         (header,) = (txn.decode(record.body).header for record in read_txn_log(file))
     assert (header.session, header.zxid) == (SESSION, (EPOCH_JUMP + 1 << 32) + 1)
+
+
+PLUGIN = """
+import json
+from zkd.plugins import api
+
+class Source(api.SnapshotSource):
+    def __init__(self, path):
+        self.zxid, self.digest, self.ensemble, self.live, self.rows = json.loads(path.read_text())
+    def sessions(self):
+        return dict(self.live)
+    def nodes(self):
+        for path, *rest in self.rows:
+            yield api.SnapshotNode(path, *(bytes(one) or None for one in rest))
+
+class Format(api.SnapshotFormat):
+    name, suffix = "lists", ".lists"
+    def write(self, source, path):
+        parts = lambda node: (node.data, node.stat, node.acl)
+        rows = [[n.path, *(list(one or b"") for one in parts(n))] for n in source.nodes()]
+        head = [source.zxid, source.digest, source.ensemble, list(source.sessions().items())]
+        path.write_text(json.dumps([*head, rows]))
+    def verify(self, path):
+        return Source(path).zxid
+    def read(self, path):
+        return Source(path)
+
+@api.hookimpl
+def zkd_snapshot_formats(config):
+    return [Format()]
+"""
+
+
+def test_a_snapshot_in_the_format_of_a_plugin_is_restored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "site").mkdir()
+    PluginFolder(tmp_path / "site").add("snapshot.lists", PLUGIN)
+    monkeypatch.syspath_prepend(tmp_path / "site")
+    for name in ("tree.lists", "renamed"):
+        assert zkd("snapshot", "--format", "lists", "--output", name) == 0
+        assert zkd("restore", name, "--data", f"from-{name}") == 0
+        assert zkd("snapshot", "compare", f"from-{name}", name) == 0
+        assert identity.read(Path(f"from-{name}")).former == (OWN.id,)
+    assert zkd("restore", "tree.lists", "--plan") == 0
+    whole = Path("tree.lists").read_text()
+    for damaged in (whole[:-5], json.dumps([3, 0xBAD, *json.loads(whole)[2:]])):
+        Path("damaged.lists").write_text(damaged)
+        assert zkd("restore", "damaged.lists", "--replace") == 2
+        assert "format lists cannot read this snapshot" in capsys.readouterr().err
+    assert identity.read(DATA) == OWN

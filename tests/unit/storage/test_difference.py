@@ -119,14 +119,14 @@ def told(node: Node) -> tuple[object, ...]:
     return node[0], node[2], stat[4], stat[6], stat[7], stat[5]
 
 
-@pytest.mark.parametrize("seed", range(60))
-def test_one_tree_becomes_the_other(tmp_path: Path, seed: int) -> None:
-    rng = random.Random(seed)
-    live, wanted = a_tree(rng), a_tree(rng)
+def restored(tmp_path: Path, live: Tree, wanted: Tree, *, deletes: bool) -> tuple[Tree, Tree]:
+    """The live tree when nothing differs any more, and before the last writes."""
+    before = live
     with stored(tmp_path, "wanted", wanted) as other:
         for count in range(ROUNDS_MAX):
             with stored(tmp_path, f"live-{count}", live) as mine:
-                difference = Difference(mine, other, SETTINGS, tmp_path / f"gone-{count}")
+                gone = tmp_path / f"gone-{count}"
+                difference = Difference(mine, other, SETTINGS, gone, delete_ephemerals=deletes)
                 parts = list(difference.parts())
                 assert bool(parts) == bool(difference.found)
                 if not parts:
@@ -134,10 +134,77 @@ def test_one_tree_becomes_the_other(tmp_path: Path, seed: int) -> None:
                 before, live = live, written(mine, parts)
         else:
             pytest.fail(f"still {difference.found} nodes differ")
+    return live, before
+
+
+@pytest.mark.parametrize("seed", range(60))
+def test_one_tree_becomes_the_other(tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
+    first, wanted = a_tree(rng), a_tree(rng)
+    live, before = restored(tmp_path, first, wanted, deletes=True)
     result = {path: told(node) for path, node in live.items()}
-    expected = wanted_of(wanted, before if count else live)
+    expected = wanted_of(wanted, before)
     assert result.keys() == expected.keys()
     for path, node in expected.items():
         if path != CONFIG:
-            assert result[path][:5] == node[:5], path  # type: ignore[index]
+            data, acl, version, aversion, owner, _ = node  # type: ignore[misc]
+            if path in first and live[path][1][:8] == first[path][1][:8]:  # the czxid
+                was = told(first[path])
+                version = max(version, was[2] + (was[0] != data))
+                aversion = max(aversion, was[3] + (was[1] != acl))
+            assert result[path][:5] == (data, acl, version, aversion, owner), path
             assert result[path][5] >= node[5], path  # type: ignore[index,operator]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_live_ephemerals_stay_with_the_znodes_above_them(tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
+    first, wanted = a_tree(rng), a_tree(rng)
+    live, _ = restored(tmp_path, first, wanted, deletes=False)
+    held = {path for path, node in first.items() if told(node)[4] == SESSION}
+    assert {path: told(live[path]) for path in held} == {path: told(first[path]) for path in held}
+    above = {path[:at] for path in held for at in range(2, len(path), 2)}
+    persistent = {path for path, node in wanted.items() if told(node)[4] != SESSION}
+    possible = {path for path in persistent if not path.startswith(tuple(f"{p}/" for p in held))}
+    assert live.keys() == held | above | possible
+    assert all(live[path][0] == wanted[path][0] for path in possible - held)
+
+
+def with_node(data: bytes, acl: bytes | None = None, owner: int = 0) -> Tree:
+    fresh: Tree = {path: (data, stat, acl) for path, data, stat, acl in FRESH_NODES}
+    return fresh | {"/a": (data, a_stat(owner=owner), acl)}
+
+
+def test_an_ephemeral_that_is_newer_than_the_plan_stays(tmp_path: Path) -> None:
+    tree = with_node(b"held", owner=SESSION)
+    with stored(tmp_path, "live", tree) as live:
+        after = written(live, [rewrite.set_data("/a", b"", 5), rewrite.delete("/a")])
+    assert told(after["/a"]) == told(tree["/a"])
+
+
+READERS = [("anyone",), ("ann",), ("bob",), ("ann", "bob")]
+
+
+@pytest.mark.parametrize("now", READERS)
+@pytest.mark.parametrize("then", READERS)
+def test_nobody_can_read_closed_data_between_two_writes(
+    tmp_path: Path, now: tuple[str, ...], then: tuple[str, ...]
+) -> None:
+    def acl_of(names: tuple[str, ...]) -> bytes | None:
+        entries = [(31, "world" if name == "anyone" else "digest", name) for name in names]
+        return acls.compact(acls.encode(entries))
+
+    def readers(acl: bytes | None) -> set[str | None]:
+        names = {name for perms, _, name in acls.parse(acl) if perms & 1}
+        return {"anyone", "ann", "bob"} if "anyone" in names else names
+
+    allowed = {b"now": readers(acl_of(now)), b"then": readers(acl_of(then))}
+    with (
+        stored(tmp_path, "live", with_node(b"now", acl_of(now))) as live,
+        stored(tmp_path, "wanted", with_node(b"then", acl_of(then))) as wanted,
+    ):
+        parts = list(Difference(live, wanted, SETTINGS, tmp_path / "gone").parts())
+        for count in range(1, len(parts) + 1):
+            data, _, acl = written(live, parts[:count])["/a"]
+            assert allowed[b"now"] & allowed[b"then"] <= readers(acl) <= allowed[data]
+    assert (data, acl) == (b"then", acl_of(then))

@@ -24,6 +24,7 @@ from zkd.cli.backup.command import NICENESS
 from zkd.cli.backup.destination import Target, with_target
 from zkd.cli.files import bar
 from zkd.cli.status_table import duration
+from zkd.cli.termination import unwound_on_sigterm
 from zkd.config.derived import storage_settings
 from zkd.errors import OperatorError
 from zkd.escape import printable
@@ -59,6 +60,7 @@ class _Result:
     help="Where to restore; it needs twice the tree's size. [default: TMPDIR, or /var/tmp]",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@unwound_on_sigterm()
 def verify(target: Target, scratch: Path | None, as_json: bool) -> None:
     """Check a backup: read all its files, and restore its newest state into a scratch folder.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections import Counter
-from contextlib import ExitStack, closing
+from contextlib import AbstractContextManager, ExitStack, closing
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,6 +23,8 @@ from zkd.config import Config
 from zkd.escape import printable
 from zkd.plugins.snapshots import DEFAULT_FORMAT, take
 from zkd.server.admin.rewriting import Session
+from zkd.storage.difference import Leaves
+from zkd.storage.rows import Rows
 from zkd.tree.paths import ROOT
 
 
@@ -35,6 +37,7 @@ class Request:
     only_missing: bool
     other_ensemble: bool
     as_json: bool
+    delete_ephemerals: bool = False
 
 
 def show_plan(past: PastTree, request: Request) -> None:
@@ -42,7 +45,7 @@ def show_plan(past: PastTree, request: Request) -> None:
     with ExitStack() as stack:
         plan = _first_plan(stack, past, request, committed_of(request.server))
         if request.as_json:
-            head = _report(past, request, plan.counts)
+            head = _report(past, request, plan.counts) | _ephemerals(plan, request)
             print(json.dumps(head)[:-1], end=', "plan": [')
             for number, (verb, path) in enumerate(plan.steps()):
                 print(", " * bool(number) + json.dumps({"op": verb, "path": path}), end="")
@@ -50,6 +53,7 @@ def show_plan(past: PastTree, request: Request) -> None:
             return
         for verb, path in plan.steps():
             print(verb, printable(path))
+        _print_ephemerals(plan, request)
         print(f"as it was at {past}, would be: {_summary(plan.counts)}")
 
 
@@ -63,20 +67,22 @@ def restore_live(past: PastTree, request: Request) -> None:
         way_back = _way_back(request, began) if plan.counts.keys() - {CREATE} else None
         if way_back is not None and not request.as_json:
             click.echo(f"to go back: {printable(way_back)}")
+        if not request.as_json:
+            _print_ephemerals(plan, request)
         progress = stack.enter_context(bar(request.as_json))
         rewriting.carry_out(plan, session, server, progress)
         counts = plan.counts
         if plan.size and not request.only_missing:
             leaves = rewriting.not_left_over(plan, began)
             with rewriting.present_tree(server, session.zxid) as present:
-                again = rewriting.planned(present, past.reader, server, request.below, leaves)
+                again = _planned(present, past, request, leaves)
                 rest = stack.enter_context(again)
             rewriting.carry_out(rest, session, server, progress)
             counts = counts + rest.counts
         ended = session.zxid
     if request.as_json:
         more = {"first_zxid": hex(began), "last_zxid": hex(ended), "undo": way_back}
-        click.echo(json.dumps(_report(past, request, counts) | more))
+        click.echo(json.dumps(_report(past, request, counts) | _ephemerals(plan, request) | more))
     else:
         click.echo(f"restored {printable(request.below)} as it was at {past}: {_summary(counts)}")
 
@@ -90,9 +96,34 @@ def _first_plan(stack: ExitStack, past: PastTree, request: Request, committed: i
     with rewriting.present_tree(server, committed) as present:
         if not request.other_ensemble:
             require_same_ensemble(past, server, present, present.node_count)
-        return stack.enter_context(
-            rewriting.planned(present, past.reader, server, request.below, leaves)
-        )
+        return stack.enter_context(_planned(present, past, request, leaves))
+
+
+def _planned(
+    present: Rows, past: PastTree, request: Request, leaves: Leaves | None
+) -> AbstractContextManager[Plan]:
+    wanted = past.reader, request.server, request.below
+    return rewriting.planned(present, *wanted, leaves, delete_ephemerals=request.delete_ephemerals)
+
+
+def _ephemerals(plan: Plan, request: Request) -> dict[str, Any]:
+    found = [
+        {"path": path, "session": hex(session & (1 << 64) - 1)}
+        for path, session in plan.ephemerals.items()
+    ]
+    if request.delete_ephemerals:
+        return {"ephemerals_kept": [], "ephemerals_deleted": found}
+    return {"ephemerals_kept": found, "ephemerals_deleted": []}
+
+
+def _print_ephemerals(plan: Plan, request: Request) -> None:
+    """Name the ephemerals that are in the way, and what happens to them."""
+    for path, session in plan.ephemerals.items():
+        whose = f"session 0x{session & (1 << 64) - 1:x}"
+        if request.delete_ephemerals:
+            print(f"warning: {whose} is not notified that it loses {printable(path)}")
+        else:
+            print(f"keep {printable(path)} and the znodes above it: {whose} owns it")
 
 
 def _way_back(request: Request, zxid: int) -> str:

@@ -20,6 +20,7 @@ from zkd.config.derived import tree_settings
 from zkd.config.origin import origin_of
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
+from zkd.plugins.reading import native_file
 from zkd.storage.check import Progress
 from zkd.storage.reader import TreeReader
 from zkd.storage.recovery import explained
@@ -89,7 +90,8 @@ def from_snapshot(path: Path, server: Config) -> Iterator[PastTree]:
     with (
         tempfile.TemporaryDirectory(prefix="zkd-") as scratch,
         explained(path, "use another snapshot, of the format zkd or apache"),
-        opened(path, Path(scratch), tree_settings(server)) as reader,
+        native_file(path, server.raw, tree_settings(server)) as file,
+        opened(file, Path(scratch), tree_settings(server)) as reader,
     ):
         yield PastTree(reader, str(path))
 

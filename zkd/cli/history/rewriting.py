@@ -33,19 +33,21 @@ from zkd.tree.stat import CZXID, MZXID
 CREATE: Final = "create"
 CHANGE: Final = "change"
 DELETE: Final = "delete"
-_VERBS: Final = {rewrite.CREATE: CREATE, rewrite.DELETE: DELETE}
+_VERBS: Final = {rewrite.CREATE: CREATE, rewrite.DELETE: DELETE, rewrite.DELETE_EPHEMERAL: DELETE}
 PROGRESS_PARTS: Final = 500
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
     """Writes in a file. `counts`: of znodes, by CREATE, CHANGE and DELETE. `size`: of parts.
-    `replaced`: the znodes that are deleted because they are of another kind than wanted."""
+    `replaced`: the znodes that are deleted because they are of another kind than wanted.
+    `ephemerals`: the live ones that are in the way, and their sessions."""
 
     file: Path
     counts: Counter[str]
     size: int
     replaced: frozenset[str]
+    ephemerals: dict[str, int]
 
     def parts(self) -> Iterator[bytes]:
         """The writes in their order (zkd/tree/rewrite.py)."""
@@ -75,21 +77,37 @@ def present_tree(server: Config, committed: int | None) -> Iterator[CurrentTree]
 
 @contextmanager
 def planned(
-    present: Rows, wanted: Rows, server: Config, below: str, leaves: Leaves | None
+    present: Rows,
+    wanted: Rows,
+    server: Config,
+    below: str,
+    leaves: Leaves | None,
+    *,
+    delete_ephemerals: bool = False,
 ) -> Iterator[Plan]:
     """What has to be written to make the subtree `below` the wanted one. The trees may be closed
     as soon as the plan is there. Raises OperatorError."""
     with tempfile.TemporaryDirectory(prefix="zkd-") as folder:
         scratch = Path(folder)
         settings = tree_settings(server)
-        difference = Difference(present, wanted, settings, scratch / "gone", below, leaves)
+        difference = Difference(
+            present,
+            wanted,
+            settings,
+            scratch / "gone",
+            below,
+            leaves,
+            delete_ephemerals=delete_ephemerals,
+        )
         size = 0
         with (scratch / "plan").open("wb") as file:
             for part in difference.parts():
-                rewriting.require_fit(part, server.jute_maxbuffer)
+                rewriting.fitted(part, server.jute_maxbuffer)  # nothing is written if it cannot be
                 file.write(len(part).to_bytes(4, "big") + part)
                 size += 1
-        plan = Plan(scratch / "plan", Counter(), size, frozenset(difference.going))
+        plan = Plan(
+            scratch / "plan", Counter(), size, frozenset(difference.going), difference.ephemerals
+        )
         plan.counts.update(verb for verb, _ in plan.steps())
         yield plan
 

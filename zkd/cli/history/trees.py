@@ -21,6 +21,7 @@ from zkd.cli.files import bar
 from zkd.cli.history.arguments import BEFORE, MOMENT, which_history, which_timeline, znode_path
 from zkd.cli.history.source import opened_history
 from zkd.cli.log import data_text
+from zkd.cli.termination import unwound_on_sigterm
 from zkd.cli.znodes import (
     Counts,
     difference_line,
@@ -77,6 +78,7 @@ def _nodes(reader: TreeReader, path: str) -> Iterator[SnapshotNode]:
 @which_timeline
 @click.option("--raw", is_flag=True, help="Print only the bytes of the data.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each, one a line.")
+@unwound_on_sigterm()
 def show(
     path: str,
     given: Path | None,
@@ -116,6 +118,7 @@ def show(
 @which_timeline
 @click.option("--data", "with_data", is_flag=True, help="Also show the lines of data that differ.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@unwound_on_sigterm()
 def diff(
     a: Moment,
     b: Moment,

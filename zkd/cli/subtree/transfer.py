@@ -222,6 +222,7 @@ def import_(
             tell=tell,
             keep_acls=form != "zkd",
             keep_data=implied,
+            max_request=limit,
         )
         writer.write(znodes, lambda done: progress("znodes", done, len(known)))
         if delete:
@@ -280,7 +281,7 @@ def _examined_keys(znodes: Iterable[Znode], name: str, top: str, limit: int) -> 
 
 
 def _require_size(znode: Znode, top: str, limit: int, where: str) -> None:
-    """Raises OperatorError if the request that creates a znode has more than `limit` bytes."""
+    """Raises OperatorError if a request that writes a znode has more than `limit` bytes."""
     from zkd.cli.subtree.writing import request_bytes
 
     size = request_bytes(znode.below(top), znode)

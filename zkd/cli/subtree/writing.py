@@ -6,8 +6,13 @@ another client came between, is compared again and the rest is written.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
+from typing import Any
+
+from kazoo.security import ACL, Id
 
 from zkd.cli import zkrequests as rq
 from zkd.cli.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
@@ -15,6 +20,8 @@ from zkd.cli.subtree.reading import LOST, TRIES, Found, read, subtree
 from zkd.cli.zkclient import HEADER_BYTES, NO_AUTH, NO_NODE, Client, ZkError
 from zkd.errors import OperatorError
 from zkd.escape import printable
+from zkd.tree.acl import AclEntry
+from zkd.tree.acl_change import admits_readers_of, between
 
 NODE_EXISTS = -110
 UNIMPLEMENTED = -6
@@ -23,8 +30,12 @@ RUNTIME_INCONSISTENCY = -2
 BATCH = 500
 BATCH_BYTES = 256 * 1024
 """A longer request would keep the other clients waiting."""
+MAX_REQUEST = 0xFFFFF
+"""The default of jute.maxbuffer."""
 OPERATION_BYTES = 9
 """The header of each part of a multi."""
+MULTI_BYTES = HEADER_BYTES + OPERATION_BYTES
+"""The header and the end of a multi."""
 _MODES = {CONTAINER: rq.CONTAINER, TTL: rq.TTL}
 
 Tell = Callable[[str, str], None]
@@ -51,8 +62,17 @@ def creation(path: str, znode: Znode) -> rq.Request:
 
 
 def request_bytes(path: str, znode: Znode) -> int:
-    """The bytes of the request that creates this znode alone."""
-    return HEADER_BYTES + len(creation(path, znode).record)
+    """The bytes of the longest request that this znode needs: it may get its data separately."""
+    empty = creation(path, dataclasses.replace(znode, data=None))
+    return max(_size(empty), _size(rq.set_data(path, znode.data, -1)))
+
+
+def _size(request: rq.Request) -> int:
+    return HEADER_BYTES + len(request.record)
+
+
+def _entries(acl: Iterable[Any]) -> list[AclEntry]:
+    return [(one.perms, one.id.scheme, one.id.id) for one in acl]
 
 
 class Writer:
@@ -70,9 +90,16 @@ class Writer:
         tell: Tell = lambda what, path: None,
         keep_acls: bool = False,
         keep_data: Container[str] = (),
+        max_request: int = MAX_REQUEST,
     ) -> None:
         """`ephemerals`: write ephemeral znodes as persistent ones, do not skip them. `replace`
-        changes no ACL with `keep_acls`, and no data at the relative paths in `keep_data`."""
+        changes no ACL with `keep_acls`, and no data at the relative paths in `keep_data`.
+        `max_request`: jute.maxbuffer of the servers."""
+        self.max_request = max_request
+        self._empty: set[str] = set()
+        """Znodes that this writer creates without their data, which do not fit the request."""
+        self._closing: dict[str, list[Any]] = {}
+        """The ACL that a znode needs before it gets data that its present readers may not read."""
         self.keep_acls = keep_acls
         self.keep_data = keep_data
         self.client = client
@@ -126,6 +153,7 @@ class Writer:
                 if lost and not self.client.wait_connected(self.client.timeout_s):
                     raise
             there = self._compared(znodes)
+            there |= {path: (True, there[path][1]) for path in self._empty if path in there}
 
     def _compared(self, znodes: dict[str, Znode]) -> dict[str, tuple[bool, bool]]:
         """The znodes that exist, and whether their data and their ACL have to be changed."""
@@ -144,24 +172,43 @@ class Writer:
                         found.data != new.data and new.path not in self.keep_data,
                         found.acl != new.acl and not self.keep_acls,
                     )
+                    if all(there[path]):
+                        self._note_closing(path, _entries(found.acl), _entries(new.acl))
                 elif found.code == NO_NODE:
                     del there[path]
                 else:
                     raise found
         return there
 
+    def _note_closing(self, path: str, old: list[AclEntry], new: list[AclEntry]) -> None:
+        if not admits_readers_of(new, old):
+            self._closing[path] = [ACL(perms, Id(*who)) for perms, *who in between(old, new)]
+
+    def _creation(self, path: str, znode: Znode) -> list[rq.Request]:
+        """One request, or two if the data fit only into a request of their own."""
+        full = self.client.full(path)
+        whole = creation(full, znode)
+        if _size(whole) <= self.max_request or request_bytes(full, znode) > self.max_request:
+            return [whole]
+        self._empty.add(path)
+        empty = creation(full, dataclasses.replace(znode, data=None))
+        return [empty, rq.set_data(full, znode.data, -1)]
+
     def _do(self, znodes: dict[str, Znode], there: dict[str, tuple[bool, bool]]) -> None:
         """Create what is missing and change what differs. Raises ZkError."""
         full = self.client.full
+        while self._closing:
+            path, closed = self._closing.popitem()
+            self.client.call(rq.set_acl(full(path), closed, -1), path)
         changes: list[tuple[str, rq.Request]] = []
         for path, znode in znodes.items():
             if path not in there:
-                changes.append((path, creation(full(path), znode)))
+                changes += [(path, request) for request in self._creation(path, znode)]
             elif there[path][0]:
                 changes.append((path, rq.set_data(full(path), znode.data, -1)))
-        for some in _in_requests(changes):
+        for some in _in_requests(changes, min(BATCH_BYTES, self.max_request - MULTI_BYTES)):
             if len(some) == 1:
-                self.client.call(some[0][1], some[0][0])
+                self._call(*some[0])
                 continue
             codes = self.client.call(rq.multi(change for _, change in some), some[0][0])
             for (path, _), code in zip(some, codes, strict=True):
@@ -175,6 +222,17 @@ class Writer:
         ]
         for path, answer in answers:
             self.client.receive(answer, path)
+        self._empty.clear()
+
+    def _call(self, path: str, request: rq.Request) -> None:
+        """A znode that cannot get its data is deleted: the next import would leave it empty."""
+        try:
+            self.client.call(request, path)
+        except ZkError as error:
+            if path in self._empty and error.code not in (*LOST, NODE_EXISTS):
+                with suppress(ZkError):
+                    self.client.call(rq.delete(self.client.full(path), 0), path)
+            raise
 
     def delete_others(self, known: Callable[[str], bool]) -> None:
         """Delete all below `top` that is not `known` by its relative path, except ephemerals and
@@ -228,14 +286,14 @@ def _batches(znodes: Iterable[Znode]) -> Iterator[list[Znode]]:
 
 
 def _in_requests(
-    changes: Sequence[tuple[str, rq.Request]],
+    changes: Sequence[tuple[str, rq.Request]], room: int
 ) -> Iterator[list[tuple[str, rq.Request]]]:
-    """The same changes in groups of at most BATCH_BYTES; what is longer is alone."""
+    """The same changes in groups of at most `room` bytes; what is longer is alone."""
     group: list[tuple[str, rq.Request]] = []
     size = 0
     for change in changes:
         own = OPERATION_BYTES + len(change[1].record)
-        if group and size + own > BATCH_BYTES:
+        if group and size + own > room:
             yield group
             group, size = [], 0
         group.append(change)

@@ -38,6 +38,8 @@ ROUNDS: Final = 8
 """The second finds nothing if no client writes and no node has changed its kind."""
 BATCH_PARTS: Final = 100
 BATCH_BYTES: Final = 128 << 10
+HEADER_BYTES: Final = 8
+"""Of a request: xid and opcode."""
 IN_FLIGHT_PARTS: Final = 200
 """A leader prepares a batch in 2 to 4 ms; its clients wait for no more than two of them."""
 SESSION_MS: Final = 40_000
@@ -49,7 +51,9 @@ AGAIN: Final = "repeat the command, or send the snapshot again; the finished par
 _reply: Final = Struct(">iqi").unpack_from
 
 
-def put_back(path: Path, live: Path, config: Config, runtime_dir: Path) -> dict[str, Any]:
+def put_back(
+    path: Path, live: Path, config: Config, runtime_dir: Path, *, delete_ephemerals: bool = False
+) -> dict[str, Any]:
     """Make the ensemble's tree that of a snapshot of any form; `live`: a snapshot of the tree as it
     is now. What was done. Raises OperatorError."""
     settings = tree_settings(config)
@@ -63,10 +67,14 @@ def put_back(path: Path, live: Path, config: Config, runtime_dir: Path) -> dict[
         for count in range(1, ROUNDS + 1):
             with opened(live, scratch) as reader:
                 zxid = reader.zxid
-                difference = Difference(reader, wanted, settings, scratch / f"gone-{count}")
+                gone = scratch / f"gone-{count}"
+                difference = Difference(
+                    reader, wanted, settings, gone, delete_ephemerals=delete_ephemerals
+                )
                 write(session, difference.parts(), config.jute_maxbuffer)
             if not difference.found:
-                return {"zxid": zxid, "nodes": changed, "rounds": count}
+                kept = len(difference.ephemerals)
+                return {"zxid": zxid, "nodes": changed, "rounds": count, "ephemerals_kept": kept}
             changed += difference.found
             if live.parent == scratch:
                 live.unlink()
@@ -91,24 +99,28 @@ def scratch_folder(data_dir: Path) -> Iterator[Path]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def require_fit(part: bytes, frame_max: int) -> None:
-    """Raises OperatorError if a part is too large for a request."""
-    if len(part) + 8 > frame_max:
+def fitted(part: bytes, frame_max: int) -> list[bytes]:
+    """A part, or shorter ones in its place. Raises OperatorError if those are too large for a
+    request."""
+    room = frame_max - HEADER_BYTES
+    parts = [part] if len(part) <= room else rewrite.shortened(part)
+    if (size := max(map(len, parts))) > room:
         raise OperatorError(
             f"{rewrite.path_of(part)} has more data than a request may have on this server",
             "jute.maxbuffer",
-            f"set it to more than {len(part) + 8} on all servers, then {AGAIN}",
+            f"set it to more than {size + HEADER_BYTES} on all servers, then {AGAIN}",
         )
+    return parts
 
 
 def write(session: Session, parts: Iterable[bytes], frame_max: int) -> None:
     """Write these parts of a `Difference`; what the server holds and applies then has them."""
     batch: list[bytes] = []
     size = 0
-    for part in parts:
-        require_fit(part, frame_max)
-        alone = part[:1] == rewrite.SET_ACL
-        if batch and (alone or len(batch) == BATCH_PARTS or size + len(part) > BATCH_BYTES):
+    room = min(BATCH_BYTES, frame_max - HEADER_BYTES)
+    for part in (short for whole in parts for short in fitted(whole, frame_max)):
+        alone = part[:1] in (rewrite.SET_ACL, rewrite.SET_FULL)
+        if batch and (alone or len(batch) == BATCH_PARTS or size + len(part) > room):
             session.send(Op.REWRITE, b"".join(batch), len(batch))
             batch, size = [], 0
         if alone:

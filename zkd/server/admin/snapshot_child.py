@@ -8,7 +8,7 @@ Standard input: {"raw": the configuration's texts, ...} and a job. Standard outp
 | "format", "committed", "by_hand", "scheduled" | what `zkd snapshot --json` prints |
 | "purge" | {"removed": paths} |
 | "verify": a path; "other_ensemble" | {"zxid"} |
-| "restore", "live": paths; "runtime_dir" | what `put_back` returns |
+| "restore", "live": paths; "runtime_dir", "delete_ephemerals" | what `put_back` returns |
 """
 
 from __future__ import annotations
@@ -74,7 +74,8 @@ def main() -> int:
             answer = {"zxid": verify(Path(job["verify"]), config, other_ensemble=other)}
         elif "restore" in job:
             paths = Path(job["restore"]), Path(job["live"])
-            answer = put_back(*paths, config, Path(job["runtime_dir"]))
+            deletes = job.get("delete_ephemerals", False)
+            answer = put_back(*paths, config, Path(job["runtime_dir"]), delete_ephemerals=deletes)
         elif "purge" in job:
             answer = {"removed": [str(path) for path in purge(config)]}
         else:

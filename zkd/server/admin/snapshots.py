@@ -121,7 +121,7 @@ class Snapshots:
             zxid: int = self._run({"verify": str(path), "other_ensemble": other_ensemble})["zxid"]
             return zxid
 
-    def put_back(self, path: Path) -> tuple[int, str]:
+    def put_back(self, path: Path, *, delete_ephemerals: bool = False) -> tuple[int, str]:
         """Make the tree of the ensemble that of a snapshot, while it serves (rewriting.py). The
         zxid at which it was so, and the path of a snapshot of the tree before. Raises
         OperatorError."""
@@ -136,7 +136,7 @@ class Snapshots:
             self._log.warning("restore.begins", snapshot=str(path), before=before)
             job = {"restore": str(path), "live": before, "runtime_dir": str(self._runtime_dir())}
             with self._one:
-                done = self._run(job)
+                done = self._run(job | {"delete_ephemerals": delete_ephemerals})
         except OperatorError as error:
             fields = {"what": error.what, "where": error.where, "mend": error.mend}
             self._log.error("restore.failed", **fields)

@@ -147,6 +147,7 @@ COMMANDS: Final = (
         post=True,
         parameters=(
             ("other_ensemble", False, "true: accept another ensemble's data.", {"type": "boolean"}),
+            ("delete_ephemerals", False, "true: delete those in the way.", {"type": "boolean"}),
         ),
         body=("application/octet-stream", {"type": "string", "format": "binary"}),
         errors=DENIED

@@ -187,7 +187,11 @@ class Restore(Action):
         try:
             await asyncio.to_thread(self._keep, file)
             if self.site.config.distributed:
-                zxid, before = await asyncio.to_thread(self.site.snapshots.put_back, self.path)
+                zxid, before = await asyncio.to_thread(
+                    self.site.snapshots.put_back,
+                    self.path,
+                    delete_ephemerals=self._allows("delete_ephemerals"),
+                )
             else:
                 self.path.rename(pending_restore(self.site.config.data_dir, self.ident))
                 zxid, before = await self._restored()

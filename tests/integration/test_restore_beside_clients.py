@@ -1,0 +1,114 @@
+"""What a restore and an import leave to the clients that are connected meanwhile."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from kazoo.exceptions import BadVersionError
+from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
+
+import zkd.testing
+from tests.harness.waiting import until
+from tests.integration.conftest import RunZkd
+from zkd.testing import Server
+
+MAXBUFFER = 20_000
+
+
+@pytest.fixture(scope="module", name="server")
+def _server() -> Iterator[Server]:
+    with zkd.testing.server({"jute.maxbuffer": MAXBUFFER}) as server:
+        yield server
+
+
+def restore(server: Server, path: str, zxid: int) -> tuple[object, ...]:
+    config = server.folder / "restore.cfg"
+    config.write_text(
+        f"dataDir={server.data_dir}\nruntime.dir={server.folder}/run\n"
+        f"clientPort={server.port}\njute.maxbuffer={MAXBUFFER}\n"
+    )
+    return "restore", config, "--path", path, "--to-zxid", zxid
+
+
+def test_a_held_lock_stays_and_a_stale_version_fails(server: Server, run_zkd: RunZkd) -> None:
+    client = server.client()
+    client.create("/app", b"old")
+    arguments = restore(server, "/app", client.last_zxid)
+    held = client.create("/app/lock/n-", ephemeral=True, sequence=True, makepath=True)
+    stale = [0, client.set("/app", b"new").version]
+    session = hex(client.client_id[0])
+
+    assert (
+        f"keep {held} and the znodes above it: session {session}"
+        in run_zkd(*arguments, "--plan")[1]
+    )
+    done = json.loads(run_zkd(*arguments, "--json")[1])
+    assert (done["deleted"], done["ephemerals_kept"]) == (0, [{"path": held, "session": session}])
+    assert client.get("/app")[0] == b"old"
+    assert client.exists(held)
+    for version in stale:
+        with pytest.raises(BadVersionError):
+            client.set("/app", b"lost update", version)
+    status, printed = run_zkd(*arguments, "--delete-ephemerals")
+    assert (status, f"warning: session {session}" in printed) == (0, True)
+    assert client.get_children("/app") == []
+
+
+def test_a_full_znode_comes_back(server: Server, run_zkd: RunZkd, tmp_path: Path) -> None:
+    client, file = server.client(), tmp_path / "export"
+    full = b"x" * (MAXBUFFER - 20 - len("/big/full"))
+    for name in ("a", "b", "full"):
+        client.create(f"/big/{name}", b"y" * (MAXBUFFER // 2), makepath=True)
+    arguments = restore(server, "/big", client.set("/big/full", full).mzxid)
+    assert run_zkd("subtree", "export", "/big", server.hosts, "--output", file)[0] == 0
+    client.set("/big/full", b"")
+    importing = "subtree", "import", file, server.hosts, "--max-request", MAXBUFFER
+    for command, version in ((arguments, 3), (arguments, 1), (importing, 1)):
+        status, printed = run_zkd(*command)
+        assert status == 0, printed
+        data, stat = client.get("/big/full")
+        assert (data == full, stat.version, len(client.get_children("/big"))) == (True, version, 3)
+        client.delete("/big", recursive=True)
+
+
+def test_an_import_closes_a_znode_before_it_writes_the_secret(
+    server: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    client, file = server.client(auth_data=[("digest", "ops:pw")]), tmp_path / "export"
+    closed = [make_digest_acl("ops", "pw", all=True)]
+    client.create("/key", b"secret", acl=closed)
+    assert run_zkd("subtree", "export", "/key", "--from", server.data_dir, "--output", file)[0] == 0
+    client.set("/key", b"public")
+    client.set_acls("/key", OPEN_ACL_UNSAFE)
+    status, printed = run_zkd("subtree", "import", file, server.hosts, "--replace")
+    assert status == 0, printed
+    assert client.get_acls("/key")[0] == closed
+    at = client.exists("/key").mzxid
+    shown = json.loads(run_zkd("show", "/key", server.data_dir, "--at", at, "--json")[1])
+    assert shown["data"] == "secret"
+    assert [one["scheme"] for one in shown["acl"] if "r" in one["permissions"]] == ["digest"]
+
+
+def test_sigterm_leaves_no_temporary_tree(server: Server, tmp_path: Path) -> None:
+    """The command waits for a reader of its output, which is longer than a pipe holds."""
+    client = server.client()
+    client.create("/many")
+    zxid = client.last_zxid
+    for number in range(10):
+        client.create(f"/many/{number}" + "x" * 15_000)
+    command = [sys.executable, "-m", "zkd", *map(str, restore(server, "/many", zxid)), "--plan"]
+    environment = os.environ | {"TMPDIR": str(tmp_path)}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment) as process:
+        assert process.stdout is not None
+        assert process.stdout.read(6) == b"delete"
+        assert list(tmp_path.glob("zkd-*/snapshot.*"))
+        process.terminate()
+        until(lambda: process.poll() is not None)
+    assert (process.returncode, list(tmp_path.iterdir())) == (-signal.SIGTERM, [])
