@@ -5,6 +5,7 @@ Sessions are shorter than syncLimit, so a member's own limit of silence would co
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import threading
 import time
@@ -12,7 +13,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness import wire
+from tests.ensembles.scenes import cases, need
+from tests.harness import mixed_ensemble, network, wire
 from tests.harness.admin import ask_all, port_of
 from tests.harness.ensemble import Ensemble, member
 from tests.harness.ports import free_port
@@ -63,8 +65,8 @@ def wired(
 class Holder:
     """A client that takes the lock and reads it, as often as real clients ping."""
 
-    def __init__(self, port: int, timeout_ms: int = SESSION_MS) -> None:
-        self.client = wire.Client(port, 30.0, timeout_ms=timeout_ms)
+    def __init__(self, port: int, timeout_ms: int = SESSION_MS, host: str = "127.0.0.1") -> None:
+        self.client = wire.Client(port, 30.0, host, timeout_ms=timeout_ms)
         self.client.ask(wire.CREATE, LOCK)
         self.closed = threading.Event()
         self._pause_s = timeout_ms / 3000
@@ -124,6 +126,40 @@ def test_a_leader_that_was_replaced_confirms_no_session(sid: int) -> None:
 
 
 @slow
+@cases("ZAA", "AAZ", "AAAZ", "AAAZ behind a master", "AAZZ behind a master")
+def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
+    """The last member of zkd keeps its client for two timeouts, and is cut off then."""
+    kinds, _, master = kinds.partition(" ")
+    need(kinds)
+    if reason := network.missing():
+        pytest.skip(reason)
+    sid = kinds.rindex("Z") + 1
+    settings = {"syncLimit": "12"} | ({"observerMasterPort": "2191"} if master else {})
+
+    def see(members: mixed_ensemble.MixedEnsemble, net: network.Network) -> None:
+        host, port = members.address(sid)
+        with members.awake():
+            holder = Holder(port, 3000, host)
+            assert not holder.closed.wait(6.0)
+            with wire.Client(port, 10.0, host) as client:
+                had = client.session
+        with wire.Client(port, 10.0, host, session=had.session, password=had.password) as client:
+            assert client.session.session == had.session
+        net.part([sid])
+        assert holder.closed.wait(3.0), "within its timeout, which is half of syncLimit"
+
+    async def work(net: network.Network) -> None:
+        observers = [4] if len(kinds) == 4 else []
+        made = mixed_ensemble.ensemble(kinds, observers=observers, settings=settings, hosts=net)
+        async with made as members:
+            await members.start_led_by(3)
+            await asyncio.to_thread(see, members, net)
+
+    with network.Network(len(kinds)) as net, net.inside():
+        asyncio.run(work(net))
+
+
+@slow
 def test_a_client_is_closed_in_time_while_the_peer_process_hangs() -> None:
     with wired(syncLimit=100) as (ensemble, _):
         holder = Holder(ensemble.servers[1].port)
@@ -157,7 +193,7 @@ def test_a_session_lives_behind_a_saturated_line(direction: str) -> None:
             assert b"behind its leader" in ask_all(port_of(observer), "/readyz").body
             assert metric(observer.port, "zkd_replication_lag_seconds") >= 3
         if direction == "to the observer":
-            assert metric(leader.port, 'zkd_follower_lag_txns{sid="4"}') >= 1
+            assert metric(leader.port, "4_zkd_follower_lag_txns") >= 1
         until(lambda: metric(observer.port, "approximate_data_size") > (2 if upwards else 3) * 1e6)
         writer.drop()
         assert not holder.closed.is_set()

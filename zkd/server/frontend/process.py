@@ -508,10 +508,13 @@ class FrontEnd:
 
     def lapsed(self) -> bool:
         """Whether the grant has expired for good, so that nothing may be answered: then all clients
-        are closed.
+        are closed. Those whose leases have ended are closed in any case.
 
         Perhaps a new one has come since this process stood still; or all of the machine did, and
         the peer is about to send one."""
+        self.renewals.close_overdue()
+        if not self.grant.lapsed():
+            return False
         until = monotonic() + GRANT_WAIT_S
         self.take_messages()
         while self.grant.lapsed() and (left := until - monotonic()) > 0:
@@ -519,7 +522,6 @@ class FrontEnd:
         if self.grant.lapsed():
             self._stop_serving("grant.lapsed")
             return True
-        self.renewals.close_overdue()
         return False
 
     def tick(self) -> None:
