@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 import apsw
 
 from zkd import rights
+from zkd.ensemble_identity import EPOCH_JUMP
 from zkd.plugins.api import Change, Commit, SnapshotNode
 
 SCHEMA: Final = """
@@ -162,8 +163,12 @@ class Store:
         size, oldest = self._size, self.oldest
         try:
             with self._db:
+                before = self.zxid
                 for commit in batch:
+                    if (commit.zxid >> 32) - (before >> 32) > EPOCH_JUMP:  # after a restore
+                        self.doubtful = max(self.doubtful, commit.zxid - 1)
                     self._take(commit)
+                    before = commit.zxid
                 oldest = self._purged()
                 self._tell(batch[-1].zxid, oldest)
         except BaseException:

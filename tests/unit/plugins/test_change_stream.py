@@ -64,6 +64,14 @@ def test_a_deleted_znodes_acl_is_known(store: Store, path: Path) -> None:
     ]
 
 
+def test_the_zxids_that_a_restore_skips_are_doubtful(store: Store) -> None:
+    """A restored server on a new machine has no record of the events that its readers have seen."""
+    store.add([commit(6), commit(2 << 32 | 1)])
+    assert store.doubtful == 0
+    store.add([commit(2000 << 32 | 1), commit(2000 << 32 | 2)])
+    assert store.doubtful == 2000 << 32
+
+
 def test_an_acl_that_came_later_counts_too(store: Store, path: Path) -> None:
     store.add(
         [commit(6, Change("create", "/a", b"")), commit(7, Change("set_acl", "/a", acl=SECRET))]
