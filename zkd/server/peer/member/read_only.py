@@ -61,7 +61,7 @@ class ReadOnly(Role):
         self._local = local
 
     def begin(self) -> None:
-        self._sessions.rest()
+        self._sessions.begin_read_only()
 
     def handle(self, link: FrontEndLink, items: list[Any]) -> None:
         """Connections come and go; there are no writes."""

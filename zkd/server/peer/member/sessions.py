@@ -35,6 +35,8 @@ class MemberSessions(Sessions):
             config.tick_time, upgrading=config.local_sessions_upgrading_enabled
         )
         """Those that only this server knows."""
+        self._before_read_only: set[int] | None = None
+        """In read-only mode, the local sessions that are older than it."""
         self.rest()
 
     def __len__(self) -> int:
@@ -64,21 +66,26 @@ class MemberSessions(Sessions):
 
     def rest(self) -> None:
         """Of no role, or beginning one: nobody is served. Local sessions get their full time, as
-        the ensemble's do from a new leader. Without localSessionsEnabled they are those of
-        read-only mode, and end with it."""
+        the ensemble's do from a new leader. Those that began in read-only mode end with it."""
         self.leading = False
         self.owners = {}
         self.timeouts: dict[int, int] = {}
         """Of a learner's own clients."""
         self.table: dict[int, int] = {}
         """Heard of since the last report: session -> timeout."""
+        older, self._before_read_only = self._before_read_only, None
         known, now_ms = self.known(), int(monotonic() * 1000)
         for session in list(self.local.tracker):
-            if self.config.local_sessions_enabled and session not in known:
+            if session not in known and (older is None or session in older):
                 self.local.touch(session, now_ms)
             else:
                 self.local.close(session)
         self._waiting.clear()
+
+    def begin_read_only(self) -> None:
+        """Read-only mode begins."""
+        self.rest()
+        self._before_read_only = set(self.local.tracker)
 
     # -- the leader's, for learners ------------------------------------------------------------
 
