@@ -82,6 +82,7 @@ large: $(VENV)/.dev $(VENV)/.compiled
 
 # Restores to many random zxids under load, of the tree and of subtrees, against a model.
 moments: $(VENV)/.dev $(VENV)/.compiled
+	$(BIN)/python -m pytest -m slow -s tests/unit/archive/test_restore_model.py
 	$(BIN)/python -m pytest -m slow tests/integration/test_deleted_data.py \
 	    tests/integration/test_restore_fencing.py \
 	    tests/integration/test_restore_moments.py

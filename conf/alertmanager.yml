@@ -73,7 +73,7 @@ inhibit_rules:
     target_matchers: ['alertname =~ "Zkd(MemoryPressure|ConnectionsRefused)"']
     equal: [env, ensemble, instance]
   - source_matchers: [alertname = ZkdDiskFull]
-    target_matchers: ['alertname =~ "Zkd(DiskFullSoon|DiskLow|NoLeader|ProcessesRestart|HistoryFails|BackupFails)"']
+    target_matchers: ['alertname =~ "Zkd(DiskFullSoon|DiskLow|NoLeader|ProcessesRestart|HistoryFails|HistoryShort|BackupFails)"']
     equal: [env, ensemble, instance]
   - source_matchers: [alertname = ZkdDiskFullSoon]
     target_matchers: [alertname = ZkdDiskLow]

@@ -312,6 +312,14 @@ groups:
           summary: "{{ $labels.instance }} cannot write its history: restores to a moment will have a gap"
           action: "history.failed in the log has the reason; look at dataDir/history"
           runbook: docs/runbooks/backup-fails.md
+      - alert: ZkdHistoryShort
+        expr: zkd_history_shortfall_seconds > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the history of {{ $labels.instance }} reaches back less far than history.retain"
+          action: "raise the size in history.retain, free disk space, or lower its time"
+          runbook: docs/history.md#how-far-back-it-reaches
 
       # --- certificates and files ---
       - alert: ZkdCertificateEnds
@@ -344,6 +352,20 @@ groups:
         annotations:
           summary: "the last backup of {{ $labels.instance }} failed"
           action: "read the error in dataDir/backup/last-backup.json; the next good backup catches up"
+          runbook: docs/runbooks/backup-fails.md
+      - alert: ZkdBackupShort
+        expr: zkd_backup_shortfall_seconds > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "the backup of {{ $labels.instance }} has a gap within backup.keep.transactions"
+          action: "zkd backup list CONFIG shows the gap; back up more often, or raise history.retain"
+          runbook: docs/runbooks/backup-fails.md
+      - alert: ZkdBackupAmbiguous
+        expr: zkd_backup_ambiguous > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "a copy of {{ $labels.instance }} or another ensemble has written to its backup"
+          action: "stop the backups of the wrong server; run zkd backup --take-over on the right one"
           runbook: docs/runbooks/backup-fails.md
       - alert: ZkdBackupUnverified
         expr: zkd_backup_verify_age_seconds > 9 * 86400

@@ -597,6 +597,15 @@ def history_fails(lab: Lab) -> None:
     lab.monitor()
 
 
+@fault("HistoryShort")
+def history_short(lab: Lab) -> None:
+    """a client writes 10 MB to a server whose history may take 1 MB"""
+    client = writer(lab, lab.server({"history.retain": "7d,1MB"}))
+    for _ in range(100):
+        client.ask(wire.SET_DATA, wire.set_data("/a", os.urandom(100_000), -1))
+    lab.monitor()
+
+
 @fault("CertificateEnds")
 def short_certificate(lab: Lab) -> None:
     """the server's certificate has three days left"""
@@ -620,13 +629,15 @@ def files_exposed(lab: Lab) -> None:
 # -- backups -----------------------------------------------------------------------------------
 
 
-def backed_up(lab: Lab, days_ago: int = 0) -> tuple[Path, Path]:
+def backed_up(
+    lab: Lab, days_ago: int = 0, settings: dict[str, object] | None = None
+) -> tuple[Path, Path]:
     """Start a server and make a backup; the configuration file and the backup's folder."""
     destination, config = lab.folder / "backups", lab.folder / "zoo.cfg"
     destination.mkdir()
-    server = lab.server({"backup.to": destination})
-    settings = itertools.islice(server._arguments(), 3, None, 2)
-    config.write_text("\n".join(settings) + "\n")
+    server = lab.server({"backup.to": destination, **(settings or {})})
+    lines = itertools.islice(server._arguments(), 3, None, 2)
+    config.write_text("\n".join(lines) + "\n")
     writer(lab, server)
     assert lab.zkd("backup", config, days_ago=days_ago) == 0
     return config, destination
@@ -646,6 +657,35 @@ def failed_backup(lab: Lab) -> None:
     lab.monitor()
     shutil.rmtree(destination)
     assert lab.zkd("backup", config) != 0
+
+
+@fault("BackupShort")
+def backup_gap(lab: Lab) -> None:
+    """a server without a history purges its log between two backups"""
+    keys = {"history.retain": "off", "log.retain": 10, "flush.interval": 10}
+    config, destination = backed_up(lab, settings=keys)
+    client = lab.client(lab.servers[0])
+
+    def has_gap() -> bool:
+        for _ in range(200):
+            client.ask(wire.SET_DATA, SET)
+        time.sleep(2)
+        assert lab.zkd("backup", config) == 0
+        return len(list(destination.glob("*-tree-*"))) > 1
+
+    until(has_gap, 120)
+    lab.monitor()
+
+
+@fault("BackupAmbiguous")
+def backup_of_a_copy(lab: Lab) -> None:
+    """a server that was restored from the backup writes to it, beside the original"""
+    config, destination = backed_up(lab)
+    copy = lab.folder / "copy"
+    assert lab.zkd("restore", destination, "--data", copy) == 0
+    assert lab.zkd("backup", "--data", copy, "--to", destination) == 0
+    assert lab.zkd("backup", config) == 0
+    lab.monitor()
 
 
 @fault("BackupUnverified")

@@ -46,9 +46,11 @@ class Lab(contextlib.ExitStack):
     def __init__(self, folder: Path) -> None:
         super().__init__()
         self.folder = folder
+        self.servers: list[Server] = []
         self._ports: list[int] = []
 
     def _prepared(self, server: Server, disk_mib: int = DISK_MIB) -> Server:
+        self.servers.append(server)
         server.data_dir.mkdir(exist_ok=True)
         kept = {file: file.read_bytes() for file in server.data_dir.iterdir()}
         self.callback(server.close)

@@ -96,6 +96,7 @@ CASES: dict[str, tuple[Series, Series]] = {
     "ZkdTreeDamaged": pair("zkd_tree_damage_total", "0x50 1xN", "1xN"),
     "ZkdDiverged": pair("zkd_divergences_total", "0x9 1xN", "1xN"),
     "ZkdDataPutAside": pair("zkd_rescued_trees", "1xN", "1x9 0xN"),
+    "ZkdHistoryShort": pair("zkd_history_shortfall_seconds", "60xN", "0x54 60xN"),
     "ZkdHistoryFails": pair("zkd_history_errors_total", "0+6xN", "0x48 1xN"),
     "ZkdCertificateEnds": pair('zkd_certificate_expiry_seconds{file="/c"}', "1.2e6xN", "1.3e6xN"),
     "ZkdFilesExposed": (
@@ -104,6 +105,8 @@ CASES: dict[str, tuple[Series, Series]] = {
     ),
     "ZkdBackupOld": pair("zkd_backup_age_seconds", "94000xN", "90000xN"),
     "ZkdBackupFails": pair("zkd_backup_failed", "1xN", "0x40 1xN"),
+    "ZkdBackupShort": pair("zkd_backup_shortfall_seconds", "60xN", "0xN"),
+    "ZkdBackupAmbiguous": pair("zkd_backup_ambiguous", "1xN", "0xN"),
     "ZkdBackupUnverified": pair("zkd_backup_verify_age_seconds", "800000xN", "700000xN"),
     "ZkdBackupDamaged": pair("zkd_backup_verify_failed", "1xN", "0xN"),
     "ZkdAvailabilityBurns": pair("zkd_accepting_writes", "1x40" + " 0 1x4" * 4, "1x48 0 1xN"),

@@ -222,6 +222,7 @@ def test_a_history_that_begins_later_has_a_tree_and_stays_within_its_size(run_zk
         with zkd.testing.server(settings | more) as server:
             oldest = until(lambda: names(first, "*-tree-*.zst"))[0]
             client = server.client()
+            assert Scraped(server, port).samples()["zkd_history_shortfall_seconds"] == 0
             client.delete("/old")
             deleted = client.last_zxid
             assert (
@@ -238,6 +239,8 @@ def test_a_history_that_begins_later_has_a_tree_and_stays_within_its_size(run_zk
             samples = Scraped(server, port).samples
             until(lambda: 0 < samples()["zkd_history_bytes"] <= 300 << 10)
             assert samples()["zkd_history_reach_seconds"] > 0
+            until(lambda: samples()["zkd_history_shortfall_seconds"] > 6 * 86400)
+            until(lambda: "history.short" in server.log.read_text())
             status, printed = run_zkd("show", "/old", first.data_dir, "--before", deleted)
             assert (status, "is not known" in printed) == (2, True)
             until(lambda: run_zkd("show", "/", first.data_dir)[0] == 0)

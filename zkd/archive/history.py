@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
+from zkd.archive import lineage, times
 from zkd.archive.callers import Caller
 from zkd.archive.changes import Change, ChangeFinder
 from zkd.archive.packing import Damaged
@@ -17,6 +18,7 @@ from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage.log import MAX_ZXID
+from zkd.storage.renewal import line_of
 
 SPANS_SHOWN: Final = 4
 COUNTER: Final = 0xFFFF_FFFF
@@ -55,7 +57,7 @@ class Point:
 
 
 class History:
-    """Timelines, the one that ended first at the beginning. All methods raise OperatorError."""
+    """Timelines; a server's present one comes last. All methods raise OperatorError."""
 
     def __init__(self, timelines: Sequence[Timeline], where: str) -> None:
         """`where` names them in messages."""
@@ -71,16 +73,31 @@ class History:
         """The highest zxid that a timeline is known to have reached, also if files are missing."""
         return max((timeline.end() for timeline in self.timelines), default=0)
 
+    def identity_at(self, point: Point) -> EnsembleIdentity:
+        """The identity of which a restore to a point makes the next one. It is the point's, but a
+        fork that goes back to before the fork does not become the original's successor."""
+        present = self.timelines[-1]
+        if present.is_present and line_of(point.ensemble) & set(present.ensemble.copy_of):
+            return present.ensemble
+        return point.ensemble
+
     def given_up(self, point: Point) -> list[EnsembleIdentity]:
-        """The identities that a restore to a point ends besides the point's own: those of all
+        """The identities that a restore to a point ends besides `identity_at`: those of all
         timelines that restores and recoveries connect with it. For `EnsembleIdentity.renewed`."""
-        own = point.ensemble
-        line = {own.known, *own.former} - {""}
+        own = self.identity_at(point)
         found = dict.fromkeys(timeline.ensemble for timeline in self.timelines)
+        return [one for one in found if one != own and lineage.related(own, one) is not False]
+
+    def passed_over(self, point: Point) -> list[Timeline]:
+        """The other timelines that end behind a point, or cannot be ordered with it."""
+        own = point.timeline
         return [
             one
-            for one in found
-            if one != own and (not line or not line.isdisjoint((one.known, *one.former)))
+            for one in self.timelines
+            if one is not own
+            and one.end()
+            and not lineage.follows(own, one)
+            and (lineage.height(one) > lineage.height(own) or not lineage.comparable(own, one))
         ]
 
     # -- changes -------------------------------------------------------------------------------
@@ -113,15 +130,24 @@ class History:
         several timelines have comes once, with the callers that all of them know."""
         done: list[tuple[Timeline, Span]] = []
         spans = [(timeline, span) for timeline in self.timelines for span in timeline.spans()]
-        spans.sort(key=lambda pair: pair[1].first_ms)
+        if all(lineage.related(one.ensemble, spans[0][0].ensemble) for one, _ in spans):
+            spans.sort(key=lambda pair: (pair[0].ensemble.floor, pair[1].first))
+        else:
+            spans.sort(key=lambda pair: pair[1].first_ms)
         for number, (timeline, span) in enumerate(spans):
-            if span.last_ms < earliest or span.first_ms > latest:
-                continue
-            shared = [_shared_end(timeline, span, *other) for other in done]
-            early = [one.last for one in timeline.files if one.last_ms < earliest]
-            late = [one.after for one in timeline.files if one.first_ms > latest]
-            begin = max(after, span.first, *shared, *(z for z in early if z <= span.last))
-            end = min(upto, span.last, *(z for z in late if z >= span.first))
+            begin, end = max(after, span.first), min(upto, span.last)
+            if (earliest, latest) != (-math.inf, math.inf):
+                runs = [
+                    run
+                    for run in timeline.runs()
+                    if span.first < run.last <= span.last
+                    and max(run.first_ms, run.last_ms) >= earliest
+                    and min(run.first_ms, run.last_ms) <= latest
+                ]
+                if not runs:
+                    continue
+                begin, end = max(begin, runs[0].first), min(end, max(run.last for run in runs))
+            begin = max([begin, *(_shared_end(timeline, span, *other) for other in done)])
             others = [one for one, its in spans[number + 1 :] if its.first_ms <= span.last_ms]
             for segment in timeline.segments(begin, end):
                 for other in others:
@@ -147,27 +173,79 @@ class History:
         if timeline is not None and not chosen:
             known = ", ".join(one.name for one in self.timelines) or "none"
             raise OperatorError(f"there is no timeline {timeline}", self.where, f"known: {known}")
-        if moment == Moment() and chosen and chosen[-1].is_present:
-            chosen = chosen[-1:]  # the ends of earlier timelines are not the present
-        points = [point for one in chosen if (point := _point(one, moment)) is not None]
-        if not points:
-            raise self._not_covered(moment, chosen)
-        if moment.zxid is not None and len(chosen) > 1:
-            self._require_one(moment, [Point(one, points[-1].zxid) for one in chosen])
-        return points[-1]
+        if moment.zxid is not None:
+            return self._at_zxid(moment.zxid, chosen)
+        if moment.time_ms is not None:
+            return self._at_time(moment.time_ms, chosen)
+        return self._last(chosen)
 
-    def _require_one(self, moment: Moment, points: Sequence[Point]) -> None:
-        """Raises OperatorError if a zxid means different transactions in these timelines."""
-        times = {one.timeline.name: time for one in points if (time := one.time_ms()) is not None}
-        if len(set(times.values())) > 1:
-            which = ", ".join(f"{name} at {time_text(time)}" for name, time in times.items())
+    def _last(self, timelines: Sequence[Timeline]) -> Point:
+        """The end of the last timeline. The end of another timeline is never the answer."""
+        last, doubtful = lineage.last_of(timelines)
+        if doubtful:
+            which = "; ".join(map(timeline_text, dict.fromkeys([*last[-1:], *doubtful])))
             raise OperatorError(
-                f"{moment} was used more than once, by restored or different servers: {which}",
+                f"it is not known which of these timelines has the last state: {which}",
+                self.where,
+                "name one of them with --timeline",
+            )
+        for one in reversed(last):
+            if (one.is_present or one.described) and (point := _point(one, one.end())):
+                return point
+        why = ""
+        if last:
+            is_described = last[-1].is_present or last[-1].described
+            lost = "files of" if is_described else f"{last[-1].name}.json, which has the end of"
+            why = f"{lost} timeline {last[-1].name} cannot be read"
+        raise self._not_covered(Moment(), timelines, why)
+
+    def _at_time(self, time_ms: float, timelines: Sequence[Timeline]) -> Point:
+        moment = Moment(time_ms=time_ms)
+        refusal = self._not_covered(moment, timelines)
+        for one in reversed(timelines):
+            for state in times.states_at(one, time_ms):
+                if (point := _point(one, state.zxid)) is None:
+                    continue
+                if (mark := times.objection(state, time_ms, timelines)) is None:
+                    return point
+                refusal = self._ambiguous(moment, point, mark)
+        raise refusal
+
+    def _ambiguous(self, moment: Moment, point: Point, mark: times.Mark) -> OperatorError:
+        is_own = mark.timeline is point.timeline
+        why = "a clock was set back" if is_own else "the timelines disagree, or files are missing"
+        return OperatorError(
+            f"the tree at {moment} is not certain, {why}: it may be that of 0x{point.zxid:x} in "
+            f"timeline {point.timeline.name}, but timeline {mark.timeline.name} was at "
+            f"0x{mark.zxid:x} at {time_text(mark.time_ms)}",
+            self.where,
+            "give a zxid, which `zkd history` shows"
+            + ("" if is_own else ", or name a timeline with --timeline"),
+        )
+
+    def _at_zxid(self, zxid: int, timelines: Sequence[Timeline]) -> Point:
+        found = [point for one in timelines if (point := _point(one, _before(one, zxid)))]
+        if not found:
+            raise self._not_covered(Moment(zxid), timelines)
+        # A timeline that has the transaction comes before one that only begins with its tree.
+        chosen = max(reversed(found), key=lambda point: point.time_ms() is not None)
+        others = [one for one in timelines if _may_differ(chosen, one, zxid)]
+        if others:
+            used = {one.name: Point(one, zxid).time_ms() for one in (chosen.timeline, *others)}
+            which = ", ".join(
+                name if time is None else f"{name} at {time_text(time)}"
+                for name, time in used.items()
+            )
+            raise OperatorError(
+                f"0x{zxid:x} was used more than once, by restored or different servers: {which}",
                 self.where,
                 "give a time, or name one of them with --timeline",
             )
+        return chosen
 
-    def _not_covered(self, moment: Moment, timelines: Sequence[Timeline]) -> OperatorError:
+    def _not_covered(
+        self, moment: Moment, timelines: Sequence[Timeline], why: str = ""
+    ) -> OperatorError:
         spans = sorted(
             (span for timeline in timelines for span in timeline.restorable()),
             key=lambda span: span.last_ms,
@@ -178,25 +256,49 @@ class History:
             mend = f"choose a moment of {more}" + ", or of ".join(
                 map(span_text, spans[-SPANS_SHOWN:])
             )
-        return OperatorError(f"the tree at {moment} is not known", self.where, mend)
+        what = f"the tree at {moment} is not known" + (why and f": {why}")
+        return OperatorError(what, self.where, mend)
 
 
-def _point(timeline: Timeline, moment: Moment) -> Point | None:
-    """The point of a timeline that a moment means; None if its tree cannot be made."""
-    spans = timeline.restorable()
-    zxid = moment.zxid
-    if moment.time_ms is not None:
-        zxid = timeline.zxid_at(moment.time_ms)
-    elif zxid is None and spans:
-        zxid = timeline.spans()[-1].last
-        if timeline.quiet_until()[0] > zxid:
-            return None  # its last files are missing
-    elif zxid and not zxid & COUNTER:  # the beginning of an epoch is no transaction
-        zxid = next((segment.after for segment in timeline.segments(zxid, zxid + 1)), zxid)
-    if zxid is None or not any(span.first <= zxid <= span.last for span in spans):
+def _before(timeline: Timeline, zxid: int) -> int:
+    """The zxid itself; for the beginning of an epoch, which is no transaction, the one before."""
+    if zxid and not zxid & COUNTER:
+        return next((segment.after for segment in timeline.segments(zxid, zxid + 1)), zxid)
+    return zxid
+
+
+def _point(timeline: Timeline, zxid: int) -> Point | None:
+    """A zxid of a timeline; None if its tree cannot be made."""
+    if not any(span.first <= zxid <= span.last for span in timeline.restorable()):
         return None
     is_base = zxid == 0 or any(zxid == base for base, _ in timeline.bases())
     return Point(timeline, zxid) if is_base or timeline.transaction(zxid) is not None else None
+
+
+def _may_differ(point: Point, other: Timeline, zxid: int) -> bool:
+    """Whether the zxid that led to a point may mean another state in another timeline."""
+    own = point.timeline
+    if other is own or zxid == 0:
+        return False
+    if zxid != point.zxid:  # the state before the first transaction of an epoch
+        return _before(other, zxid) not in (zxid, point.zxid) or _may_differ(
+            Point(own, zxid + 1), other, zxid + 1
+        )
+    time_ms, its_ms = point.time_ms(), Point(other, zxid).time_ms()
+    if time_ms is not None and its_ms is not None:
+        return time_ms != its_ms
+    first = min((piece.first for piece in other.pieces()), default=0)
+    if not first <= zxid <= other.end() or lineage.comparable(own, other):
+        return False
+    if lineage.are_rivals(own, other) or lineage.related(own.ensemble, other.ensemble) is False:
+        return its_ms is not None or _point(other, zxid) is not None or _is_lost(other, zxid)
+    own_first = min(piece.first for piece in own.pieces())
+    return zxid not in (first, own_first) and (its_ms is not None or _is_lost(other, zxid))
+
+
+def _is_lost(timeline: Timeline, zxid: int) -> bool:
+    """Whether a timeline does not know if it had a transaction with this zxid."""
+    return not any(span.first < zxid <= span.last for span in timeline.spans())
 
 
 def _shared_end(timeline: Timeline, span: Span, earlier: Timeline, its: Span) -> int:
@@ -221,6 +323,18 @@ def time_text(time_ms: float) -> str:
     """A time in ms since 1970 as the commands print and read it."""
     moment = datetime.fromtimestamp(time_ms / 1000, UTC)
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def timeline_text(timeline: Timeline) -> str:
+    """A timeline with its ensemble and its end, for messages."""
+    end = f"up to 0x{timeline.end():x}"
+    if spans := timeline.spans():
+        end += f", {time_text(spans[-1].last_ms)}"
+    manifest = timeline.described
+    if manifest is None and not timeline.is_present:
+        return f"{timeline.name} (no manifest, {end})"
+    server = "" if manifest is None else f"{manifest.origin}, "
+    return f"{timeline.name} (ensemble ID {timeline.ensemble}, {server}{end})"
 
 
 def span_text(span: Span) -> str:

@@ -1,4 +1,4 @@
-"""The description of a timeline: which server it comes from, and up to where it is complete."""
+"""The description of a timeline: whose data it holds, and up to where it is complete."""
 
 from __future__ import annotations
 
@@ -11,23 +11,18 @@ from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
 
 FORMAT: Final = 1
-"""The version of all files of an archive."""
+"""The version of all files of an archive. Readers ignore keys that they do not know."""
 
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """A server. `members`: the quorum addresses of its ensemble as HOST:PORT, none if it runs
-    alone. `server`: its number, 0 if it has none."""
+    """A server, for messages and for release 0.2, which compares origins. `members`: the quorum
+    addresses of its ensemble as HOST:PORT, none if it is standalone. `server`: its number, or 0."""
 
     host: str
     data_dir: str
     server: int = 0
     members: tuple[str, ...] = ()
-
-    def same_ensemble(self, other: Origin) -> bool:
-        """Whether both are the same server, or have a member in common."""
-        same = (self.host, self.data_dir) == (other.host, other.data_dir)
-        return same or not set(self.members).isdisjoint(other.members)
 
     def __str__(self) -> str:
         number = f"server {self.server}, " if self.members else ""
@@ -37,12 +32,24 @@ class Origin:
 @dataclass(frozen=True, slots=True)
 class Manifest:
     """The timeline has every transaction up to `zxid`, and there was no later one until `time_ms`
-    (ms since 1970). Both are 0 where that is not known. `ensemble`: whose data these are."""
+    (ms since 1970). Both are 0 where that is not known.
+
+    `follows`, `peers` and `rivals` name other timelines of the archive. They record what the
+    writer knew and identities do not say (lineage.py)."""
 
     origin: Origin
     zxid: int = 0
     time_ms: int = 0
     ensemble: EnsembleIdentity = field(default_factory=EnsembleIdentity)
+    """Whose data these are."""
+    follows: tuple[str, ...] = ()
+    """The timelines that this timeline has replaced."""
+    peers: tuple[str, ...] = ()
+    """The timelines of the same ensemble by their data, where an identity is missing."""
+    rivals: tuple[str, ...] = ()
+    """The timelines of copies of these data that have gone their own way."""
+    first: int | None = None
+    """The zxid from which the timeline could be restored at its beginning (reach.py)."""
 
     def encode(self) -> bytes:
         """A line of JSON."""
@@ -57,12 +64,17 @@ class Manifest:
             require_format(found["format"], where)
             given = found["origin"]
             members = tuple(map(str, given["members"]))
-            origin = Origin(
-                str(given["host"]), str(given["data_dir"]), int(given["server"]), members
+            return cls(
+                Origin(str(given["host"]), str(given["data_dir"]), int(given["server"]), members),
+                int(found["zxid"]),
+                int(found["time_ms"]),
+                EnsembleIdentity.from_fields(found.get("ensemble", {})),
+                tuple(map(str, found.get("follows", ()))),
+                tuple(map(str, found.get("peers", ()))),
+                tuple(map(str, found.get("rivals", ()))),
+                None if found.get("first") is None else int(found["first"]),
             )
-            ensemble = EnsembleIdentity.from_fields(found.get("ensemble", {}))
-            return cls(origin, int(found["zxid"]), int(found["time_ms"]), ensemble)
-        except (ValueError, KeyError, TypeError) as error:
+        except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as error:
             raise Damaged("this file is incomplete or damaged", where) from error
 
 

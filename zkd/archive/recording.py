@@ -6,11 +6,12 @@ import os
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from zkd.archive.manifest import Manifest, Origin
-from zkd.archive.names import SegmentFile, TreeFile
+from zkd.archive.names import SegmentFile, TreeFile, parse
 from zkd.archive.retention import Limits, superfluous, tree_is_due
 from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore
@@ -47,13 +48,23 @@ def recorded(timeline: ServerTimeline) -> int:
     return max((file.last for file in timeline.files), default=0)
 
 
-def begin(timeline: ServerTimeline, origin: Origin) -> None:
+def begin(timeline: ServerTimeline, origin: Origin, first: int | None = None) -> Manifest:
     """Make the folder and the manifest, unless they exist and name the server's present identity.
-    Raises OperatorError, OSError."""
+    `first`: for a manifest that has none. Raises OperatorError, OSError."""
     make_folder(timeline.store.path)
-    if timeline.described is None or timeline.described.ensemble != timeline.ensemble:
-        timeline.described = Manifest(origin, ensemble=timeline.ensemble)
-        put_manifest(timeline.store, timeline.name, timeline.described)
+    stored = timeline.described
+    manifest = stored or Manifest(origin, follows=_other_names(timeline))
+    first = first if manifest.first is None else manifest.first
+    manifest = replace(manifest, ensemble=timeline.ensemble, first=first)
+    if manifest != stored:
+        put_manifest(timeline.store, timeline.name, manifest)
+        timeline.described = manifest
+    return manifest
+
+
+def _other_names(timeline: ServerTimeline) -> tuple[str, ...]:
+    found = {file.timeline for name in timeline.store.names() if (file := parse(name))}
+    return tuple(sorted(found - {timeline.name}))
 
 
 def record(timeline: ServerTimeline, origin: Origin, upto: int) -> Iterator[SegmentFile]:
@@ -70,10 +81,11 @@ def record(timeline: ServerTimeline, origin: Origin, upto: int) -> Iterator[Segm
 def seal(timeline: ServerTimeline, origin: Origin) -> None:
     """Write all the rest of a stopped server's log, and that nothing has followed it until now.
     Raises OperatorError, OSError."""
-    make_folder(timeline.store.path)
+    manifest = begin(timeline, origin)
     for _ in record(timeline, origin, timeline.committed):
         pass
-    manifest = Manifest(origin, *timeline.quiet_until(), timeline.ensemble)
+    zxid, time_ms = timeline.quiet_until()
+    manifest = replace(manifest, zxid=zxid, time_ms=time_ms, follows=_other_names(timeline))
     put_manifest(timeline.store, timeline.name, manifest)
 
 

@@ -14,8 +14,8 @@ import struct
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
-from itertools import accumulate
-from operator import itemgetter
+from itertools import accumulate, compress, repeat
+from operator import gt, itemgetter
 from typing import Final
 
 from zkd.archive.callers import Caller
@@ -28,6 +28,7 @@ SEGMENT_BYTES: Final = 8 << 20
 """A segment ends when its transactions have so many bytes."""
 
 _ZXID_AND_TIME: Final = struct.Struct(">12xqq")
+_TIME: Final = struct.Struct(">20xq")
 _session: Final = itemgetter(slice(8))
 
 
@@ -94,6 +95,16 @@ class Segment(Sequence[bytes]):
         content = self.content[self._offsets[begin] : self._offsets[end]]
         before = zxid_of(self[begin - 1]) if begin else self.after
         return Segment(before, content, self.lengths[begin:end], self.callers)
+
+    def in_order_of_time(self) -> Segment:
+        """The transactions before the first one whose time goes back. If each file ends there, the
+        names of the files show where a clock was set back."""
+        times = list(map(_TIME.unpack_from, repeat(self.content), self._offsets[:-1]))
+        count = next(compress(range(1, len(times)), map(gt, times, times[1:])), None)
+        if count is None:
+            return self
+        content = self.content[: self._offsets[count]]
+        return Segment(self.after, content, self.lengths[:count], self.callers)
 
     def sessions(self) -> set[int]:
         """The sessions that its transactions belong to."""

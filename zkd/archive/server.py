@@ -18,7 +18,7 @@ from typing import Final
 import apsw
 
 from zkd.archive.callers import Callers, read_journal
-from zkd.archive.names import TreeFile
+from zkd.archive.names import SegmentFile, TreeFile
 from zkd.archive.packing import PIECE_BYTES, packed
 from zkd.archive.segment import SEGMENT_BYTES, Segment, time_of
 from zkd.archive.store import FolderStore, Store
@@ -69,6 +69,7 @@ class ServerTimeline(Timeline):
 
     def _open(self, committed: int | None) -> None:
         self.opened_ms = time.time_ns() // 1_000_000
+        self._runs: tuple[list[SegmentFile], list[Span]] | None = None
         self.meta = self.log.meta()
         self._ensemble = identity.read(self.data_dir)
         with closing(open_tree(self.data_dir, self.log_dir, cache_bytes=CACHE_BYTES)) as tree:
@@ -81,7 +82,7 @@ class ServerTimeline(Timeline):
         self.callers: Callers = read_journal(store.path)  # first: segments take callers out of it
         names = store.names()
         for attempt in count():
-            super().__init__(store, _name(self.meta, attempt), names)
+            super().__init__(store, _name(self.meta, attempt, self._ensemble), names)
             if self._agrees_with_log():
                 return
 
@@ -104,7 +105,7 @@ class ServerTimeline(Timeline):
     def is_replaced(self) -> bool:
         """Whether the open log has begun another timeline. Raises OperatorError."""
         with self._explained():
-            return _name(self.log.meta(), 0) != _name(self.meta, 0)
+            return _name(self.log.meta(), 0, self._ensemble) != _name(self.meta, 0, self._ensemble)
 
     def close(self) -> None:
         """Close the log."""
@@ -134,6 +135,17 @@ class ServerTimeline(Timeline):
             self.list_again(self.store.names())  # the server may have moved rows into a segment
         return [*super().pieces(), logged]
 
+    def runs(self) -> list[Span]:
+        if self._runs is None or self._runs[0] != self.files:
+            found, after = [], 0
+            for run in [*super().runs(), Span(self.committed, self.committed, 0, 0)]:
+                logged = self._logged(after, min(run.first, self.committed))
+                found += [Span(one.after, one.last, one.first_ms, one.last_ms) for one in logged]
+                found.append(run)
+                after = max(after, run.last)
+            self._runs = list(self.files), found[:-1]
+        return self._runs[1]
+
     def quiet_until(self) -> tuple[int, int]:
         return (self.committed, self.opened_ms) if self.is_complete else (0, 0)
 
@@ -141,6 +153,7 @@ class ServerTimeline(Timeline):
         upto = min(upto, self.committed)
         while after < upto:
             for segment in super().segments(after, upto):
+                yield from self._logged(after, segment.after)
                 after = segment.last
                 yield segment
             logged = self.from_log(after, upto)
@@ -154,6 +167,12 @@ class ServerTimeline(Timeline):
             after = logged.last
             yield logged
 
+    def _logged(self, after: int, upto: int) -> Iterator[Segment]:
+        """What the log has above `after` up to `upto`. It may reach back further than the files."""
+        while after < upto and (segment := self.from_log(after, upto)) is not None:
+            after = segment.last
+            yield segment
+
     def from_log(self, after: int, upto: int) -> Segment | None:
         """The next transactions in the log above `after` up to `upto`, with their callers; None if
         there are none. They begin later than `after` if rows have been purged."""
@@ -161,7 +180,7 @@ class ServerTimeline(Timeline):
             begin, content, lengths = self.log.joined(after, upto, SEGMENT_BYTES)
         if not lengths:
             return None
-        segment = Segment(begin, content, lengths)
+        segment = Segment(begin, content, lengths).in_order_of_time()
         sessions = self.callers.sessions()
         if len(sessions) * FEW_CALLERS > len(segment):
             sessions = segment.sessions()
@@ -241,7 +260,7 @@ class ServerTimeline(Timeline):
             time_ms = time.time_ns() // 1_000_000
             with closing(apsw.Connection(str(copy))) as db:
                 db.pragma("synchronous", "off")
-                put_meta(db, {"taken_ms": time_ms})
+                put_meta(db, {"taken_ms": time_ms, identity.META_KEY: self._ensemble.text()})
                 meta = TreeMeta.read(db, copy)
         except (apsw.Error, OSError) as error:
             if not source.exists():
@@ -250,12 +269,17 @@ class ServerTimeline(Timeline):
             raise OperatorError(f"the tree cannot be copied: {error}", str(copy), mend) from error
         if meta.id != self.meta.id or meta.fuzzy_upto > meta.zxid:
             raise TreeUnavailable("the server is being synchronised", str(source), "try again")
+        # A clock that is behind must not date the tree before a transaction that it already lacked.
+        following = self.from_log(meta.zxid, self.committed)
+        if following is not None:
+            time_ms = max(time_ms, following.first_ms)
         return TreeFile(timeline, meta.zxid, time_ms)
 
 
-def _name(meta: LogMeta, attempt: int) -> str:
-    """The name of a log's timeline."""
-    text = f"{meta.id.hex()} {meta.generation} {meta.losses} {attempt}"
+def _name(meta: LogMeta, attempt: int, ensemble: EnsembleIdentity) -> str:
+    """The name of a log's timeline. A recovery or a fork changes it, the first ID does not."""
+    left = (*ensemble.former, *ensemble.copy_of)
+    text = " ".join((f"{meta.id.hex()} {meta.generation} {meta.losses} {attempt}", *left))
     return hashlib.sha256(text.encode()).hexdigest()[:8]
 
 

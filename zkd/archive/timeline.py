@@ -15,7 +15,7 @@ from typing import Final
 from zkd.archive.manifest import Manifest
 from zkd.archive.names import ManifestFile, SegmentFile, TreeFile, parse
 from zkd.archive.packing import Damaged, packed, unpacked
-from zkd.archive.segment import Segment, time_of, zxid_of
+from zkd.archive.segment import Segment
 from zkd.archive.store import Missing, Store
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.storage.log import MAX_ZXID
@@ -84,8 +84,12 @@ class Timeline:
 
     def pieces(self) -> list[Span]:
         """What each file covers."""
-        found = [Span(one.after, one.last, one.first_ms, one.last_ms) for one in self.files]
-        return found + [Span(one.zxid, one.zxid, one.time_ms, one.time_ms) for one in self.trees]
+        trees = [Span(one.zxid, one.zxid, one.time_ms, one.time_ms) for one in self.trees]
+        return Timeline.runs(self) + trees
+
+    def runs(self) -> list[Span]:
+        """The ranges of transactions within which the times do not go back, by their beginnings."""
+        return [Span(one.after, one.last, one.first_ms, one.last_ms) for one in self.files]
 
     def quiet_until(self) -> tuple[int, int]:
         """A zxid, and the time in ms until which no transaction followed it; zeros if unknown."""
@@ -97,18 +101,19 @@ class Timeline:
         return max(self.quiet_until()[0], *(piece.last for piece in self.pieces()), 0)
 
     def spans(self) -> list[Span]:
-        """The ranges in which all transactions are known, the oldest first."""
-        zxid, time_ms = self.quiet_until()
+        """The ranges in which all transactions are known, the oldest first. The time of a tree does
+        not extend a range: the server may have been stopped, or its tree behind its log."""
         found: list[Span] = []
         for piece in sorted(self.pieces(), key=lambda one: (one.first, one.first_ms)):
-            if piece.last == zxid:
-                piece = replace(piece, last_ms=max(piece.last_ms, time_ms))
-            if found and piece.first <= found[-1].last:
-                span = found.pop()
-                last, last_ms = max((span.last, span.last_ms), (piece.last, piece.last_ms))
-                piece = Span(span.first, last, span.first_ms, last_ms)
-            found.append(piece)
-        return found
+            if not found or piece.first > found[-1].last:
+                found.append(piece)
+            elif piece.last > found[-1].last:
+                found[-1] = replace(found[-1], last=piece.last, last_ms=piece.last_ms)
+        zxid, time_ms = self.quiet_until()
+        return [
+            replace(span, last_ms=max(span.last_ms, time_ms)) if span.last == zxid else span
+            for span in found
+        ]
 
     def bases(self) -> list[tuple[int, int]]:
         """The zxid and the time of each tree from which a replay can begin, the oldest first."""
@@ -126,28 +131,6 @@ class Timeline:
                 first_ms = span.first_ms if zxid == span.first else min(time_ms, span.last_ms)
                 found.append(Span(zxid, span.last, first_ms, span.last_ms))
         return found
-
-    def zxid_at(self, time_ms: float) -> int | None:
-        """The last transaction before the first one that is later than this time; None if the
-        timeline does not cover the time."""
-        span = next((one for one in self.spans() if one.first_ms <= time_ms <= one.last_ms), None)
-        if span is None:
-            return None
-        zxid = span.first
-        for file in self.files:
-            if span.first < file.last <= span.last:
-                if file.last_ms > time_ms:
-                    break
-                zxid = max(zxid, file.last)
-        for segment in self.segments(zxid, span.last):
-            if segment.last_ms <= time_ms:
-                zxid = segment.last
-                continue
-            for body in segment:
-                if time_of(body) > time_ms:
-                    return zxid
-                zxid = zxid_of(body)
-        return zxid
 
     # -- reading -------------------------------------------------------------------------------
 
@@ -203,7 +186,8 @@ class Timeline:
 
 
 def timelines(store: Store) -> list[Timeline]:
-    """All timelines that have a file in a store, the one that ended first at the beginning."""
+    """All timelines that have a file in a store, in the order in which they are shown: by the times
+    in their names. lineage.py says which one is the last."""
     names = store.names()
     known = {file.timeline for name in names if (file := parse(name)) is not None}
     found = [Timeline(store, name, names) for name in sorted(known)]

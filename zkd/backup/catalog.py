@@ -7,11 +7,10 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from typing import BinaryIO
 
-from zkd.archive.manifest import Manifest, Origin
+from zkd.archive.manifest import Manifest
 from zkd.archive.names import parse
-from zkd.archive.packing import Damaged
 from zkd.archive.store import FolderStore, Store
-from zkd.archive.timeline import Timeline
+from zkd.archive.timeline import Timeline, put_manifest
 from zkd.backup.destination import Destination
 from zkd.errors import OperatorError
 
@@ -19,11 +18,12 @@ from zkd.errors import OperatorError
 class Catalog(Store):
     """A store that was listed once, and follows its own changes. All raises OperatorError."""
 
-    def __init__(self, destination: Destination, origin: Origin, *, take_over: bool) -> None:
+    def __init__(self, destination: Destination) -> None:
         """List the destination, and finish what an interrupted backup has left there.
 
-        It is refused if it has lost all files, and unless `take_over` if it has those of another
-        ensemble. The caller holds the lock of the destination's state."""
+        It is refused if it has lost all files. admission.py decides whether the server may write.
+        The caller holds the lock of the destination's state."""
+        self.can_read = destination.can_read
         self._store, self._state = destination.store, destination.state
         self.where = self._store.where
         self.listed_at = time.monotonic()
@@ -38,10 +38,6 @@ class Catalog(Store):
                 self.where,
                 "mount its volume; if it was emptied on purpose, run zkd backup with --start-over",
             )
-        self.others: dict[str, Manifest] = {}
-        """The manifests of other members' timelines, by their names."""
-        if destination.can_read:
-            self._sort_out(origin, take_over)
         if isinstance(self._store, FolderStore):
             for name in listed:
                 if name.endswith((".part", ".part.lock")) and name[1:9] in self.own:
@@ -49,28 +45,26 @@ class Catalog(Store):
         else:
             self._state.compact()
             self._names.update(self._store.resend())
+        self.manifests: dict[str, Manifest] = {}
+        """The manifests that can be read, by the names of their timelines."""
+        for name in sorted(self.timeline_names()) if self.can_read else ():
+            if (manifest := Timeline(self._store, name, self._names).described) is not None:
+                self.manifests[name] = manifest
+        self.protected: set[str] = set()
+        """The names of other servers' timelines that may have a later state than this server."""
+        self.compared: set[str] = set()
+        """The names of the segments that are known not to contradict the server's log."""
 
-    def _sort_out(self, origin: Origin, take_over: bool) -> None:
-        for name in sorted(self.timeline_names() - self.own):
-            try:
-                manifest = Timeline(self._store, name, self._names).manifest
-            except Damaged:  # `zkd backup verify` reports it
-                continue
-            if manifest is None:
-                continue
-            its = manifest.origin
-            same_server = (its.host, its.data_dir) == (origin.host, origin.data_dir)
-            if not same_server and origin.same_ensemble(its):
-                self.others[name] = manifest
-            elif same_server or take_over:
-                self.claim(name)
-            else:
-                raise OperatorError(
-                    f"there are backups of another ensemble, from {its}",
-                    self.where,
-                    "give each ensemble its own destination; if this server replaces that one, "
-                    "run zkd backup once with --take-over",
-                )
+    @property
+    def others(self) -> dict[str, Manifest]:
+        """The manifests of the other servers' timelines that this server may purge, by name."""
+        kept = self.own | self.protected
+        return {name: one for name, one in self.manifests.items() if name not in kept}
+
+    def put_manifest(self, timeline: str, manifest: Manifest) -> None:
+        """Write the manifest of a timeline."""
+        put_manifest(self, timeline, manifest)
+        self.manifests[timeline] = manifest
 
     def claim(self, timeline: str) -> None:
         """Record that a timeline is this server's."""
@@ -86,11 +80,20 @@ class Catalog(Store):
         """A timeline without its manifest, so that its spans need no file to be read."""
         return Timeline(self, name, (one for one in self._names if not one.endswith(".json")))
 
+    def described(self, name: str) -> Timeline:
+        """A timeline with its manifest as it was read or written last."""
+        timeline = self.timeline(name)
+        timeline.described = self.manifests.get(name)
+        return timeline
+
     def is_stale(self) -> bool:
-        """Whether a folder has lost a file since it was listed, for example by being unmounted."""
+        """Whether a folder has changed under this server since it was listed: a file of its
+        timelines is lost or was written by another server, or another timeline has begun."""
         if not isinstance(self._store, FolderStore):
             return False
-        return any(name[:8] in self.own for name in self._names.difference(self._store.names()))
+        known = self.timeline_names()
+        changed = self._names.symmetric_difference(filter(parse, self._store.names()))
+        return any(name[:8] in self.own or name[:8] not in known for name in changed)
 
     def __contains__(self, name: str) -> bool:
         return name in self._names

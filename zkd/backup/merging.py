@@ -20,8 +20,9 @@ class Merger:
     def add(self, segment: Segment) -> Segment | None:
         """Take a segment that was stored. Returns one that covers it and earlier ones, if due."""
         stack = self._stack
-        if stack and stack[-1][1].last != segment.after:
-            stack.clear()
+        last = stack[-1][1] if stack else None
+        if last is not None and (last.last != segment.after or last.last_ms > segment.first_ms):
+            stack.clear()  # within a file there is no gap, and the times do not go back
         stack.append((0, segment))
         if sum(len(one.content) for _, one in stack) >= SEGMENT_BYTES:
             parts = [one for _, one in stack]

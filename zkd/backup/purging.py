@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from zkd.archive.manifest import Manifest, Origin
 from zkd.archive.names import ManifestFile, SegmentFile, TreeFile
-from zkd.archive.timeline import Timeline, put_manifest
+from zkd.archive.timeline import Timeline
 from zkd.backup.catalog import Catalog
 from zkd.backup.retention import Rule, covered, expired
 from zkd.config.kinds import DAY, MINUTE
@@ -48,8 +49,8 @@ def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: in
     for file in sorted(dict.fromkeys(files), key=lambda one: one.timeline in ended_names):
         if file.timeline in promising:  # its manifest must no longer name its transactions
             promising.remove(file.timeline)
-            other = catalog.others.get(file.timeline)
-            put_manifest(catalog, file.timeline, Manifest(other.origin if other else origin))
+            manifest = catalog.manifests.get(file.timeline, Manifest(origin))
+            catalog.put_manifest(file.timeline, replace(manifest, zxid=0, time_ms=0))
         catalog.remove(file.name)
         yield file.name
     for timeline in ended:

@@ -2,34 +2,43 @@
 
 from __future__ import annotations
 
-import hashlib
 import math
 import shutil
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
-from dataclasses import dataclass
-from itertools import count, pairwise
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
 from typing import Final
 
 from zkd.archive.callers import Caller
-from zkd.archive.manifest import Manifest
+from zkd.archive.lineage import share_a_znode
 from zkd.archive.names import ManifestFile, TreeFile
-from zkd.archive.segment import Segment, time_of
+from zkd.archive.packing import Damaged
+from zkd.archive.reach import shortfall_ms
+from zkd.archive.replay import write_tree_at
+from zkd.archive.segment import Segment
 from zkd.archive.server import CACHE_BYTES, ServerTimeline
-from zkd.archive.timeline import Timeline, put_manifest, put_segment, timelines
+from zkd.archive.timeline import Timeline, put_segment, timelines
+from zkd.backup.admission import Place, admit, continues, contradicts
 from zkd.backup.catalog import Catalog
 from zkd.backup.destination import Destination
 from zkd.backup.merging import Merger
 from zkd.backup.purging import purge
 from zkd.backup.retention import Rule, base_of
 from zkd.config import Config
+from zkd.config.derived import tree_settings
 from zkd.config.origin import origin_of
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
 from zkd.storage.check import Progress
 from zkd.storage.files import tree_path
 from zkd.storage.log import MAX_ZXID, count_between
-from zkd.storage.reader import open_tree
+from zkd.storage.reader import TreeReader, open_tree
+from zkd.storage.schema import EMPTY_NODES
 
 LIST_EVERY_S: Final = 600
 MANIFEST_EVERY_S: Final = 10
@@ -47,7 +56,8 @@ class Round:
 
     `complete_ms`: it has all that the server had acknowledged at this time (ms since 1970); None if
     the server is a member that does not serve, or if the round did not write to the destination.
-    `gap`: the server no longer had some transactions. `size`: bytes sent.
+    `gap`: the server no longer had some transactions. `size`: bytes sent. `shortfall_ms`: see
+    zkd/archive/reach.py. `contenders`: see `Place`.
     """
 
     timeline: str = ""
@@ -59,6 +69,8 @@ class Round:
     size: int = 0
     removed: int = 0
     seconds: float = 0.0
+    shortfall_ms: float = 0.0
+    contenders: tuple[str, ...] = ()
 
 
 class Sender:
@@ -79,6 +91,9 @@ class Sender:
         self._committed, self._progress = committed, progress
         self._origin = origin_of(config)
         self._catalog: Catalog | None = None
+        self._place: Place | None = None
+        self._data = ("", EnsembleIdentity())
+        """The name of the server's timeline and its identity when it got the place."""
         self._merger = Merger()
         self._timeline = ""
         self._manifest = (0, -math.inf)
@@ -88,16 +103,18 @@ class Sender:
         """Do one round. Raises OperatorError and OSError; a later round continues.
 
         `last`: no round follows soon, so nothing is left for later. `tree`: send a tree in any
-        case. `take_over`: count the timelines of other ensembles as this server's."""
+        case. `take_over`: replace the timelines of other ensembles and of copies."""
         begun = time.monotonic()
         catalog, self._catalog = self._catalog, None  # after an error it is listed again
         if catalog is None or begun - catalog.listed_at > LIST_EVERY_S or catalog.is_stale():
-            catalog = Catalog(self._destination, self._origin, take_over=take_over)
+            catalog = Catalog(self._destination)
+            self._place = None
         catalog.bytes_put = 0
         done = Round()
         try:
-            if self._send_from_server(catalog, done, last, tree):
-                self._send_from_server(catalog, done, last, False)  # what lies above the new tree
+            if self._send_from_server(catalog, done, last, tree, take_over):
+                # what lies above the new tree
+                self._send_from_server(catalog, done, last, False, take_over)
         except OperatorError:
             # A destination that is full gets room for the next round in this way only.
             if self._destination.can_remove and done.timeline:
@@ -107,11 +124,15 @@ class Sender:
             raise
         if self._destination.can_remove:
             self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
+        own = map(catalog.described, catalog.own & catalog.timeline_names())
+        done.shortfall_ms = shortfall_ms(own, self._rule().horizon_ms)
         done.size, done.seconds = catalog.bytes_put, time.monotonic() - begun
         self._catalog = catalog
         return done
 
-    def _send_from_server(self, catalog: Catalog, done: Round, last: bool, tree: bool) -> bool:
+    def _send_from_server(
+        self, catalog: Catalog, done: Round, last: bool, tree: bool, take_over: bool
+    ) -> bool:
         """Send transactions, and then a tree or the manifest; True if it was a tree."""
         config = self._config
         now_ms = _now_ms()
@@ -119,10 +140,9 @@ class Sender:
             ServerTimeline(config.data_dir, config.data_log_dir, self._committed())
         ) as server:
             server.callers.update(self._recent_callers())
-            done.timeline = name = _timeline_for(server, catalog)
-            if ManifestFile(name).name not in catalog:
-                put_manifest(catalog, name, Manifest(self._origin, ensemble=server.ensemble))
-            catalog.claim(name)
+            place = self._admitted(server, catalog, take_over)
+            done.timeline = name = place.name
+            done.contenders = place.contenders
             if name != self._timeline:
                 self._finish_earlier(server, catalog, done)
                 self._timeline, self._merger, self._manifest = name, Merger(), (0, -math.inf)
@@ -140,8 +160,47 @@ class Sender:
                 what = "the server has changed its data during the backup"
                 raise OperatorError(what, str(config.data_dir), "try again")
             complete_ms = now_ms if server.is_complete else None
-            self._put_manifest(server, catalog, done, complete_ms, last)
+            self._put_manifest(place, catalog, done, complete_ms, last)
         return False
+
+    # -- the timeline --------------------------------------------------------------------------
+
+    def _admitted(self, server: ServerTimeline, catalog: Catalog, take_over: bool) -> Place:
+        """The server's place, with its manifest written. It is decided again after each listing,
+        and when the server has other data."""
+        place, data = self._place, (server.name, server.ensemble)
+        if (
+            place
+            and data == self._data
+            and continues(server, catalog.timeline(place.name), catalog)
+        ):
+            return place
+        same_data = partial(self._has_same_data, server)
+        place = admit(server, catalog, self._origin, same_data, take_over)
+        is_missing = ManifestFile(place.name).name not in catalog
+        if is_missing or (catalog.can_read and place.manifest != catalog.manifests.get(place.name)):
+            catalog.put_manifest(place.name, place.manifest)
+        catalog.claim(place.name)
+        self._place, self._data = place, data
+        return place
+
+    def _has_same_data(self, server: ServerTimeline, other: Timeline) -> bool:
+        """Compare the last tree that another timeline can restore with the server's tree."""
+        config, spans = self._config, other.restorable()
+        if not spans:
+            return False
+        with (
+            tempfile.TemporaryDirectory(dir=self._destination.state.scratch) as folder,
+            closing(
+                open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES)
+            ) as own,
+        ):
+            try:
+                path = write_tree_at(other, spans[-1].last, Path(folder), tree_settings(config))
+            except Damaged:
+                return False
+            with closing(TreeReader(path)) as its:
+                return its.node_count <= EMPTY_NODES or share_a_znode(its, own, server.log)
 
     # -- transactions --------------------------------------------------------------------------
 
@@ -171,7 +230,7 @@ class Sender:
         for source in timelines(server.store):
             if source.name != server.name and source.name in catalog.own:
                 stored = catalog.timeline(source.name)
-                if not _contradicts(source, stored):
+                if not contradicts(source, stored):
                     for _ in self._send_missing(source, stored, done):
                         continue
 
@@ -219,7 +278,7 @@ class Sender:
 
     def _put_manifest(
         self,
-        server: ServerTimeline,
+        place: Place,
         catalog: Catalog,
         done: Round,
         complete_ms: int | None,
@@ -228,8 +287,15 @@ class Sender:
         zxid, written = self._manifest
         every_s = IDLE_MANIFEST_EVERY_S if zxid == done.zxid else MANIFEST_EVERY_S
         if last or time.monotonic() - written >= every_s:
-            manifest = Manifest(self._origin, done.zxid, complete_ms or 0, server.ensemble)
-            put_manifest(catalog, done.timeline, manifest)
+            old = catalog.manifests.get(place.name, place.manifest)
+            pieces = catalog.timeline(place.name).pieces()
+            first = min(one.first for one in pieces) if old.first is None else old.first
+            manifest = replace(old, zxid=done.zxid, time_ms=complete_ms or 0, first=first)
+            if done.zxid == old.zxid and (complete_ms is None or place.successors):
+                manifest = replace(manifest, time_ms=old.time_ms)
+            elif complete_ms is not None:  # it still serves, although others were restored from it
+                manifest = replace(manifest, rivals=tuple(sorted({*old.rivals, *place.successors})))
+            catalog.put_manifest(place.name, manifest)
             self._manifest = (done.zxid, time.monotonic())
         if catalog.bytes_put:
             done.complete_ms = complete_ms
@@ -260,30 +326,3 @@ def _reaches(stored: Timeline, zxid: int) -> bool:
         return False
     span = stored.spans()[-1]
     return span.first <= stored.trees[-1].zxid and span.last >= zxid
-
-
-def _timeline_for(server: ServerTimeline, catalog: Catalog) -> str:
-    """The name of the server's timeline at the destination.
-
-    It is the server's own name, unless its folders were put back to an earlier state, for example
-    with a virtual machine. Then zxids are used again, and a name is derived from it."""
-    known = catalog.timeline_names() | catalog.own
-    name = server.name
-    for attempt in count(1):
-        following = hashlib.sha256(f"{server.name} {attempt}".encode()).hexdigest()[:8]
-        if following not in known:
-            break
-        name = following
-    stored = catalog.timeline(name)
-    is_ahead = max((piece.last for piece in stored.pieces()), default=0) > server.log.last()
-    return following if is_ahead or _contradicts(server, stored) else name
-
-
-def _contradicts(source: Timeline, stored: Timeline) -> bool:
-    """Whether `source` has another transaction at the zxid at which `stored` ends."""
-    if not stored.files:
-        return False
-    file = max(stored.files, key=lambda one: one.last)
-    body = source.log.body(file.last) if isinstance(source, ServerTimeline) else None
-    body = body or source.transaction(file.last)
-    return body is not None and time_of(body) != file.last_ms

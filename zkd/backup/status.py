@@ -28,13 +28,16 @@ class Status:
     """The attempts of one kind. Times are Unix times in seconds.
 
     `first_s`: of the first attempt. `good_s`: of the last good one, which took `seconds`; None
-    without one. `error`: why the last attempt failed; empty if it was good.
+    without one. `error`: why the last attempt failed; empty if it was good. `shortfall_s` and
+    `ambiguous`: the values of their metrics after the last good backup.
     """
 
     first_s: float
     good_s: float | None = None
     seconds: float | None = None
     error: str = ""
+    shortfall_s: float = 0.0
+    ambiguous: bool = False
 
 
 def read(data_dir: Path, name: str) -> Status | None:
@@ -44,15 +47,24 @@ def read(data_dir: Path, name: str) -> Status | None:
         good_s, seconds = (
             None if fields[key] is None else float(fields[key]) for key in ("good_s", "seconds")
         )
-        return Status(float(fields["first_s"]), good_s, seconds, str(fields["error"]))
+        found = float(fields.get("shortfall_s", 0)), bool(fields.get("ambiguous"))
+        return Status(float(fields["first_s"]), good_s, seconds, str(fields["error"]), *found)
     except (OSError, ValueError, TypeError, KeyError):
         return None
 
 
-def record_success(data_dir: Path, name: str, good_s: float, seconds: float) -> None:
+def record_success(
+    data_dir: Path,
+    name: str,
+    good_s: float,
+    seconds: float,
+    shortfall_s: float = 0.0,
+    ambiguous: bool = False,
+) -> None:
     """Record a good attempt that took so many seconds."""
     before = read(data_dir, name) or Status(good_s)
-    _write(data_dir / FOLDER / name, json.dumps(asdict(Status(before.first_s, good_s, seconds))))
+    status = Status(before.first_s, good_s, seconds, "", shortfall_s, ambiguous)
+    _write(data_dir / FOLDER / name, json.dumps(asdict(status)))
 
 
 def record_failure(data_dir: Path, name: str, error: str) -> None:
@@ -117,10 +129,16 @@ def gauges(data_dir: Path, *, configured: bool) -> dict[str, Callable[[], float 
         status = read(data_dir, VERIFY)
         return None if status is None else status.seconds
 
+    def of_backup(value: Callable[[Status], float]) -> float | None:
+        status = read(data_dir, BACKUP)
+        return None if status is None else value(status)
+
     return {
         "zkd_backup_age_seconds": lambda: age(BACKUP),
         "zkd_backup_failed": lambda: failed(BACKUP),
         "zkd_backup_verify_age_seconds": lambda: age(VERIFY),
         "zkd_backup_verify_failed": lambda: failed(VERIFY),
         "zkd_backup_restore_seconds": restore_seconds,
+        "zkd_backup_shortfall_seconds": lambda: of_backup(lambda one: round(one.shortfall_s, 1)),
+        "zkd_backup_ambiguous": lambda: of_backup(lambda one: int(one.ambiguous)),
     }

@@ -264,7 +264,7 @@ def restore(
         if not keep_log:
             renewal = _with_archives(renewal, server, backup=not from_backup)
         job = Job(server, existing, renewal, other_ensemble=True, as_json=as_json)
-        _restore(past.reader.path, past.where, job, str(past))
+        _restore(past.reader.path, past.where, job, past)
 
 
 def _with_archives(renewal: Renewal, server: Config, *, backup: bool = True) -> Renewal:
@@ -309,8 +309,8 @@ def _require_own(past: PastTree, server: Config) -> None:
         require_same_ensemble(past, server, present, present.node_count)
 
 
-def _restore(snapshot: Path, shown: str, job: Job, moment: str = "") -> None:
-    """Make a stopped server's files of a snapshot. `shown` names it, `moment` its zxid and time."""
+def _restore(snapshot: Path, shown: str, job: Job, past: PastTree | None = None) -> None:
+    """Make a stopped server's files of a snapshot. `shown` names it; `past` is its source."""
     server, existing, as_json = job.server, job.existing, job.as_json
     settings = storage_settings(server)
     with bar(as_json) as progress:
@@ -329,10 +329,13 @@ def _restore(snapshot: Path, shown: str, job: Job, moment: str = "") -> None:
         if done.refusal is None:
             _verify(server, progress)
     if as_json:
-        click.echo(json.dumps(_report(shown, server, done) | _renewed(done.ensemble)))
+        chosen = {} if past is None else past.chosen()
+        click.echo(json.dumps(_report(shown, server, done) | chosen | _renewed(done.ensemble)))
     else:
-        moment = moment or f"0x{done.snapshot_zxid:x}"
+        moment = past or f"0x{done.snapshot_zxid:x}"
         click.echo(f"restored {shown} ({moment}) into {server.data_dir}")
+        for remark in [] if past is None else past.remarks():
+            click.echo(remark)
         _print(done, job)
     if done.refusal is not None:
         raise done.refusal

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from contextlib import closing, suppress
+from typing import Final
 
 from zkd.archive.manifest import Origin
 from zkd.archive.recording import seal
@@ -12,23 +13,25 @@ from zkd.config.model import Config
 from zkd.errors import OperatorError
 from zkd.storage.database import leaving_no_trace
 
+_LOCAL: Final = ("localhost", "::1", "0.0.0.0", "::")
+
 
 def origin_of(config: Config) -> Origin:
     """The server of a configuration on this machine. A loopback address of a member is written with
-    the name of this machine: other machines have the same one."""
+    the name of this machine: other machines have the same one. So is a wildcard address."""
     here = socket.gethostname()
     members = []
     for line in config.membership.servers.values() if config.distributed else ():
         for address in line.addresses:
-            is_local = address.host in ("localhost", "::1") or address.host.startswith("127.")
+            is_local = address.host in _LOCAL or address.host.startswith("127.")
             host = f"{here}/{address.host}" if is_local else address.host
             members.append(f"{host}:{address.quorum_port}")
     return Origin(here, str(config.data_dir.resolve()), config.my_id or 0, tuple(sorted(members)))
 
 
 def seal_history(config: Config) -> None:
-    """Put the end of a stopped server's log into its history, before the log is replaced. Missing
-    or damaged files and a full disk are no error: they may be the reason for the restore."""
+    """Put the end of a stopped server's log into its history, before its log or identity is
+    replaced. Missing or damaged files and a full disk are no error: they may be the reason."""
     if config.history_retain:
         with (
             suppress(OperatorError, OSError),

@@ -107,13 +107,13 @@ def test_a_backup_ages_from_its_last_success(
         return [read() for read in status.gauges(tmp_path, configured=configured).values()]
 
     monkeypatch.setattr(time, "time", lambda: 1000.0)
-    assert values() == [None] * 5
-    assert values(configured=True) == [0, None, 0, None, None]
+    assert values() == [None] * 7
+    assert values(configured=True) == [0, None, 0, None, None, None, None]
     status.record_success(tmp_path, status.BACKUP, 100, 1)
-    status.record_success(tmp_path, status.BACKUP, 900, 1)
+    status.record_success(tmp_path, status.BACKUP, 900, 1, 60, True)
     status.record_failure(tmp_path, status.BACKUP, "away")
-    assert values() == [100, 1, 900, None, None]
+    assert values() == [100, 1, 900, None, None, 60, 1]
     status.record_success(tmp_path, status.VERIFY, 950, 7)
-    assert values()[2:] == [50, 0, 7]
+    assert values()[2:5] == [50, 0, 7]
     (tmp_path / status.FOLDER / status.VERIFY).write_text("[")
-    assert values()[2:] == [900, None, None]
+    assert values()[2:5] == [900, None, None]

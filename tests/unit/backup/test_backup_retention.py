@@ -69,7 +69,9 @@ def test_ended_timelines_are_thinned_and_a_living_members_is_left(
         for file in lives[name]:
             (tmp_path / file).touch()
     with state.locked(""):
-        catalog = Catalog(Destination(store, state), me, take_over=False)
+        state.record_timeline(A)
+        state.record_timeline(C)
+        catalog = Catalog(Destination(store, state))
         list(purge(catalog, C, me, Rule(93 * DAY, 0, 2, 0), 100 * DAY))
     left = {one.name: one for one in timelines(store)}
     assert (len(left[C].trees), len(left[C].files)) == (1, 26)

@@ -46,7 +46,7 @@ _LOOK_S: Final = 0.1
 @click.option(
     "--take-over",
     is_flag=True,
-    help="Continue the backups of a server or ensemble that this one replaces.",
+    help="Make this server's state the last one, in place of another ensemble's or a copy's.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each round.")
 def backup(
@@ -139,7 +139,8 @@ class _Job:
         self._snapshot = self._take_over = False
         if self._target.is_monitored and done.complete_ms is not None:
             data_dir = self._target.config.data_dir
-            status.record_success(data_dir, status.BACKUP, done.complete_ms / 1000, done.seconds)
+            times = done.complete_ms / 1000, done.seconds, done.shortfall_ms / 1000
+            status.record_success(data_dir, status.BACKUP, *times, bool(done.contenders))
         return done
 
 
@@ -196,13 +197,17 @@ class _Follower:
 
     def _rounds(self) -> bool:
         """True after the last round. False if the lock's file was removed with the dataDir."""
+        warned = 0
         while self._target.destination.state.scratch.is_dir():
             last = self._stopping
             done = self._job.round(last=last)
             if self._as_json and done.size:
                 click.echo(_as_json(self._target, done))
-            elif not self._as_json and (self._error != "" or done.tree is not None or last):
+            elif not self._as_json and (
+                self._error != "" or done.tree is not None or last or warned != len(_warnings(done))
+            ):
                 click.echo(_as_text(self._target, done))
+            warned = len(_warnings(done))
             if last:
                 return True
             self._error, self._pause_s = "", self._interval_s
@@ -231,6 +236,7 @@ def _as_json(target: Target, done: Round) -> str:
             "bytes": done.size,
             "removed": done.removed,
             "seconds": round(done.seconds, 3),
+            "warnings": _warnings(done),
         }
     )
 
@@ -248,4 +254,18 @@ def _as_text(target: Target, done: Round) -> str:
             "there is a gap before this snapshot; to avoid gaps, back up more often or raise "
             "history.retain"
         )
-    return "\n".join(lines)
+    return "\n".join([*lines, *(f"warning: {printable(one)}" for one in _warnings(done))])
+
+
+def _warnings(done: Round) -> list[str]:
+    found = [
+        f"timeline {one} comes from another copy of these data or from another ensemble, so a "
+        "restore would not take this server's last state; if this server is the right one, run "
+        "zkd backup once with --take-over"
+        for one in done.contenders
+    ]
+    if done.shortfall_ms:
+        found.append(
+            "the backup has a gap within backup.keep.transactions; `zkd backup list` shows it"
+        )
+    return found

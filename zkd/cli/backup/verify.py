@@ -14,6 +14,7 @@ from typing import Final
 import click
 
 from zkd.archive.history import time_text
+from zkd.archive.lineage import last_of
 from zkd.archive.packing import Damaged
 from zkd.archive.server import ServerTimeline
 from zkd.archive.timeline import Timeline
@@ -123,10 +124,12 @@ def _restore(target: Target, scratch: Path, progress: Progress) -> tuple[Trial, 
 
 
 def _newest(target: Target) -> Timeline:
-    """The timeline that ends last, of this server if it has one there."""
+    """The last timeline, of this server if it has one there. Of several that cannot be ordered it
+    is the one that was written last: the backup itself warns of those."""
     found = [one for one in target.timelines() if one.pieces()]
     own = target.destination.state.timelines()
-    return max(found, key=lambda one: (one.name in own, one.spans()[-1].last_ms))
+    last, doubtful = last_of([one for one in found if one.name in own] or found)
+    return max([*last, *doubtful], key=lambda one: one.spans()[-1].last_ms)
 
 
 def _agrees_with_server(target: Target, trial: Trial) -> bool | None:

@@ -10,6 +10,7 @@ import click
 from zkd import config as configuration
 from zkd import rights
 from zkd.cli.files import require_folders
+from zkd.config.origin import seal_history
 from zkd.escape import printable
 from zkd.storage.separation import fork as fork_data
 
@@ -27,6 +28,7 @@ def fork(config: Path, as_json: bool) -> None:
     """
     server = configuration.load(config, {})
     require_folders(server)
+    seal_history(server)
     before = fork_data(server.data_dir, server.data_log_dir)
     members = sorted(server.listed.servers) if server.distributed else []
     if as_json:

@@ -22,6 +22,7 @@ from zkd.cli.files import require_folders
 from zkd.cli.status_table import duration
 from zkd.config import Config, dynamic_files, properties, remembered
 from zkd.config.derived import storage_settings
+from zkd.config.origin import seal_history
 from zkd.config.remembered import Remembered
 from zkd.config.servers import PARTICIPANT, Membership, ServerLine
 from zkd.errors import OperatorError
@@ -87,6 +88,7 @@ def recover(
             _show(old, sid, running, own, held)
         if not refused and not only_plan:
             _agree(yes=yes)
+            seal_history(server)
             assert lock is not None
             lock.release()
             lock = None

@@ -92,5 +92,5 @@ def which_history(command: Command) -> Command:
 
 
 which_timeline: Final = click.option(
-    "--timeline", metavar="NAME", help="Where a zxid was used twice: which of them is meant."
+    "--timeline", metavar="NAME", help="Read only this timeline, where a moment is ambiguous."
 )

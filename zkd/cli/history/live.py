@@ -55,6 +55,8 @@ def show_plan(past: PastTree, request: Request) -> None:
             print(verb, printable(path))
         _print_ephemerals(plan, request)
         print(f"as it was at {past}, would be: {_summary(plan.counts)}")
+        for remark in past.remarks():
+            click.echo(remark, err=True)
 
 
 def restore_live(past: PastTree, request: Request) -> None:
@@ -85,6 +87,8 @@ def restore_live(past: PastTree, request: Request) -> None:
         click.echo(json.dumps(_report(past, request, counts) | _ephemerals(plan, request) | more))
     else:
         click.echo(f"restored {printable(request.below)} as it was at {past}: {_summary(counts)}")
+        for remark in past.remarks():
+            click.echo(remark, err=True)
 
 
 def _first_plan(stack: ExitStack, past: PastTree, request: Request, committed: int | None) -> Plan:
@@ -147,6 +151,7 @@ def _report(past: PastTree, request: Request, counts: Counter[str]) -> dict[str,
     return {
         "source": past.where,
         "zxid": hex(past.reader.zxid),
+        **past.chosen(),
         "path": request.below,
         "created": counts[CREATE],
         "changed": counts[CHANGE],

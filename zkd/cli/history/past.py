@@ -3,41 +3,37 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
-from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Any
 
-from zkd.archive.history import History, Moment, time_text
-from zkd.archive.manifest import Origin
-from zkd.archive.packing import Damaged
+from zkd.archive.history import History, Moment, time_text, timeline_text
+from zkd.archive.lineage import related, share_a_znode
 from zkd.archive.replay import write_tree_at
 from zkd.archive.server import ServerTimeline
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.config.origin import origin_of
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
+from zkd.escape import printable
 from zkd.plugins.reading import native_file
+from zkd.storage import identity
 from zkd.storage.check import Progress
 from zkd.storage.reader import TreeReader
 from zkd.storage.recovery import explained
-from zkd.storage.rows import Rows, subtree
-from zkd.storage.schema import EMPTY_NODES, join
-from zkd.storage.snapshot import opened
-from zkd.tree.paths import ROOT
-from zkd.tree.stat import CTIME, CZXID
-
-COMPARED_NODES: Final = 10_000
-"""So many znodes are looked through for one that two trees have in common."""
+from zkd.storage.rows import Rows
+from zkd.storage.schema import EMPTY_NODES
+from zkd.storage.snapshot import ensemble_of, opened
 
 
 @dataclass(frozen=True, slots=True)
 class PastTree:
     """A tree in a temporary file. `where`: what it was made of. `time_ms`: of its last transaction.
-    `origin`: the server that it comes from. Both are None where they are not known.
+    `timeline`: the name of its timeline. Both are None where they are not known. `passed_over`: a
+    description of each timeline that may end later, by name. `is_own`: it comes from the history of
+    the server that is to get it.
 
     `ensemble`, `highest_zxid` and `given_up` are what a history knows for the identity of restored
     data: `ensemble.renewed(highest_zxid, given_up)`."""
@@ -45,14 +41,35 @@ class PastTree:
     reader: TreeReader
     where: str
     time_ms: int | None = None
-    origin: Origin | None = None
+    timeline: str | None = None
     ensemble: EnsembleIdentity = field(default_factory=EnsembleIdentity)
     highest_zxid: int = 0
     given_up: tuple[EnsembleIdentity, ...] = ()
+    passed_over: Mapping[str, str] = field(default_factory=dict)
+    is_own: bool = False
 
     def __str__(self) -> str:
-        when = "" if self.time_ms is None else f", {time_text(self.time_ms)}"
-        return f"0x{self.reader.zxid:x}{when}"
+        parts = [f"0x{self.reader.zxid:x}"]
+        if self.time_ms is not None:
+            parts.append(time_text(self.time_ms))
+        if self.timeline is not None:
+            parts.append(f"timeline {self.timeline}")
+        if self.timeline is not None or self.ensemble.known:
+            parts.append(f"ensemble ID {self.ensemble.known or 'unknown'}")
+        return ", ".join(parts)
+
+    def remarks(self) -> list[str]:
+        """The lines that say what else there was to choose from."""
+        return [f"passed over timeline {printable(one)}" for one in self.passed_over.values()]
+
+    def chosen(self) -> dict[str, Any]:
+        """What was chosen, for JSON."""
+        return {
+            "time": None if self.time_ms is None else time_text(self.time_ms),
+            "timeline": self.timeline,
+            "ensemble_id": self.ensemble.known or None,
+            "passed_over": list(self.passed_over),
+        }
 
 
 @contextmanager
@@ -67,21 +84,24 @@ def from_history(
     """The tree of a moment, of which only the subtree `below` is right, by the settings of the
     server that is to get it. Raises OperatorError."""
     point = history.find(moment, timeline)
-    origin = None
-    with suppress(Damaged):  # the trees are compared instead
-        if (
-            isinstance(point.timeline, ServerTimeline)
-            and point.timeline.data_dir == server.data_dir
-        ):
-            origin = origin_of(server)
-        elif (manifest := point.timeline.manifest) is not None:
-            origin = manifest.origin
+    present = history.timelines[-1]
+    is_own = isinstance(present, ServerTimeline) and present.data_dir == server.data_dir
+    ensemble = history.identity_at(point)
     with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
         place = point.timeline, point.zxid, Path(scratch)
         path = write_tree_at(*place, tree_settings(server), below=below, progress=progress)
         with closing(TreeReader(path)) as reader:
-            line = point.ensemble, history.highest_zxid(), tuple(history.given_up(point))
-            yield PastTree(reader, history.where, point.time_ms(), origin, *line)
+            yield PastTree(
+                reader,
+                history.where,
+                point.time_ms(),
+                point.timeline.name,
+                ensemble,
+                history.highest_zxid(),
+                tuple(history.given_up(point)),
+                {one.name: timeline_text(one) for one in history.passed_over(point)},
+                is_own,
+            )
 
 
 @contextmanager
@@ -93,27 +113,21 @@ def from_snapshot(path: Path, server: Config) -> Iterator[PastTree]:
         native_file(path, server.raw, tree_settings(server)) as file,
         opened(file, Path(scratch), tree_settings(server)) as reader,
     ):
-        yield PastTree(reader, str(path))
+        yield PastTree(reader, str(path), ensemble=ensemble_of(path, reader))
 
 
 def require_same_ensemble(past: PastTree, server: Config, present: Rows, nodes: int) -> None:
-    """Raises OperatorError if a tree seems to come from another ensemble than the server's, whose
-    tree is `present` and has `nodes` znodes. A server without znodes of clients takes any tree."""
-    if nodes <= EMPTY_NODES or (past.origin and past.origin.same_ensemble(origin_of(server))):
+    """Raises OperatorError if a tree comes from another ensemble than the server's, whose tree is
+    `present` and has `nodes` znodes. The identities decide; where one is missing, the trees do. A
+    server without znodes of clients takes any tree."""
+    if nodes <= EMPTY_NODES or past.is_own:
         return
-    for parent, name, _, stat, _ in islice(subtree(past.reader, ROOT), COMPARED_NODES):
-        node = present.node(join(parent, name))
-        if node is not None and any(_birth(stat)) and _birth(stat) == _birth(node[1]):
-            return
-    source = f"comes from {past.origin}, and " if past.origin else ""
-    raise OperatorError(
-        f"this seems to be the data of another ensemble: it {source}has no znode in common with "
-        f"{origin_of(server)}",
-        past.where,
-        "nothing was changed; check both, and add --other-ensemble if this is intended",
-    )
-
-
-def _birth(stat: bytes) -> bytes:
-    """The zxid and the time of a znode's creation."""
-    return stat[CZXID : CZXID + 8] + stat[CTIME : CTIME + 8]
+    own = identity.if_sound(server.data_dir)
+    is_related = related(past.ensemble, own)
+    if is_related or (is_related is None and share_a_znode(past.reader, present)):
+        return
+    what = f"these are the data of another ensemble: their ID is {past.ensemble}, not {own}"
+    if is_related is None:
+        what = "these seem to be the data of another ensemble: the trees have no znode in common"
+    mend = "nothing was changed; check both, and add --other-ensemble if this is intended"
+    raise OperatorError(what, past.where, mend)

@@ -18,10 +18,12 @@ import apsw
 
 from zkd.archive import recording
 from zkd.archive.names import SegmentFile, parse
+from zkd.archive.reach import first_restorable, shortfall_ms
 from zkd.archive.retention import PERIODS, Limits
 from zkd.archive.segment import SEGMENT_BYTES, time_of
 from zkd.archive.server import ServerTimeline, TreeUnavailable
 from zkd.archive.store import FolderStore
+from zkd.archive.timeline import timelines
 from zkd.config.derived import rank_among_members
 from zkd.config.origin import origin_of
 from zkd.errors import OperatorError
@@ -71,6 +73,8 @@ class Recorder:
         """The time of the oldest transaction in the history; 0 if there is none."""
         metrics.gauge("zkd_history_bytes", lambda: self._bytes)
         metrics.gauge("zkd_history_reach_seconds", self._reach_s)
+        self._shortfall_s = 0.0
+        metrics.gauge("zkd_history_shortfall_seconds", lambda: self._shortfall_s)
         self._ending = threading.Event()
         self._log_identity: tuple[bytes, int, int] | None = None
         """Id, generation and losses of the log when the last work was done."""
@@ -92,7 +96,7 @@ class Recorder:
         while not self._ending.wait(pause_s):
             before, settled, pause_s = settled, self.committed, LOOK_EVERY_S
             if not self._config.history_retain:
-                self.needed_above, self._log_identity = MAX_ZXID, None
+                self.needed_above, self._log_identity, self._shortfall_s = MAX_ZXID, None, 0.0
                 continue
             try:
                 if before >= 0 and self._is_due(before):
@@ -174,35 +178,45 @@ class Recorder:
         self._upkeep_at = time.monotonic() + min(UPKEEP_S, self._period_s())
         self._allowance = limits.room // UPKEEP_SHARE
         if time.monotonic() >= self._tree_at:
-            self._take_tree(timeline, limits)
+            has_begun = self._take_tree(timeline, limits)
         else:
             self._upkeep_at = min(self._upkeep_at, self._tree_at)
+            has_begun = timeline.described is not None and timeline.described.first is not None
+        timeline.list_again(self._store.names())
+        if has_begun:
+            base = recording.base_of(timeline)
+            first = first_restorable(timeline) if base is None else base.zxid
+            with suppress(OperatorError, OSError):  # on a full disk `trim` makes room
+                recording.begin(timeline, origin_of(self._config), first)
         recording.trim(self._store, timeline.name, limits)
         self._measure(timeline)
+        self._measure_shortfall(timeline, limits)
 
-    def _take_tree(self, timeline: ServerTimeline, limits: Limits) -> None:
-        """Take a tree at once if there is none, otherwise in this member's slot when one is due."""
+    def _take_tree(self, timeline: ServerTimeline, limits: Limits) -> bool:
+        """Take a tree at once if there is none, otherwise in this member's slot when one is due.
+        False if the server's tree cannot be copied yet."""
         base = recording.base_of(timeline)
         if base is not None:
             if not recording.needs_tree(timeline, base, limits):
-                return
+                return True
             if wait_s := wait_for_slot(*rank_among_members(self._config), SLOT_S, time.time()):
                 self._upkeep_at = min(self._upkeep_at, time.monotonic() + wait_s)
-                return
+                return True
         began = time.monotonic()
         try:
             recording.begin(timeline, origin_of(self._config))
             tree = recording.add_tree(timeline, limits)
         except TreeUnavailable:
             self._upkeep_at = began + RETRY_S
-            return
+            return False
         except OperatorError as error:
             self._tree_at = began + min(self._period_s(), 3600)
             self._log.warning("history.no_tree", what=error.what, mend=error.mend)
-            return
+            return True
         took_s = time.monotonic() - began
         self._tree_at = began + took_s * TREE_PAUSE
         self._log.info("history.tree", zxid=hex(tree.zxid), seconds=round(took_s, 3))
+        return True
 
     def _reach_s(self) -> float:
         return max(0.0, time.time() - self._oldest_ms / 1000) if self._oldest_ms else 0.0
@@ -214,3 +228,18 @@ class Recorder:
         found = [file.first_ms for name in sizes if isinstance(file := parse(name), SegmentFile)]
         first = timeline.log.body(timeline.log.first() or 0)
         self._oldest_ms = min(found + ([] if first is None else [time_of(first)]), default=0)
+
+    def _measure_shortfall(self, timeline: ServerTimeline, limits: Limits) -> None:
+        """Warn when moments within history.retain can no longer be restored."""
+        timeline.list_again(self._store.names())
+        earlier = [one for one in timelines(self._store) if one.name != timeline.name]
+        lost_ms = shortfall_ms([*earlier, timeline], time.time() * 1000 - limits.time_ms)
+        if lost_ms and not self._shortfall_s:
+            self._log.warning(
+                "history.short",
+                reach_s=round(max(0, limits.time_ms - lost_ms) / 1000),
+                configured_s=limits.time_ms // 1000,
+                room_bytes=limits.room,
+                mend="raise the size in history.retain, free disk space, or lower its time",
+            )
+        self._shortfall_s = lost_ms / 1000
