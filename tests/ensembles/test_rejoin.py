@@ -138,3 +138,24 @@ def test_an_old_leader_drops_by_trunc_what_it_alone_has_logged(kinds: str) -> No
                 await same_trees(members)
 
     asyncio.run(work())
+
+
+@cases("ZZZ", "ZZA", slow=("ZZZ", "ZZA"))
+def test_an_old_leader_of_zkd_needs_no_snapshot_after_writes_of_a_later_epoch(kinds: str) -> None:
+    """One of Apache ZooKeeper gets a snapshot, as it would from a leader of its own kind."""
+    need(kinds)
+
+    async def work() -> None:
+        async with ensemble(kinds, settings=LONG) as members:
+            await members.start_led_by(3)
+            furnish(members.address(1), "/furnished")
+            await log_alone(members, 3)
+            members.kill(3)
+            await members.start(1, 2)
+            await go_ahead(members, await members.leader(1, 2), 20)
+            rejoin = Rejoin(members, 3)
+            await members.start(3)
+            assert rejoin.first == (TRUNC if kinds == "ZZZ" else SNAP)
+            await same_trees(members)
+
+    asyncio.run(work())

@@ -1,4 +1,4 @@
-"""Synchronization may take longer than syncLimit, and needs a snapshot only as a last resort."""
+"""Synchronization may take longer than syncLimit."""
 
 from __future__ import annotations
 

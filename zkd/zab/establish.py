@@ -288,6 +288,7 @@ class Establishing:
             end if self.phase is not Phase.BROADCAST else self.committed,
             limits=settings.sync_limits,
             force_snapshot=settings.force_snapshot,
+            across_epochs=link.identity is not None,
         )
         snap = decision.kind == Kind.SNAP
         limit = settings.snap_syncs_max if snap else settings.diff_syncs_max

@@ -185,6 +185,7 @@ class ObserverMaster:
             max(end, self.epoch << 32),
             limits=settings.sync_limits,
             force_snapshot=settings.force_snapshot,
+            across_epochs=link.identity is not None,
         )
         snap = decision.kind == Kind.SNAP
         limit = settings.snap_syncs_max if snap else settings.diff_syncs_max

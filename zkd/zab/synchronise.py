@@ -3,8 +3,10 @@
 A pure decision of the learner's last zxid and the leader's log. The rows of zkd's log stay on disk
 until they are purged, so one look at it, from `first` up to `end`, stands for both of Apache
 ZooKeeper's ways: its committed log, the last `commitLogCount` rows, and its log files, which are
-read as long as that costs no more than `snapshotSizeFactor` of a snapshot. TRUNC within the log
-never crosses an epoch; TRUNC to its end may.
+read as long as that costs no more than `snapshotSizeFactor` of a snapshot. For a learner of
+Apache ZooKeeper, TRUNC within the log never crosses an epoch: its own leaders avoid that, because
+it may have no log file to cut. A learner of zkd checks that it can truncate, and asks for a
+snapshot if it cannot.
 
 Source: `LearnerHandler.java` (`syncFollower`, `queueCommittedProposals`);
 docs/development/quorum-protocol.md 6.3.
@@ -80,11 +82,13 @@ def decide(
     *,
     limits: Limits,
     force_snapshot: bool = False,
+    across_epochs: bool = False,
 ) -> Decision:
     """What a learner gets whose last zxid is `peer`.
 
     `end`: the last zxid of the log that may go out as committed. `processed`: what Apache's calls
     lastProcessedZxid, `end` or the beginning of the leader's epoch if that is above.
+    `across_epochs`: the learner runs zkd, so rows of a later epoch may follow a TRUNC.
     """
     if force_snapshot:
         return _SNAP
@@ -105,7 +109,7 @@ def decide(
         return _SNAP
     if common == peer or is_new_epoch(peer):
         return Decision(Kind.DIFF, end, common)
-    if history.floor(epoch_of(peer) << 32 | COUNTER_MAX) == common:
+    if not across_epochs and history.floor(epoch_of(peer) << 32 | COUNTER_MAX) == common:
         return _SNAP  # the row above the learner's is of another epoch
     return Decision(Kind.TRUNC, common, common)
 

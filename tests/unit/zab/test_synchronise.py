@@ -83,6 +83,15 @@ def test_a_zxid_unknown_in_an_older_epoch_gets_a_snapshot() -> None:
     assert of("2:153", LOG, "3:6") == SNAP
 
 
+@pytest.mark.parametrize(
+    ("peer", "found"),
+    [("1:5", trunc("1:4")), ("2:1", trunc("1:4")), ("0:0", SNAP), ("0:7", SNAP)],
+)
+def test_a_learner_of_zkd_truncates_also_before_a_later_epoch(peer: str, found: Decision) -> None:
+    log, end = rows("1:1-4", "3:1-6"), z("3:6")
+    assert decide(z(peer), log, end, end, limits=ANY, across_epochs=True) == found
+
+
 def test_a_gap_in_the_learners_own_epoch_is_truncated_to_the_row_before() -> None:
     log = Rows([z("2:1"), z("2:2"), z("2:5"), z("2:6")])
     assert of("2:4", log, "2:6") == trunc("2:2")
