@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import statistics
 import time
 from collections.abc import Awaitable, Callable
@@ -14,7 +15,7 @@ from tests.chaos.history import History
 from tests.ensembles.load import EnsembleLoad, clients
 from tests.ensembles.scenes import cases, need, quickest, same_trees
 from tests.harness.mixed_ensemble import QUICK, SYNC_LIMIT_S, MixedEnsemble, ensemble
-from tests.harness.network import Network
+from tests.harness.network import Network, missing
 
 pytestmark = [pytest.mark.alone, pytest.mark.slow]
 
@@ -182,3 +183,24 @@ def test_a_far_follower_slows_nobody_else_and_stays_in_step(network: Network, ki
         await same_trees(members)
 
     run(network, kinds, work)
+
+
+def test_the_only_one_of_five_voters_that_reaches_the_others_is_elected() -> None:
+    if reason := missing():
+        pytest.skip(reason)
+
+    async def work(network: Network) -> None:
+        async with ensemble("ZZZZZ", settings=QUICK, hosts=network) as members:
+            await members.start_led_by(5)
+            async with clients(members) as load:
+                await load.served()
+                load.note("only the links of 1 remain")
+                for one, other in itertools.combinations((2, 3, 4, 5), 2):
+                    network.sever(one, other)
+                await members.mode_is(1, "leader")
+                for sid in (2, 3, 4, 5):
+                    await members.mode_is(sid, "follower")
+                await end(load, members)
+
+    with Network(5) as network, network.inside():
+        asyncio.run(work(network))

@@ -235,6 +235,11 @@ class Network:
             self.plug(sid)
             self.show(sid)
 
+    def sever(self, one: int, other: int) -> None:
+        """These two members lose their routes to each other, until the network is closed."""
+        for here, there in ((one, other), (other, one)):
+            self.members[here].ip(f"route add blackhole {self.peer_host(there)}/32")
+
     def unplug(self, sid: int) -> None:
         """Pull the cable between a member and the switch."""
         self.switch.ip(f"link set port{sid} down")

@@ -47,6 +47,10 @@ POSTPONED: Final = 2
 AWAITED_POLLS: Final = 3
 """After so many polls of one search a server says for whom it waits."""
 
+CUT_OFF_POLL: Final = 4
+"""The polls of a voter that reaches no quorum stay at so many times the first interval: it hears of
+a leader only in an answer."""
+
 YIELD_POLLS: Final = 2
 RETURN_POLLS: Final = 4
 """After so many polls a candidate leaves it to others, and is one again."""
@@ -210,6 +214,10 @@ class Election:
         """When the proposal is repeated at the latest, whatever has come meanwhile."""
         self._polls = 0
         """How many have ended since the search began."""
+        self._reached: set[int] = set()
+        """The servers that have been heard since the search began."""
+        self._cut_off = False
+        """This voter has reached others, but no quorum: it cannot lead, and cannot see a quorum."""
 
         # What was said already.
         self._answered: dict[int, int] = {}
@@ -293,6 +301,8 @@ class Election:
         self._candidate = candidate
         self._ensemble_exists = False
         self._polls = 0
+        self._reached = {self.sid}
+        self._cut_off = False
         self._begin_poll(now_ms, self.settings.min_interval_ms)
         outputs = self._forget_superseded()
         if self.current_vote is None or self.current_vote.leader == self.sid:
@@ -360,12 +370,15 @@ class Election:
         self._answered.clear()
         self._ensemble_exists = False
         self._polls += 1
-        self._begin_poll(now_ms, min(self._interval_ms * 2, self.settings.max_interval_ms))
+        factor = 1 if self._cut_off else 2
+        self._begin_poll(now_ms, min(self._interval_ms * factor, self.settings.max_interval_ms))
         supporters = self.electorate.supporters(self._votes, self._proposal)
         if isinstance(self.electorate.verifier, OracleMajority) and supporters.has_all_quorums():
             # The oracle has changed its mind since the votes came in: nothing more to wait for.
             return outputs + self._decide(self._proposal, supporters)
-        if self._may_lead and self._is_to_change_candidature():
+        if self._is_cut_off():
+            outputs += self._stand_down(now_ms)
+        if self._may_lead and not self._cut_off and self._is_to_change_candidature():
             return self._search(now_ms, candidate=not self._candidate)
         self._look_for_quorum(now_ms)
         self._check()
@@ -386,6 +399,40 @@ class Election:
             self.deadline_ms = now_ms + self.settings.finalize_ms
         else:
             self.deadline_ms = min(now_ms + self._interval_ms, self._poll_by_ms)
+
+    def _is_cut_off(self) -> bool:
+        """Whether this voter finds now that it reaches too few others. One of them may reach a
+        quorum, and would pass on a vote for this server for ever."""
+        if self._cut_off or self._polls < YIELD_POLLS or self.sid not in self.electorate.voters:
+            return False
+        others = self._reached - {self.sid}
+        alike = not self.electorate.kept and not any(map(self.electorate.unlike, others))
+        return bool(others) and alike and not self._reaches_quorum()
+
+    def _reaches_quorum(self) -> bool:
+        return self.electorate.verifier.contains_quorum(self._reached)
+
+    def _stand_down(self, now_ms: int) -> list[Output]:
+        """Be no candidate. Only a vote for this server is withdrawn, which takes a new round."""
+        self._cut_off, self._candidate = True, False
+        self._own_vote = self._first_vote()
+        self._begin_poll(
+            now_ms, min(self._interval_ms, CUT_OFF_POLL * self.settings.min_interval_ms)
+        )
+        if self._proposal.leader != self.sid:
+            return []
+        return self._enter(self.round + 1, self._own_vote)
+
+    def _stand_again(self) -> list[Output]:
+        """Be a candidate again, within the round: a new round could break up a quorum."""
+        self._cut_off = False
+        self._candidate = self._may_lead
+        own = self._own_vote = self._first_vote()
+        if not self.electorate.is_better(own, self._proposal):
+            return []
+        self._finalizing = False
+        self._propose(own)
+        return self._notify_all()
 
     def _is_to_change_candidature(self) -> bool:
         """Whether to leave the lead to others for a while, or to be a candidate again. All may vote
@@ -424,6 +471,9 @@ class Election:
         elif self.state is not ServerState.LOOKING:
             outputs += self._answer_voter(from_sid) if looking else []
         elif self.searching:
+            self._reached.add(from_sid)
+            if self._cut_off and self._reaches_quorum():
+                outputs += self._stand_again()
             if looking and theirs.round < self.round and self.sid in self.electorate.voters:
                 outputs.append(SendNotification(from_sid, self._notification(self._proposal)))
             outputs += self._count(from_sid, theirs, now_ms)
@@ -613,7 +663,8 @@ class Election:
             return self._decide(vote, followers)
         verifier = self.electorate.verifier
         refused = isinstance(verifier, OracleMajority) and verifier.refuses
-        if refused and vote.state is ServerState.LEADING:
+        trusts = self._cut_off and not self.electorate.unlike(from_sid)
+        if (refused or trusts) and vote.state is ServerState.LEADING:
             return self._decide(vote, Tracker(self.electorate.verifiers))
         return []
 
