@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness.ports import free_port
+from tests.harness.trees import zxid_on_disk
+from tests.harness.waiting import until
 from zkd import cli, testing
 from zkd import config as configuration
 from zkd.cli import own_port
@@ -99,3 +101,21 @@ def test_the_copy_has_no_claim_to_the_log_of_the_original(tmp_path: Path) -> Non
     assert server_of(None, copy, None).data_log_dir == copy
     shutil.rmtree(data)
     assert server_of(None, copy, None).data_log_dir == log, "the directory was moved"
+
+
+def test_a_copy_that_lacks_the_end_of_the_log_starts_as_after_a_restore(tmp_path: Path) -> None:
+    with testing.server({"flush.interval": "10ms"}) as server:
+        client = server.client()
+        client.create("/lock", ephemeral=True)
+        until(lambda: zxid_on_disk(server.data_dir) == 2)
+        for path in sorted(server.data_dir.glob("transactions*"), reverse=True):
+            shutil.copy(path, tmp_path)
+        client.create("/later")
+        until(lambda: zxid_on_disk(server.data_dir) == 3)
+        for path in server.data_dir.glob("tree-*"):
+            shutil.copy(path, tmp_path)
+    with testing.server({"dataDir": tmp_path}) as server:
+        client = server.client()
+        assert client.exists("/later")
+        assert not client.exists("/lock")
+        assert client.create("/new", include_data=True)[1].czxid >> 32 > 0

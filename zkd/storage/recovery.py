@@ -48,6 +48,7 @@ from zkd.storage.lost_log import replace_lost_log
 from zkd.storage.migration import Migration, migrated
 from zkd.storage.reader import TreeReader, main_zxid, tree_path
 from zkd.storage.renaming import take_new_names
+from zkd.storage.renewal import end_sessions_of
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treewriter import TreeWriter
 from zkd.tree.effects import Effect
@@ -341,6 +342,7 @@ def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | N
         _require_sound(opened, settings, reason, progress)
         data_dir = tree.path.parent
         identity.write(data_dir, identity.read(data_dir).renewed(tree.zxid))
+        end_sessions_of(tree)
         _accept(opened, f"{reason}, as in a copy of a running server's files", promised)
     else:
         raise LogBehind(reason, str(log.path), end=log.end, promised=promised, mend=GO_ON)

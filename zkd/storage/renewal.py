@@ -140,13 +140,22 @@ def end_sessions(data_dir: Path, log_dir: Path, settings: StorageSettings) -> No
 def end_sessions_in(path: Path, settings: StorageSettings) -> None:
     """Mark the sessions in a tree file as ended, durably."""
     with closing(TreeReader(path)) as reader:
-        rows = [session_row(session, ENDED_SESSION_MS) for session in reader.sessions()]
-    if rows:
+        has_sessions = bool(reader.sessions())
+    if has_sessions:
         with closing(TreeWriter(path, settings)) as tree:
-            tree.db.pragma("synchronous", "FULL")
-            with tree.db:
-                tree.db.execute("DELETE FROM session")
-                tree.db.executemany(PUT_SESSION, rows)
+            end_sessions_of(tree)
+
+
+def end_sessions_of(tree: TreeWriter) -> None:
+    """Mark the sessions in an open tree as ended, durably."""
+    with closing(TreeReader(tree.path)) as reader:
+        rows = [session_row(session, ENDED_SESSION_MS) for session in reader.sessions()]
+    before = tree.db.pragma("synchronous")
+    tree.db.pragma("synchronous", "FULL")
+    with tree.db:
+        tree.db.execute("DELETE FROM session")
+        tree.db.executemany(PUT_SESSION, rows)
+    tree.db.pragma("synchronous", before)
 
 
 def with_ended_sessions(rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
