@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
@@ -45,10 +46,25 @@ def unpacked(release: str, folder: Path) -> Path:
     """The sources of an earlier release."""
     folder.mkdir()
     archive = subprocess.run(
-        ["git", "-C", ROOT, "archive", release, "zkd", "plugins"], capture_output=True, check=True
+        ["git", "-C", ROOT, "archive", release, "zkd", "plugins", "pyproject.toml"],
+        capture_output=True,
+        check=True,
     )
     subprocess.run(["tar", "x", "-C", folder], input=archive.stdout, check=True)
+    _register_plugins(folder)
     return folder
+
+
+def _register_plugins(sources: Path) -> None:
+    """Hide the entry points of the installed release, which has more kinds of plugins."""
+    project = tomllib.loads((sources / "pyproject.toml").read_text())["project"]
+    installed = sources / "zkd_server-0.dist-info"
+    installed.mkdir()
+    (installed / "METADATA").write_text("Metadata-Version: 2.1\nName: zkd-server\nVersion: 0\n")
+    with (installed / "entry_points.txt").open("w") as file:
+        for group, entries in project["entry-points"].items():
+            file.write(f"[{group}]\n")
+            file.writelines(f"{name} = {module}\n" for name, module in entries.items())
 
 
 async def rolling(
@@ -93,6 +109,7 @@ def test_members_get_this_version_one_by_one_and_go_back(release: str, tmp_path:
         async with ensemble("ZZZ") as members:
             members.sources = dict.fromkeys(members.places, first)
             await members.start()
+            assert not list(members.member_folder(1).glob("data/identity.json"))
 
             async def upgrade(sid: int) -> None:
                 await members.stop(sid)

@@ -204,7 +204,8 @@ class Zkd(Server):
         address: tuple[str, int] | None = None,
         prefix: tuple[str, ...] = (),
     ) -> None:
-        own = {"frontends": "2"} | dict(settings or {})
+        sockets = str(folder / "run")  # nothing is left of them after a kill
+        own = {"frontends": "2", "runtime.dir": sockets} | dict(settings or {})
         super().__init__(folder, own, address=address, prefix=prefix)
         names = tuple(f"frontend {i + 1}" for i in range(int(own["frontends"])))
         self.parts = ("supervisor", *names, "peer", "storage", "admin")
