@@ -216,6 +216,9 @@ def monitor_of(seen: CommandInput) -> Fields:
             fields["peer_state"] = peer["state"]
         if "observer_master_id" in peer:
             fields["observer_master_id"] = peer["observer_master_id"]
+    storage = seen.gathered.storage
+    if storage is not None and "ensemble_id" in storage:
+        fields["zkd_ensemble_id"] = storage["ensemble_id"]
     fields |= monitor(merge([seen.own_metrics or {}, *seen.gathered.dumps()]))
     return fields
 
