@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
+from zkd.archive.packing import Damaged
 from zkd.archive.segment import time_of
 from zkd.archive.timeline import Timeline
 from zkd.ensemble_identity import EnsembleIdentity
@@ -96,10 +97,13 @@ def agree(one: Timeline, other: Timeline) -> bool | None:
 
 def has_transaction(timeline: Timeline, zxid: int, time_ms: int) -> bool | None:
     """Whether a timeline has the transaction with this zxid and this time; None if it does not
-    cover the zxid."""
+    cover the zxid, or if that file is damaged."""
     if not any(piece.first < zxid <= piece.last for piece in timeline.pieces()):
         return None
-    body = timeline.transaction(zxid)
+    try:
+        body = timeline.transaction(zxid)
+    except Damaged:
+        return None
     return body is not None and time_of(body) == time_ms
 
 

@@ -96,6 +96,20 @@ def test_the_snapshot_of_a_stopped_member_is_not_the_last_state(site: Site) -> N
         restored(site.to, time_ms=site.clock.ms - 1)
 
 
+def test_a_damaged_file_of_another_member_does_not_prevent_a_restore(site: Site) -> None:
+    first = site.backed_up(named(1), member=True)
+    second = site.machine(named(1), member=True)
+    second.reach(first.version)
+    names = [machine.backup().timeline for machine in (first, second)]
+    for damaged, sound in (names, names[::-1]):
+        path = next(site.to.glob(f"{damaged}-txns-*"))
+        content = path.read_bytes()
+        path.write_bytes(content[:-5])
+        history = history_of(site.to)
+        assert history.passed_over(history.find(Moment(), sound)) == []
+        path.write_bytes(content)
+
+
 def test_a_member_that_is_behind_does_not_purge_the_last_state(site: Site) -> None:
     ahead = site.backed_up(named(1), member=True)
     keys = {"backup.keep.transactions": "7d"}
