@@ -43,7 +43,8 @@ class Client:
         self._cxid = self._base = 0
         self._sessions = 0
         self._unanswered: deque[int] = deque()
-        self._since_ms = 0
+        self.since_ms = 0
+        """When its last connection began."""
         self._silent_until_ms = 0
         self.active = True
 
@@ -69,7 +70,7 @@ class Client:
             self._leave()
         elif self.where is Where.ATTACHED:
             self._ask(node)
-        elif group.now - self._since_ms > 3000:
+        elif group.now - self.since_ms > 3000:
             self._leave()
         group.after(group.random.randint(5, 250), self._act)
 
@@ -94,7 +95,7 @@ class Client:
         if not able:
             return
         node = self.node = self._choose(able)
-        self._since_ms = group.now
+        self.since_ms = group.now
         if self.session:
             self.where = Where.ATTACHING
             group.count("revalidations")
@@ -204,15 +205,22 @@ class Holder(Client):
             return
         third_ms = self.timeout_ms // 3
         if node is not None:
-            waits_in_vain = not self.attached and group.now - self._since_ms > third_ms
+            waits_in_vain = not self.attached and group.now - self.since_ms > third_ms
             if waits_in_vain or not self._is_served_by(node):
                 self._leave()
-            elif self.attached and group.now - max(self._pinged_ms, self._since_ms) >= third_ms:
+            elif self.attached and group.now - max(self._pinged_ms, self.since_ms) >= third_ms:
                 self._pinged_ms = group.now
                 node.front.touch(self, self.timeout_ms)
-        if self.where is Where.AWAY:
+        self._return()
+        group.after(min(self.timeout_ms // 6, 200), self._act)
+
+    def dropped(self) -> None:
+        super().dropped()
+        self.group.after(1, self._return)
+
+    def _return(self) -> None:
+        if self.active and self.where is Where.AWAY:
             self._look()
-        group.after(min(self.timeout_ms // 12, 100), self._act)
 
     def _choose(self, able: Sequence[Node]) -> Node:
         node = next((node for node in able if node.sid >= self._next_sid), able[0])

@@ -15,20 +15,24 @@ from unittest import mock
 from tests.zab.disk import Disk
 from tests.zab.node import Node
 from zkd.config.servers import Membership
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Packet
-from zkd.zab import electorate
+from zkd.zab import electorate, empty_voters
 from zkd.zab import leader as leading
 from zkd.zab import outputs as o
 from zkd.zab import peer as peers
 from zkd.zab import state as states
 from zkd.zab.catch_up import CatchUp, Phase
+from zkd.zab.disk_watch import DiskWatch
 from zkd.zab.establish import Establishing
 from zkd.zab.establish import Phase as Established
 from zkd.zab.inputs import Txn
 from zkd.zab.leader import Leader
 from zkd.zab.learner import Learner
 from zkd.zab.learner_link import LearnerLink, LinkPhase
+from zkd.zab.leases import NEVER, Leases
 from zkd.zab.lists import established
+from zkd.zab.sides import Sides
 from zkd.zab.state import State
 
 Patch = tuple[Any, str, Any]
@@ -251,6 +255,52 @@ def _forget_the_old_list_when_an_epoch_begins() -> list[Patch]:
     return [(states, "begun", established)]
 
 
+def _count_empty_voters() -> list[Patch]:
+    return [(empty_voters, "awaited", lambda verifiers, present, empty: frozenset())]
+
+
+def _admit_strangers() -> list[Patch]:
+    return [(EnsembleIdentity, "excludes", lambda self, other: False)]
+
+
+def _settle_an_id_without_a_quorum() -> list[Patch]:
+    """The leader takes the ID that it proposes for settled."""
+    identify = State.identify
+
+    def identifying(self: State, identity: EnsembleIdentity) -> None:
+        identify(self, identity.named(identity.id, settled=bool(identity.id)))
+
+    return [(State, "identify", identifying)]
+
+
+def _put_nothing_aside() -> list[Patch]:
+    return [(CatchUp, "_put_aside", lambda self, reason: None)]
+
+
+def _ignore_the_floor() -> list[Patch]:
+    """After a recovery or a restore the epochs continue from the data."""
+    return [(State, "highest_epoch", property(lambda self: self.accepted))]
+
+
+def _serve_without_a_lease() -> list[Patch]:
+    return [(Leases, "until", lambda self, key: NEVER)]
+
+
+def _confirm_without_a_quorum() -> list[Patch]:
+    """A leader that is cut off renews the leases."""
+    confirm = Leader._confirm
+    return [(Leader, "_confirm", lambda self, answered: confirm(self, NEVER))]
+
+
+def _offer_no_side_connection() -> list[Patch]:
+    """Reports and confirmations wait behind the data."""
+    return [(Sides, "offer", lambda self, link: None)]
+
+
+def _overlook_a_stalled_disk() -> list[Patch]:
+    return [(DiskWatch, "tick", lambda self, state, blocked: None)]
+
+
 MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
     make.__name__.lstrip("_").replace("_", " "): make
     for make in (
@@ -275,6 +325,15 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _activate_what_is_proposed,
         _lead_by_the_edited_list_alone,
         _forget_the_old_list_when_an_epoch_begins,
+        _count_empty_voters,
+        _admit_strangers,
+        _settle_an_id_without_a_quorum,
+        _put_nothing_aside,
+        _ignore_the_floor,
+        _serve_without_a_lease,
+        _confirm_without_a_quorum,
+        _offer_no_side_connection,
+        _overlook_a_stalled_disk,
     )
 }
 

@@ -92,6 +92,8 @@ class Plan:
     restore: int = 0
     stall_disk: int = 0
     saturate: int = 0
+    identities: bool = False  # all servers know them from the start
+    upgrade: int = 0  # or they learn to, one by one
     leases: bool = False  # each session is served only under its own lease
     side_connections: bool = False
     holders: tuple[int, ...] = ()  # the session timeout of each holder of a lock
@@ -115,6 +117,8 @@ class Plan:
         network.wire = self.wire
         network.flushes = self.flushes
         group.guarantees.checked = self.seed >= OPERATED
+        if self.identities:
+            group.identifying = set(group.nodes)
         group.snapshot_ms = self.snapshot_ms
         group.flush_chance, group.purge_chance = self.flush, self.purge
         group.disk_ms = dict.fromkeys(group.nodes, self.disk_ms)
@@ -164,6 +168,7 @@ def plan(seed: int) -> Plan:
         the_plan,
         stall_disk=often(0.4, 3),
         saturate=often(0.4, 3),
+        identities=True,
         leases=True,
         # Behind an observer master the leases are exact only with side connections.
         side_connections=dice.random() < 0.7 or bool(the_plan.by_master),
@@ -171,6 +176,11 @@ def plan(seed: int) -> Plan:
     )
     if the_plan.oracle:
         return the_plan
+    the_plan = dataclasses.replace(
+        the_plan, trial=dice.choice(("stalled_disk", "saturated_link", "cut_off"))
+    )
+    if dice.random() < 0.1:
+        return dataclasses.replace(the_plan, identities=False, upgrade=dice.randint(3, 12))
     return dataclasses.replace(
         the_plan,
         wipe=often(0.5, 5),
@@ -178,7 +188,6 @@ def plan(seed: int) -> Plan:
         old_volume=often(0.2, 8),
         recover=often(0.25, 2),
         restore=often(0.25, 2),
-        trial=dice.choice(("stalled_disk", "saturated_link", "cut_off")),
     )
 
 

@@ -129,6 +129,7 @@ class Life:
                 "restore",
                 "stall_disk",
                 "saturate",
+                "upgrade",
             )
         }
         self._deeds = [name for name, weight in weights.items() if weight]
@@ -409,6 +410,15 @@ class Life:
         group.count("grown after a recovery")
         self.volumes.before_recovery = None
 
+    def _upgrade(self) -> None:
+        """A server restarts with a release that knows identities, or seldom with an earlier one."""
+        group, sid = self.group, self._some().sid
+        upgraded = self.dice.random() < 0.85
+        group.count("upgrades" if upgraded else "downgrades")
+        group.log(sid, "is upgraded" if upgraded else "is downgraded", None)
+        group.identifying = group.identifying | {sid} if upgraded else group.identifying - {sid}
+        self._restart([sid], 20)
+
     def _stall_disk(self) -> None:
         """The disk of a server hangs for a while, most often the leader's."""
         group, leader = self.group, self.group.leader()
@@ -442,6 +452,10 @@ class Life:
         network.delay_ms = (1, 20)
         network.saturated.clear()
         self.volumes.remove_strangers()
+        if self.plan.upgrade:
+            group.identifying = set(group.nodes)
+            for node in group.nodes.values():
+                node.crash()
         if self.plan.edit:
             self._edit_for_good()
         for node in group.nodes.values():

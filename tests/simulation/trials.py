@@ -2,7 +2,8 @@
 
     stalled disk  a server whose disk hangs stops serving within `STEP_BACK_MS`, and the others
                   commit a write without it
-    heartbeats    the session of a living client does not expire because a link is saturated
+    heartbeats    the session of a living client does not expire because a link is saturated;
+                  at an observer with a side connection the client also keeps its connection
 
 `cut_off` demands nothing itself: it leads to the moment at which the rule `locks` is checked.
 """
@@ -18,6 +19,7 @@ from tests.zab.checks import is_quorum
 from tests.zab.group import Group
 from tests.zab.network import Conn
 from tests.zab.node import Node
+from zkd.zab.votes import ServerState
 
 STEP_BACK_MS = 3000
 """Three times syncLimit."""
@@ -45,6 +47,14 @@ def _dispensable(group: Group) -> list[Node]:
     return [n for n in group.nodes.values() if is_quorum(leader.members, sids - {n.sid})]
 
 
+def _victim(group: Group) -> Node | None:
+    """A dispensable server; half of the time the leader."""
+    nodes, leader = _dispensable(group), group.leader()
+    if leader in nodes and group.random.random() < 0.5:
+        return leader
+    return group.random.choice(nodes) if nodes else None
+
+
 def _some_timeouts(group: Group) -> list[int]:
     return group.random.sample(TIMEOUTS_MS[:-1], 2)
 
@@ -66,10 +76,9 @@ def _release(group: Group, holders: Sequence[Holder]) -> None:
 
 
 def stalled_disk(group: Group) -> None:
-    nodes, leader = _dispensable(group), group.leader()
-    if not nodes:
+    node = _victim(group)
+    if node is None:
         return
-    node = leader if leader in nodes and group.random.random() < 0.7 else group.random.choice(nodes)
     role = node.role.name
     group.count(f"trials:stalled disk, {role}")
     group.log(node.sid, "has a stalled disk", None)
@@ -102,12 +111,15 @@ def saturated_link(group: Group) -> None:
     conns = [conn for conn in conns if conn.open and conn.ends[0] in learners]
     if not conns:
         return
-    conn = group.random.choice(conns)
+    observed = [c for c in conns if group.nodes[c.ends[0]].role is ServerState.OBSERVING]
+    conn = group.random.choice(observed if observed and group.random.random() < 0.5 else conns)
     node = group.nodes[conn.ends[0]]
     group.count(f"trials:saturated link, {node.role.name}")
+    group.network.delay_ms = (1, 4)  # a round trip is short against the shortest timeout
     writer, *holders = _holders(group, node, (TIMEOUTS_MS[-1], *_some_timeouts(group)))
     sessions = {holder.session: holder.timeout_ms for holder in holders if holder.attached}
     before = len(node.applied)
+    connected = {holder: holder.since_ms for holder in holders if holder.node is node}
     saturate(group, conn, SATURATED_MS)
     writer.write(SATURATED_MS // TXN_MS)
     group.run(SATURATED_MS + 500)
@@ -116,15 +128,18 @@ def saturated_link(group: Group) -> None:
         if body is not None and body.kind is Kind.CLOSE and body.session in sessions:
             what = f"a session of {sessions[body.session]} ms expires at server {node.sid}"
             group.checks.demand(False, "heartbeats", f"{what} behind a saturated link")
+    if group.settings.side_connections and node.role is ServerState.OBSERVING:
+        kept = all(holder.attached and holder.since_ms == ms for holder, ms in connected.items())
+        what = f"observer {node.sid} closes connections behind a saturated link"
+        group.checks.demand(kept, "heartbeats", what)
     _release(group, (writer, *holders))
 
 
 def cut_off(group: Group) -> None:
     """A server with holders of locks is cut off from the others, alone or with its observers."""
-    nodes = _dispensable(group)
-    if not nodes:
+    node = _victim(group)
+    if node is None:
         return
-    node = group.random.choice(nodes)
     group.count(f"trials:cut off, {node.role.name}")
     side = [node.sid]
     if group.random.random() < 0.5:
@@ -133,6 +148,11 @@ def cut_off(group: Group) -> None:
     holders = _holders(group, group.nodes[group.random.choice(side)], _some_timeouts(group))
     group.log(0, "partition", side)
     group.partition(*side)
+    if group.random.random() < 0.5:  # only the others get a reset, and notice the cut at once
+        for other in group.nodes.values():
+            for conn in list(other.conns.values()):
+                if other.sid not in side and conn.other(other.sid) in side:
+                    other.ended(conn)
     group.run(3500)
     group.heal()
     _release(group, holders)

@@ -44,7 +44,6 @@ class Volumes:
         self.before_recovery: Membership | None = None
         """The members to which the ensemble is to grow again."""
         self._without = group.without
-        self._touched = False
         self._files = group.membership
         """The list with which the present timeline began."""
         self._copy: tuple[Node, Disk] | None = None
@@ -69,15 +68,21 @@ class Volumes:
         return [{line.id for line in one.voters()} for one in lists]
 
     def at_risk(self) -> bool:
-        """Whether volumes were changed, and the loss of more data may be one too many."""
-        return self._touched and not self._can_bear_a_loss()
+        """Whether a loss of data would be one too many. A voter that has never served counts as
+        one, because it cannot be told from a wiped voter."""
+        return self.group.guarantees.checked and not self._can_bear_a_loss()
 
     def _can_bear_a_loss(self) -> bool:
         disks = [node.disk for node in self.group.nodes.values()]
-        if any(not disk.trusted or not disk.sound or disk.doubts for disk in disks):
+        if self.rolled_back or any(not one.trusted or not one.sound or one.doubts for one in disks):
             return False
         empty = self.without_history()
         return all(len(voters) >= 3 and not voters & empty for voters in self._voters())
+
+    def _all_know_their_id(self) -> bool:
+        """Whether each server that has data and knows identities has a settled ID."""
+        disks = [self.group.nodes[sid].disk for sid in self.group.identifying]
+        return all(disk.identity.settled for disk in disks if disk.current)
 
     # ---- one volume
 
@@ -86,49 +91,65 @@ class Volumes:
         disk.committed = node.disk.committed
         return disk
 
-    def _victim(self, behind: Sequence[Node]) -> Node:
-        return self.dice.choice([n for n in self.group.nodes.values() if n not in behind])
+    def _victim(self) -> Node:
+        """Any server, most often a voter."""
+        group = self.group
+        sids = group.checks.voters if self.dice.random() < 0.7 else group.nodes
+        return group.nodes[self.dice.choice(sorted(sids))]
 
-    def _leave_some_behind(self) -> list[Node]:
-        """Half of the time, a minority of the voters goes down and misses some writes."""
+    def _leave_some_behind(self, but: Node) -> list[Node]:
+        """Often a minority of the voters goes down first, and misses some writes."""
         group, dice = self.group, self.dice
-        if dice.random() < 0.5 or group.leader() is None:
+        if dice.random() < 0.3:
             return []
-        voters = sorted(group.checks.voters)
-        behind = [group.nodes[sid] for sid in dice.sample(voters, (len(voters) - 1) // 2)]
-        for node in behind:
-            node.crash()
-        for _ in range(3):
+        group.heal()
+        voters = group.checks.voters
+        sids = dice.sample(sorted(voters - {but.sid}), (len(voters) - 1) // 2)
+        behind = [group.nodes[sid] for sid in sids]
+        for node in group.nodes.values():
+            if node in behind:
+                node.crash()
+            elif node.sid in voters:
+                group.restart(node)
+        known = len(group.history)
+        for _ in range(8):
             group.write(b"missed")
-            group.run(dice.randint(50, 300))
+            group.run(dice.randint(100, 400))
+            if len(group.history) > known + 1:
+                break
         return behind
 
     def _exchange(self, node: Node, disk: Disk, behind: Sequence[Node], what: str) -> None:
         """If some are `behind`, all servers stop, and those with the most data come back last."""
         group, dice = self.group, self.dice
-        self._touched = True
         group.count(what)
         group.log(node.sid, "gets one of the", what)
         group.mount(node, disk)
+        ahead = [one for one in group.nodes.values() if behind and one.peer is not None]
+        for one in ahead:
+            if not one.writing and dice.random() < 0.8:
+                one.disk.flush(one.delivered)  # an orderly stop
+            one.crash()
         for one in (node, *behind):
+            group.after(dice.randint(10, 300), partial(group.restart, one))
+        if ahead and group.run(dice.randint(500, 2000), lambda: group.leader() is not None):
+            group.write(*[b"meanwhile"] * dice.randint(1, 3))
+        for one in ahead:
             group.after(dice.randint(10, 500), partial(group.restart, one))
-        for one in group.nodes.values() if behind else ():
-            if one.peer is not None:
-                one.crash()
-                group.after(dice.randint(500, 4000), partial(group.restart, one))
 
     def wipe(self) -> None:
         if self._can_bear_a_loss():
-            behind = self._leave_some_behind()
-            node = self._victim(behind)
+            node = self._victim()
+            behind = self._leave_some_behind(node)
             self._exchange(node, self._empty(node), behind, "wiped volumes")
 
     def mount_foreign(self) -> None:
-        """Later the operator notices the mistake, and mounts the right volume or an empty one."""
-        if not self._can_bear_a_loss():
+        """Later the operator notices the mistake, and mounts the right volume or an empty one. Only
+        a server with a settled ID can tell that a volume is foreign."""
+        if not self._can_bear_a_loss() or not self._all_know_their_id():
             return
-        behind = self._leave_some_behind()
-        node = self._victim(behind)
+        node = self._victim()
+        behind = self._leave_some_behind(node)
         own, foreign = node.disk, self._foreign(node)
         self._exchange(node, foreign, behind, "foreign volumes")
         right = own if self.dice.random() < 0.5 else None
@@ -166,15 +187,17 @@ class Volumes:
                 self._mend(node, node.disk)
 
     def copy_or_mount_old(self) -> None:
-        """An operator takes a snapshot of a volume, or goes back to the one that he has."""
+        """An operator takes a snapshot of a volume, or goes back to that snapshot, or both."""
         group = self.group
         if self._copy is None or self._copy[1].timeline != group.timeline:
-            node = self._victim(())
+            node = self._victim()
             if node.disk.current and node.disk.trusted and not self._is_stranger(node):
                 self._copy = (node, node.disk.copy())
-        elif self._can_bear_a_loss():
+            if self.dice.random() < 0.5:
+                return
+        if self._copy and self._copy[1].timeline == group.timeline and self._can_bear_a_loss():
             (node, disk), self._copy = self._copy, None
-            behind = [one for one in self._leave_some_behind() if one is not node]
+            behind = self._leave_some_behind(node)
             self.rolled_back = True
             group.without |= ONE_HISTORY
             disk.committed = node.disk.committed
@@ -192,8 +215,9 @@ class Volumes:
             node.crash()
 
     def _latecomer(self, but: Node | None = None) -> Node | None:
-        """A machine that comes back with its data and its files, and is no majority by itself."""
-        if self.dice.random() < 0.5 or not self._can_bear_a_loss():
+        """A machine that comes back with its data and its files, and is no majority by itself. Only
+        a timeline that has settled its ID can be told from the next one."""
+        if self.dice.random() < 0.5 or not (self._can_bear_a_loss() and self._all_know_their_id()):
             return None
         return self.dice.choice([node for node in self._sources() if node is not but])
 
@@ -243,6 +267,7 @@ class Volumes:
             disk.identity = source.disk.identity.renewed(highest, [one.identity for one in own])
             disk.tree, disk.tree_zxid = list(moment), zxid
             disk.accepted = disk.current = epoch_of(zxid)
+            disk.lists = (Served(members, disk.current),)
         self._begin(moment, members, disks, self._latecomer())
 
     def _begin(
@@ -255,7 +280,7 @@ class Volumes:
         group.timeline += 1
         group.checks = Checks(group)
         group.checks.begin_with(history, members)
-        self._touched, self.rolled_back, group.without = True, False, self._without
+        self.rolled_back, group.without = False, self._without
         self._files = members
         for client in self.clients:
             client.restart()

@@ -30,6 +30,8 @@ class Stream:
 
     zxid: int
     tree: list[Txn]
+    log_from: int | None = None
+    """The first zxid in the sender's log."""
 
 
 @dataclass

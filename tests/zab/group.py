@@ -108,6 +108,9 @@ class Group:
         self._sequence = itertools.count()
         self.without: frozenset[str] = frozenset()
         """The rules that are not checked."""
+        self.identifying: set[int] = set()
+        """The servers that know identities from their next start on. The others behave as earlier
+        releases do."""
         self.timeline = 0
         """The number of recoveries and restores so far."""
         self.removed: list[tuple[int, Disk]] = []
@@ -161,7 +164,7 @@ class Group:
         """The server stops, and has this volume at its next start."""
         node.crash()
         self.removed.append((node.sid, node.disk))
-        node.disk = disk
+        node.disk, node.applied, node.delivered = disk, list(disk.tree), disk.tree_zxid
         self.checks.forget_promises(node.sid)
 
     def crash_at_persist(self, node: Node) -> None:

@@ -4,7 +4,8 @@
                   volume at a time
     foreign       no transaction of another ensemble is delivered, and no server serves such data
     strangers     a server does not write to the volume of another ensemble or of an ended timeline
-    aside         a server gives up what it knows to be committed only after `PutAside`
+    aside         a server gives up what it knows to be committed only after `PutAside`, unless a
+                  later snapshot comes from a server whose log does not reach back to that point
     identity      a timeline has one settled ID, which no other timeline has; in the end every
                   server has it
     zxids         a new transaction has a higher zxid than any that a client has seen, over all
@@ -82,9 +83,15 @@ class Guarantees:
         if isinstance(what, o.Truncate):
             self._replaces(node, kept=what.zxid >= node.delivered)
         elif isinstance(what, o.InstallSnapshot):
-            assert order.stream is not None, "a snapshot that was not received"
-            zxids = {zxid for zxid, _ in (*order.stream.tree, *what.txns)}
-            self._replaces(node, kept=not node.applied or node.applied[-1][0] in zxids)
+            stream = order.stream
+            assert stream is not None, "a snapshot that was not received"
+            zxids = {0, *(zxid for zxid, _ in (*stream.tree, *what.txns))}
+            kept = node.delivered in zxids
+            reaches_back = stream.log_from is not None and stream.log_from <= node.delivered
+            if kept or reaches_back or what.fuzzy_upto < node.delivered:
+                self._replaces(node, kept=kept)
+            else:
+                self.group.count("committed data replaced beyond the leader's log")
             self._put_aside.discard((node.sid, node.life))
 
     def _replaces(self, node: Node, *, kept: bool) -> None:
@@ -98,6 +105,7 @@ class Guarantees:
             )
 
     def puts_aside(self, node: Node) -> None:
+        self._demand(False, "history", f"{node.sid} puts data aside, and no volume was rolled back")
         self.group.count("put aside")
         self._put_aside.add((node.sid, node.life))
 

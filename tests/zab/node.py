@@ -123,6 +123,8 @@ class Node:
             trusted and disk.trusted,
             disk.sound,
             disk.doubts,
+            identity=disk.identity if self.sid in group.identifying else None,
+            new_id=f"{self.sid:08x}{self.life:08x}",
         )
         self.members = disk.committed or group.files.get(self.sid, group.membership)
         settings = group.settings
@@ -263,6 +265,15 @@ class Node:
             if self.role is ServerState.LEADING and len(output.lists) == 1 and not begins:
                 members = output.lists[0].membership
                 group.checks.established(self, self.disk.current, members)
+        elif isinstance(output, o.SaveIdentity):
+            group.log(self.sid, "keeps the identity", output.identity.text())
+            group.guarantees.identified(self, output.identity)
+            self.disk.identity = output.identity
+        elif isinstance(output, o.PutAside):
+            group.log(self.sid, "puts its data aside:", output.reason)
+            group.guarantees.puts_aside(self)
+        elif isinstance(output, o.Stranger):
+            group.count("strangers refused")
         elif isinstance(output, o.ConfigurationSeen):
             group.log(self.sid, "sees the configuration", output.membership)
             self.disk.seen = output.membership
@@ -380,7 +391,8 @@ class Node:
             return
         zxid = self.disk.tree_zxid
         self._packets(conn, [(Kind.SNAP, zxid, None, None)])
-        when = self.group.network.send(self, conn, Stream(zxid, list(self.disk.tree)))
+        stream = Stream(zxid, list(self.disk.tree), self.disk.first())
+        when = self.group.network.send(self, conn, stream)
         self._events.insert(0, i.SnapshotStarted(conn, zxid))
         self.feed()
         self._sent(conn, when)
