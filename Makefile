@@ -15,7 +15,7 @@ BIN := $(VENV)/bin
 ZKD_PORT ?= 2181
 ZKD_DATA ?= zkd-data
 PYTEST_ARGS ?=
-SEEDS ?= 0-9999
+SEEDS ?= 40000-49999
 JOBS ?= $(shell nproc)
 TEST_JOBS ?= $(shell expr $(JOBS) + 1)  # tests wait more than they compute
 # zkd's extra of that name, and what kazoo needs for it. Both are built, against libkrb5-dev.
@@ -74,6 +74,7 @@ chaos: $(VENV)/.dev $(VENV)/.compiled
 # The Zab core under faults, each seed a life of an ensemble: docs/development/zab.md.
 simulation: $(VENV)/.dev
 	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS)
+	$(BIN)/python -m tests.simulation.earlier_core
 
 # A directory with a million children: filled, listed, emptied. A start with ten million znodes.
 large: $(VENV)/.dev $(VENV)/.compiled

@@ -24,7 +24,7 @@ def report(seed: int, *, lines: int, whole: bool) -> int:
     result = run(seed, traced=True)
     if whole or result.failure:
         print("\n".join(result.trace if whole else result.trace[-lines:]), end="\n\n")
-    print("\n".join(f"{name:28} {count:8}" for name, count in sorted(result.counts.items())))
+    print("\n".join(f"{name:48} {count:8}" for name, count in sorted(result.counts.items())))
     print(f"\n{result.failure or 'everything held'}")
     return 1 if result.failure else 0
 
@@ -48,7 +48,7 @@ def report_many(seeds: range, jobs: int) -> int:
             print(f"seed {result.plan.seed}: {result.failure}", flush=True)
         if sys.stderr.isatty():
             print(f"\r{number} of {len(seeds)}", end="", file=sys.stderr)
-    print("\n".join(f"{name:28} {count:10}" for name, count in sorted(counts.items())))
+    print("\n".join(f"{name:48} {count:10}" for name, count in sorted(counts.items())))
     took_s = time.monotonic() - began_s
     print(f"\n{len(seeds)} seeds in {took_s:.0f} s, {len(failed)} failed")
     if failed:

@@ -1,11 +1,13 @@
 """What the simulation is worth: the protocol is broken in one way at a time, and it finds out.
 
 `seeds` are fixed, and start shortly before the one that finds it where that is not among the first.
+From 40,000 on they are a few that each find it, because those lives are longer.
 `blind` leaves out the rules that would see the fault itself: then its result must show.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from concurrent.futures import Executor
 from dataclasses import dataclass
 
@@ -23,7 +25,7 @@ TELLING = frozenset({"durable", "promises"})
 class Case:
     name: str
     rules: frozenset[str]
-    seeds: range = range(10)
+    seeds: Sequence[int] = range(10)
     blind: frozenset[str] = frozenset()
 
     def __str__(self) -> str:
@@ -31,7 +33,7 @@ class Case:
 
 
 def case(
-    name: str, *rules: str, seeds: range = range(10), blind: frozenset[str] = frozenset()
+    name: str, *rules: str, seeds: Sequence[int] = range(10), blind: frozenset[str] = frozenset()
 ) -> Case:
     return Case(name, frozenset(rules), seeds, blind)
 
@@ -63,6 +65,16 @@ CASES = [
     case("activate what is proposed", "configurations", seeds=range(10081, 10090)),
     case("lead by the edited list alone", "leaders", seeds=EDITING),
     case("forget the old list when an epoch begins", "leaders", "future", seeds=EDITING),
+    case("count empty voters", "acknowledged", "history", "leaders", seeds=(40011, 40033, 40075)),
+    case("admit strangers", "strangers", seeds=(40007, 40020, 40026)),
+    case("admit strangers", "foreign", seeds=(40007, 40020, 40026), blind=frozenset({"strangers"})),
+    case("settle an id without a quorum", "identity", seeds=(40009, 40019, 40024)),
+    case("put nothing aside", "aside", seeds=(40045, 40120, 40124)),
+    case("ignore the floor", "zxids", seeds=(40015, 40027, 40059)),
+    case("serve without a lease", "locks", seeds=(40001, 40009, 40013)),
+    case("confirm without a quorum", "locks", seeds=(40013, 40022, 40065)),
+    case("offer no side connection", "heartbeats", seeds=(40003, 40042, 40056)),
+    case("overlook a stalled disk", "stalled disk", seeds=(40016, 40019, 40035)),
 ]
 
 

@@ -9,7 +9,7 @@ from collections import Counter
 
 import pytest
 
-from tests.simulation.plan import EDITED, FLUSHED, RECONFIGURED, plan
+from tests.simulation.plan import EDITED, FLUSHED, OPERATED, RECONFIGURED, plan
 from tests.simulation.run import Result, run
 
 SEEDS = range(300)
@@ -73,6 +73,21 @@ def test_what_is_sent_before_a_connection_is_closed_may_arrive() -> None:
     assert counts["leaders appointed"] > 2
 
 
+def test_the_guarantees_hold_while_operators_change_volumes() -> None:
+    """Also while disks stall and links are saturated, among all other faults."""
+    counts: Counter[str] = Counter()
+    for seed in range(OPERATED, OPERATED + 20):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    met = (
+        *("wiped volumes", "foreign volumes", "old volumes", "recoveries", "restores"),
+        *("stalled disks", "saturated links", "strangers refused", "expiries checked"),
+        *("leases ended", "side connections"),
+    )
+    assert [what for what in met if not counts[what]] == []
+
+
 def test_the_plans_are_of_every_kind() -> None:
     plans = [plan(seed) for seed in SEEDS]
     assert {p.voters for p in plans} == {2, 3, 4, 5, 6, 7}
@@ -93,6 +108,7 @@ def traced(seed: int, hash_seed: str) -> bytes:
 
 def test_a_seed_is_one_run_in_every_process() -> None:
     assert traced(5, "1") == traced(5, "2")
+    assert traced(OPERATED + 7, "1") == traced(OPERATED + 7, "2")
 
 
 LATER = ("blackout",)
