@@ -19,11 +19,11 @@ from zkd.storage import identity
 from zkd.testing.throwaway import Server
 
 
-def zkd(*arguments):
+def zkd(*arguments, status=0):
     command = [sys.executable, "-m", "zkd", *map(str, arguments)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    assert done.returncode == status, done.stdout + done.stderr
+    return done.stderr if status else done.stdout
 
 
 def config_of(server):
@@ -170,6 +170,7 @@ def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
             copy.start()
             says(copy, "`zkd ensemble fork CONFIG`")
             copy.stop()
+            assert "ensemble fork" in zkd("ensemble", "recover", config_of(copy), "--yes", status=2)
             assert original in zkd("ensemble", "fork", config_of(copy))
             copy.start()
             until(lambda: mode(copy.port) == "leader")

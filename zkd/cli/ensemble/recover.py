@@ -20,7 +20,7 @@ from zkd.cli.ensemble.joiner import OPEN, reach
 from zkd.cli.ensemble.losses import Held, refusals
 from zkd.cli.files import require_folders
 from zkd.cli.status_table import duration
-from zkd.config import Config, dynamic_files, properties, remembered
+from zkd.config import Config, dynamic_files, properties, remembered, wildcards
 from zkd.config.derived import storage_settings
 from zkd.config.origin import seal_history
 from zkd.config.remembered import Remembered
@@ -75,6 +75,12 @@ def recover(
     sid = _number(server, config)
     before = remembered.read(server.data_dir)
     old = server.membership if before is None else before.active
+    if sid not in old.servers:
+        raise OperatorError(
+            f"server {sid} was no member of the ensemble that these data remember",
+            str(server.data_dir),
+            "for a copy, or after new server numbers, use `zkd ensemble fork`",
+        )
     access = Access(timeout, ca, cert)
     require_folders(server)
     lock = None if only_plan else Lock(server.data_dir)
@@ -178,7 +184,7 @@ def _begin(server: Config, config: Path, sid: int, old: Membership, own: Held) -
     """Write the new membership; the path of the old configuration. The server's own file is first,
     with the new list as the one by which majorities were counted last: until both are there it
     waits for the old majority."""
-    line = replace(old.servers[sid], role=PARTICIPANT)
+    line = replace(wildcards.bound(old.servers[sid], server.listed), role=PARTICIPANT)
     listed = Membership({sid: line})
     version = max(own.zxid, old.version + 1) if old.version else 0
     active = replace(listed, version=version)
