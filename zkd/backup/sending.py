@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from zkd.archive.callers import Caller
-from zkd.archive.lineage import share_a_znode
+from zkd.archive.lineage import related, share_a_znode
 from zkd.archive.names import ManifestFile, TreeFile
 from zkd.archive.packing import Damaged
 from zkd.archive.reach import shortfall_ms
@@ -34,10 +34,12 @@ from zkd.config.derived import tree_settings
 from zkd.config.origin import origin_of
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.errors import OperatorError
+from zkd.storage import identity
 from zkd.storage.check import Progress
 from zkd.storage.files import tree_path
 from zkd.storage.log import MAX_ZXID, count_between
 from zkd.storage.reader import TreeReader, open_tree
+from zkd.storage.renewal import line_of
 from zkd.storage.schema import EMPTY_NODES
 
 LIST_EVERY_S: Final = 600
@@ -175,6 +177,8 @@ class Sender:
             and continues(server, catalog.timeline(place.name), catalog)
         ):
             return place
+        if not catalog.can_read:
+            self._require_ensemble_of_sent_files(server.ensemble, catalog, take_over)
         same_data = partial(self._has_same_data, server)
         place = admit(server, catalog, self._origin, same_data, take_over)
         is_missing = ManifestFile(place.name).name not in catalog
@@ -183,6 +187,23 @@ class Sender:
         catalog.claim(place.name)
         self._place, self._data = place, data
         return place
+
+    def _require_ensemble_of_sent_files(
+        self, ensemble: EnsembleIdentity, catalog: Catalog, take_over: bool
+    ) -> None:
+        """Without manifests to read, the server's own record shows that it has other data now."""
+        folder = self._destination.state.folder
+        sent = identity.if_sound(folder)
+        if line_of(sent) and not related(sent, ensemble) and not take_over:
+            raise OperatorError(
+                f"this directory has sent backups of another ensemble there: their ID is {sent}; "
+                f"the ensemble ID of this server is {ensemble}",
+                catalog.where,
+                "if this server has lost its data, restore them or let it join its ensemble; if "
+                "it replaces that ensemble, run zkd backup once with --take-over",
+            )
+        if ensemble != sent:
+            identity.write(folder, ensemble)
 
     def _has_same_data(self, server: ServerTimeline, other: Timeline) -> bool:
         """Compare the last tree that another timeline can restore with the server's tree."""

@@ -3,7 +3,8 @@
 `lock` is held by the running backup. `sent` has a line `NAME SIZE` for each file that a command has
 stored, and `NAME -` for each that it has removed. `outbox` has the files that are being sent.
 `timelines` has the name of each timeline there that belongs to this server. `command` has the
-`name_for` the command backup.put of the last good round.
+`name_for` the command backup.put of the last good round. `identity.json` says whose data were sent
+to a destination that cannot be read.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import Final
 from zkd import ownership
 from zkd.backup.status import FOLDER
 from zkd.errors import OperatorError
+from zkd.storage.files import IDENTITY_NAME
 
 _REMOVED: Final = "-"
 
@@ -82,7 +84,7 @@ class State:
 
     def forget(self) -> None:
         """Forget all that was sent, for a destination that was emptied."""
-        for path in (self._timelines, self._sent, *self.unsent()):
+        for path in (self._timelines, self._sent, self.folder / IDENTITY_NAME, *self.unsent()):
             path.unlink(missing_ok=True)
 
     def others(self) -> list[State]:
