@@ -64,14 +64,17 @@ class Renewal:
     keep_sessions: bool = False
 
     def of_restore(self, source: EnsembleIdentity, folders: Folders, zxid: int) -> EnsembleIdentity:
-        """The identity of data that end at `zxid` and replace the data in `folders`. Raises
-        OperatorError."""
+        """The identity of data that end at `zxid` and replace the data in `folders`. A fork that
+        takes data of its original stays a fork. Raises OperatorError."""
         source = source if self.source == EnsembleIdentity() else self.source
         highest = max(zxid, self.highest_zxid, highest_zxid(folders))
         line = line_of(source)
         related = [one for one in self.archived if not line or line & line_of(one)]
-        replaced = (*self.given_up, *related, identity.if_sound(folders.data))
-        renewed = source.renewed(highest, replaced)
+        present = identity.if_sound(folders.data)
+        if line.isdisjoint(present.copy_of):
+            renewed = source.renewed(highest, (*self.given_up, *related, present))
+        else:
+            renewed = present.renewed(max(highest, source.floor << 32))
         if renewed.floor >= EPOCH_MAX - 1:
             raise OperatorError(
                 f"no epoch is left above the zxid 0x{highest:x}",

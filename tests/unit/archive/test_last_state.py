@@ -390,3 +390,43 @@ def test_a_fork_that_goes_back_to_before_the_fork_stays_a_fork(site: Site) -> No
     assert cli.main(["restore", "--data", str(machine.data), "--to-zxid", "2", "--replace"]) == 0
     renewed = replace(identity.read(machine.data), floor=0)
     assert renewed == EnsembleIdentity(former=(named(2).id,), copy_of=(named(1).id,))
+
+
+@pytest.mark.parametrize("source", ["backup", "snapshot"])
+def test_a_fork_that_takes_the_later_data_of_its_original_stays_a_fork(
+    site: Site, source: str
+) -> None:
+    original = site.backed_up(named(1))
+    fork = original.copy(site.path())
+    fork.rename(named(2, original.ensemble.forked()))
+    original.install(original.version, successor(original, 3))
+    original.write(site.clock)
+    original.backup()
+    path = site.to if source == "backup" else original.data / "tree-1.db"
+    restore = ["restore", str(path), "--data", str(fork.data), "--replace", "--other-ensemble"]
+    assert cli.main(restore) == 0
+    renewed = identity.read(fork.data)
+    assert replace(renewed, floor=0) == EnsembleIdentity(
+        former=(named(2).id,), copy_of=(named(1).id,)
+    )
+    assert renewed.floor > original.version.zxid >> 32
+
+
+@pytest.mark.parametrize("after_loss", [named(2), NAMELESS])
+def test_a_server_without_its_data_is_refused_where_files_cannot_be_read(
+    site: Site, after_loss: EnsembleIdentity
+) -> None:
+    keys = {"backup.to": "", "backup.put": f"cat > {site.to}/{{name}}"}
+    machine = Machine(site.path(), site.to, **keys).install(EMPTY, named(1))
+    machine.write(site.clock, 3)
+    machine.backup()
+    machine.install(machine.version, successor(machine, 3))
+    machine.backup()
+    before = site.files()
+    machine.install(EMPTY, after_loss).write(site.clock)
+    with pytest.raises(OperatorError, match=r"(?s)another ensemble.*--take-over"):
+        machine.backup()
+    assert site.files() == before
+    machine.backup(take_over=True)
+    machine.backup()
+    assert restored(site.to) == machine.version.names()
