@@ -599,10 +599,10 @@ def history_fails(lab: Lab) -> None:
 
 @fault("HistoryShort")
 def history_short(lab: Lab) -> None:
-    """a client writes 10 MB to a server whose history may take 1 MB"""
-    client = writer(lab, lab.server({"history.retain": "7d,1MB"}))
-    for _ in range(100):
-        client.ask(wire.SET_DATA, wire.set_data("/a", os.urandom(100_000), -1))
+    """a client writes up to 200 KB a second to a server whose history may take 300 KB"""
+    keys = {"history.retain": "7d,300KB", "log.retain": 10, "flush.interval": 10}
+    client = writer(lab, lab.server(keys))
+    lab.repeat(lambda: client.ask(wire.SET_DATA, wire.set_data("/a", os.urandom(4000), -1)), 0.02)
     lab.monitor()
 
 

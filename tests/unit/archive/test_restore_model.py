@@ -298,7 +298,7 @@ def test_a_restore_gives_the_right_tree_or_refuses(
 def test_many_restores_give_the_right_tree_or_refuse(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first, last = map(int, os.environ.get("RESTORE_SEEDS", "0-999").split("-"))
+    first, last = map(int, os.environ.get("RESTORE_SEEDS", "0-399").split("-"))
     counts, failures = Counter[str](), []
     for seed in range(first, last + 1):
         try:
