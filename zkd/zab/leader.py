@@ -443,8 +443,11 @@ class Leader(Establishing):
         self._steps_back, self._handing = reason, None
         if self.phase is Phase.BROADCAST:
             self.hand_over(None, round_, stays=False, heirs=heirs)
-        if self._handing is None:
+        if not self._is_handing_over():
             self._end(reason)
+
+    def _is_handing_over(self) -> bool:
+        return self._handing is not None
 
     def blocks_others(self) -> bool:
         """Whether this server is saving its epoch, and the others would be a quorum without it."""
