@@ -63,6 +63,9 @@ class Leases:
         """The signs of life that are not confirmed yet, by the time of their report."""
         self._asked_ms = -1
         self._confirmed_ms = -1
+        self._expected = False
+        """The answer to the last `ask` is to come. The end of a role closes all connections, and
+        with them ends the wait."""
 
     def __contains__(self, key: int) -> bool:
         return key in self._leases
@@ -95,6 +98,7 @@ class Leases:
         count = timeouts[timeout_ms] = timeouts.get(timeout_ms, 0) + more
         if not count:
             del timeouts[timeout_ms]
+            self._expected = self._expected and bool(timeouts)
             if timeout_ms == self._shortest_ms:
                 self._shortest_ms = min(timeouts) if timeouts else 0
         elif len(timeouts) == 1 or timeout_ms < self._shortest_ms:
@@ -112,13 +116,13 @@ class Leases:
         """When the next confirmation is to be asked for."""
         if not self._timeouts:
             return NEVER
-        if self._waiting and self._confirmed_ms >= self._asked_ms:
+        if self._waiting and not self._expected:
             return self._asked_ms + 1
         return self._asked_ms + max(1, self._shortest_ms // ASKS)
 
     def ask(self, now_ms: int) -> None:
         """A confirmation is asked for, not before `ask_ms`."""
-        self._asked_ms = now_ms
+        self._asked_ms, self._expected = now_ms, True
         if self._heard:
             self._reported.append((now_ms, self._heard))
             self._heard = {}
@@ -127,6 +131,7 @@ class Leases:
         """Take the answer to `ask(asked_ms)`; signs of life may reach the leader `late_ms` after
         it. Returns the waiting clients that may ask for their sessions now."""
         self._confirmed_ms = max(self._confirmed_ms, asked_ms)
+        self._expected = self._expected and asked_ms < self._asked_ms
         leases, reported = self._leases, self._reported
         while reported and reported[0][0] <= asked_ms - late_ms:
             for key, heard_ms in reported.popleft()[1].items():

@@ -94,3 +94,12 @@ def test_a_returning_client_waits_for_a_confirmation_that_was_asked_for_after_it
     assert leases.ask_ms <= 12, "at once"
     leases.ask(12)
     assert leases.confirmed(12, 0, 13) == [2]
+
+
+def test_a_client_that_returns_after_an_election_does_not_wait_for_a_lost_answer():
+    leases = Leases()
+    leases.begin(1, 40_000, 0)
+    leases.ask(2500)
+    leases.end(1)
+    leases.wait(2, 40_000)
+    assert leases.ask_ms == 2501
