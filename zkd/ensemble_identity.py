@@ -63,7 +63,7 @@ class EnsembleIdentity:
 
     def forked(self, epoch: int = 0) -> EnsembleIdentity:
         """The identity of a copy that becomes an ensemble of its own, after this epoch."""
-        originals = _last((*self.copy_of, *self.former, self.known))
+        originals = _last((*self.copy_of, *self.former, self.id))
         return EnsembleIdentity(copy_of=originals, floor=max(self.floor, epoch))
 
     def continues(self, other: EnsembleIdentity) -> bool:

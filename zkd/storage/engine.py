@@ -351,8 +351,9 @@ class Engine:
     def rescue(self, alive: Callable[[], None]) -> Path:
         """Before `switch_generation`: keep a copy of the tree with the whole log applied; the copy.
         Raises OperatorError."""
-        from zkd.storage.rescue import rescue
+        from zkd.storage.rescue import require_room, rescue
 
+        require_room(self.tree.path)
         self.commit(self.durable)
         while self._fold(time.monotonic() + 1):
             alive()

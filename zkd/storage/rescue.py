@@ -5,6 +5,7 @@ The copy is a snapshot in `dataDir/rescued-DATE-TIME`. It stays until an operato
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -14,9 +15,17 @@ import apsw
 from zkd.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.aside import RESCUED, Folders, remove_empty
-from zkd.storage.files import sync_folder
+from zkd.storage.files import sync_folder, with_beside
 from zkd.storage.saving import save
 from zkd.storage.schema import put_meta
+
+
+def require_room(tree: Path) -> None:
+    """Raises OperatorError if the disk has no room for a copy of this tree."""
+    needed = sum(path.stat().st_size for path in with_beside(tree) if path.exists())
+    if shutil.disk_usage(tree.parent).free < needed:
+        what = "the leader's data do not replace this server's, which cannot be put aside"
+        raise OperatorError(what, str(tree.parent), f"free {needed // 1_000_000 + 1} MB there")
 
 
 def rescue(tree: apsw.Connection, zxid: int, data_dir: Path, alive: Callable[[], None]) -> Path:

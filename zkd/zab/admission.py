@@ -28,14 +28,21 @@ def read(data: bytes | None) -> EnsembleIdentity:
 def admit(state: State, sid: int, stated: bytes, *, named: bool) -> EnsembleIdentity | None:
     """The identity that a learner states. Raises PeerFault if its data are another ensemble's.
     `named`: this server's ID is final for the present epoch, also if it is provisional."""
-    own = state.identity
-    if own is None or not stated:
+    if state.identity is None or not stated:
         return None
     theirs = read(stated)
+    check(state, sid, theirs, named=named)
+    return theirs
+
+
+def check(state: State, sid: int, theirs: EnsembleIdentity | None, *, named: bool) -> None:
+    """Raises PeerFault if a learner's data are another ensemble's."""
+    own = state.identity
+    if own is None or theirs is None:
+        return
     if own.excludes(theirs) or (named and theirs.settled and theirs.id != own.id):
         state.out.append(Stranger(sid, theirs, own))
         raise PeerFault(f"its data belong to ensemble {theirs}, this server's to {own}")
-    return theirs
 
 
 def introduce(state: State, link: LearnerLink, history: History) -> None:

@@ -27,6 +27,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from zkd.config.servers import Membership, ServerLine, parse_membership
+from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab import empty_voters
 from zkd.zab.electorate import Electorate
 from zkd.zab.identities import Claims, has_history
@@ -174,7 +175,8 @@ class Election:
         self.settings = settings or ElectionSettings()
         self.electorate = Electorate(sid, committed, last_seen, tuple(lists))
         self.claims = Claims()
-        """The identities of the other servers; `Peer` fills it."""
+        """The identities of the other servers."""
+        self._has_strangers = False
         self.state = ServerState.LOOKING
         self.searching = False
         self.round = 0
@@ -455,6 +457,17 @@ class Election:
 
     # ---- what comes from others
 
+    def hear_claim(
+        self, from_sid: int, theirs: Notification, own: EnsembleIdentity
+    ) -> dict[int, EnsembleIdentity]:
+        """Note the identity in a notification, before `received`. Returns the strangers."""
+        self.claims.hear(from_sid, theirs)
+        strangers = self.claims.strangers(own)
+        self.claims.keep(self.electorate.known | frozenset(self.committed.servers))
+        self._has_strangers = not self.electorate.known.isdisjoint(strangers)
+        self._count_anew()
+        return strangers
+
     def received(self, from_sid: int, theirs: Notification, now_ms: int) -> list[Output]:
         """A notification of another server, voter or not."""
         assert from_sid != self.sid, "a message to oneself is counted when it is sent"
@@ -663,7 +676,7 @@ class Election:
             return self._decide(vote, followers)
         verifier = self.electorate.verifier
         refused = isinstance(verifier, OracleMajority) and verifier.refuses
-        trusts = self._cut_off and not self.electorate.unlike(from_sid)
+        trusts = self._cut_off and not self._has_strangers and not self.electorate.unlike(from_sid)
         if (refused or trusts) and vote.state is ServerState.LEADING:
             return self._decide(vote, Tracker(self.electorate.verifiers))
         return []
@@ -696,7 +709,8 @@ class Election:
         vote = self._proposal
         if vote.zxid == MUST_NOT_VOTE:
             return False
-        if self._ensemble_exists and vote.zxid == vote.peer_epoch == 0:
+        exists = self._ensemble_exists or (self._empty and self.claims.has_data(self.voters))
+        if exists and vote.zxid == vote.peer_epoch == 0:
             return False
         if self._empty and self._best_vote() != vote:
             return False  # empty servers do not elect each other while one with data waits

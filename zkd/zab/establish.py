@@ -233,6 +233,7 @@ class Establishing:
     def _propose_identity(self) -> None:
         state, own = self.state, self.state.identity
         if own is not None and not own.settled:
+            own = dataclasses.replace(own, floor=min(own.floor, self.epoch - 1))
             state.identify(own.named(own.id or state.new_id, settled=False, epoch=self.epoch))
 
     def _settle_identity(self) -> None:
@@ -293,6 +294,7 @@ class Establishing:
         snap = decision.kind == Kind.SNAP
         limit = settings.snap_syncs_max if snap else settings.diff_syncs_max
         try:
+            admission.check(state, link.sid or 0, link.identity, named=True)
             link.begins_sync(decision.kind, self.links.values(), limit)
         except PeerFault as fault:
             self._drop(link, str(fault))

@@ -11,18 +11,23 @@ such a leader the other servers agree on a provisional ID by their notifications
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab.quorum import Verifier
 from zkd.zab.votes import Notification, ServerState
+from zkd.zab.zxid import LOWEST
 
 _MARK: Final = "#ensemble "
+_NONE: Final = EnsembleIdentity()
 
 
 def best(identities: Iterable[EnsembleIdentity]) -> EnsembleIdentity:
-    """The identity that wins among identities that do not exclude each other."""
-    return max(identities, key=rank)
+    """The identity that wins among identities that do not exclude each other, with their highest
+    floor."""
+    found = list(identities)
+    return replace(max(found, key=rank), floor=max(one.floor for one in found))
 
 
 def rank(identity: EnsembleIdentity) -> tuple[bool, int, str, int]:
@@ -72,18 +77,30 @@ class Claims:
 
     def exclude(self, own: EnsembleIdentity, verifier: Verifier) -> bool:
         """Whether this server's data are the wrong ones: a successor has a leader, or a quorum
-        with a stranger in it has had one. The latter holds as long as any stranger is left, because
-        servers that know no identities would elect this server when that leader stops."""
+        with a stranger and without this server's ID has had one. The latter holds while any
+        stranger is left, because servers that know no identities would elect this server when that
+        leader stops."""
         strangers = self.strangers(own)
         led: dict[tuple[int, int], set[int]] = {}
         for sid, said in self._said.items() if strangers else ():
             if said.state is not ServerState.LOOKING:
                 led.setdefault((said.leader, said.peer_epoch), set()).add(sid)
         found = any(
-            verifier.contains_quorum(one) and one & strangers.keys() for one in led.values()
+            verifier.contains_quorum(group)
+            and not group.isdisjoint(strangers)
+            and not any((self.of(sid) or _NONE).continues(own) for sid in group - strangers.keys())
+            for group in led.values()
         )
         self._outnumbered = found or (self._outnumbered and bool(strangers))
         return self._outnumbered or self.successor(own) is not None
+
+    def has_data(self, sids: Iterable[int]) -> bool:
+        """Whether one of these servers has shown that an ensemble exists, by whatever vote."""
+        return any(
+            said.zxid not in (0, LOWEST)
+            or (said.state is not ServerState.LOOKING and said.peer_epoch > 0)
+            for said in (self._said[sid] for sid in sids if sid in self._said)
+        )
 
     def under(self, leader: int, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
         """The servers that follow or vote for this leader, without those of other ensembles."""

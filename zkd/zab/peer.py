@@ -247,9 +247,7 @@ class Peer:
         """Votes of another ensemble's servers are ignored, and so are votes for them."""
         state, election, own = self.state, self.election, self.state.identity
         if own is not None:
-            election.claims.hear(sid, said)
-            strangers = election.claims.strangers(own)
-            election.claims.keep(election.electorate.known | frozenset(state.committed.servers))
+            strangers = election.hear_claim(sid, said, own)
             if sid in strangers:
                 state.out.append(Stranger(sid, strangers[sid], own))
             if sid in strangers or said.leader in strangers:
@@ -267,7 +265,9 @@ class Peer:
         if own is None or not isinstance(role, Learner) or role.introduced or not self.serving:
             return
         others = self.election.claims.under(role.leader, own)
-        best = identities.best((own, *others.values()))
+        # A settled ID that differs from this server's may be that of a foreign volume.
+        usable = [one for one in others.values() if not one.settled or own.id in ("", one.id)]
+        best = identities.best((own, *usable))
         state.identify(best if best.id else best.named(state.new_id, settled=False))
         assert state.identity is not None
         for sid, theirs in others.items():
@@ -453,7 +453,10 @@ class Peer:
         else:
             observer = decided.state is ServerState.OBSERVING
             line = self.election.line_of(leader)
-            self.role = Learner(state, leader, observer=observer, line=line)
+            learner = self.role = Learner(state, leader, observer=observer, line=line)
+            own, theirs = state.identity, self.election.claims.of(leader)
+            if own is not None and theirs is not None:
+                learner.leader_is_new = own.settled and theirs.id != own.id
 
 
 def _missing(awaited: electing.Awaited) -> str:

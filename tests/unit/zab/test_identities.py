@@ -77,6 +77,7 @@ def promised(hand, leader, epoch):
         (RESTORED, NONE, False),
         (OURS.renewed(0, [SUCCESSOR]), SUCCESSOR, True),
         (OURS.forked(), OURS, True),
+        (replace(OURS, settled=False).forked(), OURS, True),
         (OURS.forked(), OURS.forked(3), False),
         (OURS.forked(), SUCCESSOR, True),
         (OURS.forked(), RESTORED, True),
@@ -151,7 +152,9 @@ def test_learners_of_a_leader_without_identities_agree_on_one():
     assert saved(hand.packets(1, bare(Kind.UP_TO_DATE))) == [EnsembleIdentity(f"{1:016x}")]
     answer = says(hand, 2, 3, z("1:9"), NONE, FOLLOWING)
     assert [one.notification.identity.id for one in of(answer, o.Notify)] == [f"{1:016x}"]
-    assert saved(says(hand, 2, 3, z("1:9"), OURS, FOLLOWING)) == [OURS]
+    assert not saved(says(hand, 2, 3, z("1:9"), THEIRS, FOLLOWING)), "perhaps a foreign volume"
+    later = EnsembleIdentity("e" * 16)
+    assert saved(says(hand, 2, 3, z("1:9"), later, FOLLOWING)) == [later]
 
 
 def test_the_first_epoch_after_a_recovery_is_above_the_floor():
@@ -205,6 +208,33 @@ def test_a_stranger_gives_servers_of_apache_zookeeper_no_chance_to_elect_it():
     assert {one.notification.zxid for one in of(outputs, o.Notify)} == {MUST_NOT_VOTE}
     says(hand, 1, 1, 0, NONE)
     assert not hand.peer.abstains(), "the operator has emptied the other side"
+
+
+def test_a_stranger_among_the_learners_does_not_lock_out_a_member():
+    hand = member(members=membership(5))
+    for sid, identity in ((5, THEIRS), (2, OURS), (4, None)):
+        says(hand, sid, 4, z("1:9"), identity, LEADING if sid == 4 else FOLLOWING)
+    assert not hand.peer.abstains()
+
+
+def test_a_stranger_does_not_take_itself_for_cut_off():
+    hand = member(5, THEIRS, members=membership(5))
+    for _ in range(8):
+        outputs = says(hand, 1, 1, z("1:9"), OURS) + says(hand, 4, 4, z("1:9"), None, LEADING)
+        assert not of(outputs + hand.tick(1000), o.Connect)
+
+
+def test_a_foreign_observer_is_refused_also_if_it_comes_before_the_id():
+    hand = Hand(3, identity=NONE, members=membership(3, 1))
+    hand.lead()
+    hand.join(2, 4, kind=Kind.OBSERVER_INFO, identity=THEIRS)
+    hand.join(1, 1)
+    hand.disk()
+    hand.packets(2, ack_epoch(0, 0))
+    hand.packets(1, ack_epoch(0, 0))
+    outputs = hand.disk()
+    assert [one.conn for one in of(outputs, o.Close)] == [2]
+    assert not sent(outputs, 2)
 
 
 def refused(hand):
@@ -282,6 +312,18 @@ def test_an_empty_voter_votes_at_once_where_no_absent_voter_can_have_more(zxid, 
     assert proposed(says(Hand(2, identity=NONE), 1, 1, zxid, identity, config=config)) == {1}
 
 
+@pytest.mark.parametrize(
+    ("zxid", "state"),
+    [(z("1:5"), LEADING), (MUST_NOT_VOTE, LOOKING)],
+    ids=["leads", "lost its log"],
+)
+def test_empty_voters_found_no_ensemble_beside_a_voter_that_does_not_vote(zxid, state):
+    hand = Hand(3, identity=NONE)
+    says(hand, 2, 3, 0, NONE)
+    says(hand, 1, 1, zxid, OURS, state)
+    assert not of(hand.tick(200), o.RoleChanged)
+
+
 def test_a_leader_does_not_count_an_empty_server_of_apache_zookeeper():
     hand = member(3)
     hand.lead()
@@ -312,3 +354,15 @@ def test_committed_data_are_put_aside_before_a_later_snapshot_without_them(share
     outputs = hand.packets(1, introduced(OURS, shared), new_leader(3))
     kinds = [type(one) for one in outputs if isinstance(one, o.PutAside | o.InstallSnapshot)]
     assert kinds == [o.PutAside] * aside + [o.InstallSnapshot]
+
+
+def test_committed_data_are_put_aside_before_the_snapshot_of_a_leader_without_an_id():
+    hand = member()
+    says(hand, 3, 3, z("9:9"), NONE)
+    hand.tick(200)
+    hand.feed(i.Connected(1))
+    hand.packets(1, leader_info(10))
+    hand.disk()
+    hand.packets(1, bare(Kind.SNAP, z("9:9")))
+    hand.feed(i.SnapshotReceived(z("9:9")))
+    assert of(hand.packets(1, introduced(OURS), new_leader(10)), o.PutAside)

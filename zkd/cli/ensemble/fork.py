@@ -35,7 +35,8 @@ def fork(config: Path, as_json: bool) -> None:
         found = {"data_dir": str(server.data_dir), "original": before.id, "members": members}
         click.echo(json.dumps(found))
         return
-    original = f"ensemble {before.id}" if before.id else "its original"
+    unnamed = "its original, which has no ensemble ID: name no server of it in this configuration"
+    original = f"ensemble {before.id}" if before.id else unnamed
     click.echo(printable(f"{server.data_dir} is separated from {original}"))
     role = f"with the servers {', '.join(map(str, members))}" if members else "standalone"
     click.echo(f"it gets a new ensemble ID when it first serves, {role}")

@@ -94,6 +94,7 @@ def recover(
             _show(old, sid, running, own, held)
         if not refused and not only_plan:
             _agree(yes=yes)
+            backup = _keep(config)
             seal_history(server)
             assert lock is not None
             lock.release()
@@ -101,7 +102,7 @@ def recover(
             highest = max(max(one.zxid, one.epoch << 32) for one in (own, *held))
             renewal = Renewal(highest_zxid=highest, keep_sessions=keep_sessions)
             with recovered(server.data_dir, server.data_log_dir, storage_settings(server), renewal):
-                backup = _begin(server, config, sid, old, own)
+                _begin(server, config, sid, old, own)
             found["backup"] = str(backup)
             if not as_json:
                 _tell_next(old, sid, config, backup)
@@ -180,24 +181,31 @@ def _agree(*, yes: bool) -> None:
     click.confirm("Begin a new ensemble with this server alone?", abort=True, err=True)
 
 
-def _begin(server: Config, config: Path, sid: int, old: Membership, own: Held) -> Path:
-    """Write the new membership; the path of the old configuration. The server's own file is first,
-    with the new list as the one by which majorities were counted last: until both are there it
-    waits for the old majority."""
+def _begin(server: Config, config: Path, sid: int, old: Membership, own: Held) -> None:
+    """Write the new membership. The server's own file is first, with the new list as the one by
+    which majorities were counted last: until both are there it waits for the old majority."""
     line = replace(wildcards.bound(old.servers[sid], server.listed), role=PARTICIPANT)
     listed = Membership({sid: line})
     version = max(own.zxid, old.version + 1) if old.version else 0
     active = replace(listed, version=version)
     remembered.write(server.data_dir, Remembered(active, listed, lists=((own.epoch, active),)))
     data = config.read_bytes()
-    backup = _free(config.with_name(f"{config.name}{BACKUP}"))
-    shutil.copy2(config, backup)
     text = dynamic_files.without_members(properties.decode(data), (_ALONE.lower(),))
     end = "\r\n" if "\r\n" in text else "\n"
     if text and not text.endswith(("\n", "\r")):
         text += end
     text += f"{_ALONE}=false{end}server.{sid}={line}{end}"
     dynamic_files.replace_file(config, text.encode(), config)
+
+
+def _keep(config: Path) -> Path:
+    """Copy the configuration, which also shows that it can be replaced. Raises OperatorError."""
+    backup = _free(config.with_name(f"{config.name}{BACKUP}"))
+    try:
+        shutil.copy2(config, backup)
+    except OSError as error:
+        what = f"nothing was changed: the configuration cannot be copied: {error.strerror}"
+        raise OperatorError(what, str(backup), "run this as a user who may write there") from None
     return backup
 
 

@@ -86,7 +86,8 @@ def _mend(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
     empty = "run `zkd init CONFIG --myid N --empty` there, and start it"
     if ours.id in theirs.former:
         return (
-            f"server {sid} was restored or recovered; to take its data, stop this server, {empty}"
+            f"server {sid} was restored or recovered; to take its data, stop this server, {empty}. "
+            f"If that was a mistake, stop server {sid} and restart this server"
         )
     if theirs.id in ours.former:
         return f"this server was restored or recovered; stop server {sid}, {empty}"
