@@ -430,3 +430,14 @@ def test_a_server_without_its_data_is_refused_where_files_cannot_be_read(
     machine.backup(take_over=True)
     machine.backup()
     assert restored(site.to) == machine.version.names()
+
+
+def test_an_upgraded_server_takes_its_old_backup_without_a_common_znode(site: Site) -> None:
+    machine = site.machine(NAMELESS)
+    machine.write(site.clock, 3)
+    machine.backup()
+    site.as_of_release_0_2()
+    with closing(ServerTimeline(machine.data, machine.data)) as server:
+        recording.seal(server, Origin("", ""))
+    machine.install(EMPTY.next(BEGIN_MS), named(1))
+    assert cli.main(["restore", str(site.to), "--data", str(machine.data), "--replace"]) == 0

@@ -10,9 +10,11 @@ from pathlib import Path
 from typing import Any
 
 from zkd.archive.history import History, Moment, time_text, timeline_text
-from zkd.archive.lineage import related, share_a_znode
+from zkd.archive.lineage import comparable, related, share_a_znode
+from zkd.archive.names import ManifestFile
 from zkd.archive.replay import write_tree_at
 from zkd.archive.server import ServerTimeline
+from zkd.cli.history.source import history_store
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ensemble_identity import EnsembleIdentity
@@ -32,7 +34,7 @@ from zkd.storage.snapshot import ensemble_of, opened
 class PastTree:
     """A tree in a temporary file. `where`: what it was made of. `time_ms`: of its last transaction.
     `timeline`: the name of its timeline. Both are None where they are not known. `passed_over`: a
-    description of each timeline that may end later, by name. `is_own`: it comes from the history of
+    description of each timeline that may end later, by name. `is_own`: it comes from a timeline of
     the server that is to get it.
 
     `ensemble`, `highest_zxid` and `given_up` are what a history knows for the identity of restored
@@ -86,6 +88,12 @@ def from_history(
     point = history.find(moment, timeline)
     present = history.timelines[-1]
     is_own = isinstance(present, ServerTimeline) and present.data_dir == server.data_dir
+    if related(point.ensemble, identity.if_sound(server.data_dir)) is None:
+        recorded = history_store(server).path
+        own = (
+            one for one in history.timelines if (recorded / ManifestFile(one.name).name).exists()
+        )
+        is_own = is_own or any(comparable(one, point.timeline) for one in own)
     ensemble = history.identity_at(point)
     with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
         place = point.timeline, point.zxid, Path(scratch)
