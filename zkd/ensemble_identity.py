@@ -66,11 +66,6 @@ class EnsembleIdentity:
         originals = _last((*self.copy_of, *self.former, self.id))
         return EnsembleIdentity(copy_of=originals, floor=max(self.floor, epoch))
 
-    def continues(self, other: EnsembleIdentity) -> bool:
-        """Whether these data belong to the ensemble `other`, or to its successor by restores and
-        recoveries. False if `other` has no settled ID."""
-        return bool(other.known) and other.known in (self.known, *self.former)
-
     def excludes(self, other: EnsembleIdentity) -> bool:
         """Whether servers with these two identities must stay apart."""
         if self.settled and other.settled:

@@ -153,7 +153,7 @@ def test_after_a_recovery_zxids_continue_and_old_members_stay_out():
         assert identity.read(one.data_dir).former == (before,)
         ensemble.start(2, 3)
         for old in (two, three):
-            says(old, "server 1 was restored or recovered")
+            says(old, "Server 1 was restored or recovered")
         assert "member.other_ensemble sid=2" in one.log.read_text()
 
 

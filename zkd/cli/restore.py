@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import (
     AbstractContextManager,
@@ -272,6 +273,8 @@ def _with_archives(renewal: Renewal, server: Config, *, backup: bool = True) -> 
     stores: dict[str, Callable[[Config], Store]] = {"history": history_store}
     if backup and is_configured(server):
         stores["backup"] = configured_store
+        if sys.stderr.isatty():  # a remote destination can take long
+            click.echo("looking for the highest zxid in the backup", err=True)
     for name, store_of in stores.items():
         try:
             renewal = with_archive(renewal, store_of(server))

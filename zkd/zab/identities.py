@@ -88,7 +88,7 @@ class Claims:
         found = any(
             verifier.contains_quorum(group)
             and not group.isdisjoint(strangers)
-            and not any((self.of(sid) or _NONE).continues(own) for sid in group - strangers.keys())
+            and not any((self.of(sid) or _NONE).settled for sid in group - strangers.keys())
             for group in led.values()
         )
         self._outnumbered = found or (self._outnumbered and bool(strangers))

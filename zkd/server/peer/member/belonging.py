@@ -83,15 +83,18 @@ def reason(core: Peer) -> str:
 
 
 def _mend(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
-    empty = "run `zkd init CONFIG --myid N --empty` there, and start it"
+    """Only the operator knows which data are wanted, so no side is named as the wrong one."""
+    mend = (
+        "stop the server that has the wrong data, run `zkd init CONFIG --myid N --empty` there, "
+        "and start it"
+    )
     if ours.id in theirs.former:
-        return (
-            f"server {sid} was restored or recovered; to take its data, stop this server, {empty}. "
-            f"If that was a mistake, stop server {sid} and restart this server"
-        )
-    if theirs.id in ours.former:
-        return f"this server was restored or recovered; stop server {sid}, {empty}"
-    return f"stop the server that has the wrong data, {empty}"
+        mend += f". Server {sid} was restored or recovered, and this server was not"
+        if theirs.id:
+            mend += f"; if that was a mistake, stop server {sid} and restart this server"
+    elif theirs.id in ours.former:
+        mend += f". This server was restored or recovered, and server {sid} was not"
+    return mend
 
 
 def _waits_for(core: Peer) -> str:
