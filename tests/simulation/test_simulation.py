@@ -134,6 +134,11 @@ def test_a_leader_that_was_contradicted_is_no_obstacle_afterwards() -> None:
     assert run(11161, undone=LATER).failure is None
 
 
+def test_a_wiped_voter_does_not_elect_a_restored_one_that_has_missed_the_first_epoch() -> None:
+    """The two settled a second ID, without the writes since the restore."""
+    assert run(40866).failure is None
+
+
 def test_nobody_votes_for_what_a_server_was() -> None:
     """A server out of reach repeated the vote for one that had dropped its last rows since."""
     assert run(8961, undone=LATER).failure is None

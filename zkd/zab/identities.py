@@ -37,10 +37,9 @@ def rank(identity: EnsembleIdentity) -> tuple[bool, int, str, int]:
 
 def has_history(identity: EnsembleIdentity | None, epoch: int, zxid: int) -> bool:
     """Whether other servers may hold later transactions of the same ensemble than a server in this
-    epoch. They cannot if the ensemble has never served, or if an operator has started a new one."""
-    if identity is None:
-        return epoch > 0 and zxid != 0
-    return epoch > identity.floor and (zxid != 0 or identity.settled)
+    epoch. They cannot if the ensemble has never served. Restored data are no exception: other
+    restored members may have served without this one."""
+    return epoch > 0 and (zxid != 0 or (identity is not None and identity.settled))
 
 
 class Claims:

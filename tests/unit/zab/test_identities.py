@@ -160,7 +160,7 @@ def test_learners_of_a_leader_without_identities_agree_on_one():
 def test_the_first_epoch_after_a_recovery_is_above_the_floor():
     leader = member(3, RESTORED)
     leader.lead()
-    leader.join(1, 1, identity=NONE)
+    leader.join(1, 1, accepted=1, identity=NONE)
     assert leader.waiting == [o.SaveEpochs(7 + EPOCH_JUMP + 1, 1)]
     (packets,) = of(member(1, RESTORED).learn(3), o.SendPackets)
     _, zxid, data, _ = packets.packets[0]
@@ -283,7 +283,7 @@ def test_for_whom_empty_voters_wait(voters, present, empty, missing):
     assert awaited([verifier_of(membership(voters))], present, empty) == missing
 
 
-@pytest.mark.parametrize("identity", [OURS, None], ids=["zkd", "apache"])
+@pytest.mark.parametrize("identity", [OURS, RESTORED, None], ids=["zkd", "restored", "apache"])
 def test_an_empty_voter_votes_only_when_all_are_present(identity):
     hand = Hand(2, identity=NONE)
     assert 3 not in proposed(says(hand, 3, 3, z("1:5"), identity) + hand.tick(1000))
@@ -303,10 +303,9 @@ def test_empty_voters_do_not_elect_each_other_beside_one_with_data():
     ("zxid", "identity", "config"),
     [
         (5, OURS, ""),
-        (z("1:5"), RESTORED, ""),
         (z("1:5"), OURS, text_with(membership(3), [Served(membership(1), 1)])),
     ],
-    ids=["standalone", "restored", "grown"],
+    ids=["standalone", "grown"],
 )
 def test_an_empty_voter_votes_at_once_where_no_absent_voter_can_have_more(zxid, identity, config):
     assert proposed(says(Hand(2, identity=NONE), 1, 1, zxid, identity, config=config)) == {1}
