@@ -118,7 +118,7 @@ def saturated_link(group: Group) -> None:
     group.network.delay_ms = (1, 4)  # a round trip is short against the shortest timeout
     writer, *holders = _holders(group, node, (TIMEOUTS_MS[-1], *_some_timeouts(group)))
     sessions = {holder.session: holder.timeout_ms for holder in holders if holder.attached}
-    before = len(node.applied)
+    before, observes = len(node.applied), node.role is ServerState.OBSERVING
     connected = {holder: holder.since_ms for holder in holders if holder.node is node}
     saturate(group, conn, SATURATED_MS)
     writer.write(SATURATED_MS // TXN_MS)
@@ -128,7 +128,7 @@ def saturated_link(group: Group) -> None:
         if body is not None and body.kind is Kind.CLOSE and body.session in sessions:
             what = f"a session of {sessions[body.session]} ms expires at server {node.sid}"
             group.checks.demand(False, "heartbeats", f"{what} behind a saturated link")
-    if group.settings.side_connections and node.role is ServerState.OBSERVING:
+    if group.settings.side_connections and observes:
         kept = all(holder.attached and holder.since_ms == ms for holder, ms in connected.items())
         what = f"observer {node.sid} closes connections behind a saturated link"
         group.checks.demand(kept, "heartbeats", what)

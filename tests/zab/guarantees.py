@@ -48,7 +48,7 @@ class Guarantees:
         self._ids: dict[int, str] = {}
         """The settled ID of each timeline."""
         self._put_aside: set[tuple[int, int]] = set()
-        """The servers, each with its life, that have put their present data aside."""
+        """The servers, each with the last zxid that it has delivered, whose data are put aside."""
         self._clocks_agree_ms = 0
 
     def _demand(self, held: bool, rule: str, what: str) -> None:
@@ -92,14 +92,14 @@ class Guarantees:
                 self._replaces(node, kept=kept)
             else:
                 self.group.count("committed data replaced beyond the leader's log")
-            self._put_aside.discard((node.sid, node.life))
+            self._put_aside.discard((node.sid, node.delivered))
 
     def _replaces(self, node: Node, *, kept: bool) -> None:
         """`kept`: the last transaction that the server has delivered stays."""
         if not kept:
             self.group.count("committed data replaced")
             self._demand(
-                (node.sid, node.life) in self._put_aside,
+                (node.sid, node.delivered) in self._put_aside,
                 "aside",
                 f"{node.sid} gives up {text(node.delivered)}, which is committed, without a copy",
             )
@@ -107,7 +107,7 @@ class Guarantees:
     def puts_aside(self, node: Node) -> None:
         self._demand(False, "history", f"{node.sid} puts data aside, and no volume was rolled back")
         self.group.count("put aside")
-        self._put_aside.add((node.sid, node.life))
+        self._put_aside.add((node.sid, node.delivered))
 
     def identified(self, node: Node, identity: EnsembleIdentity) -> None:
         """A server saves an identity."""

@@ -79,6 +79,8 @@ class Node:
     def finds(self, sid: int) -> bool:
         """Does it know the address of another server?"""
         known = (self.members, *(one.membership for one in self.disk.lists))
+        if self.disk.seen is not None and self.group.guarantees.checked:
+            known += (self.disk.seen,)  # as a member does; the earlier seeds keep their lives
         return not self.group.files or any(sid in one.servers for one in known)
 
     # ---- time
