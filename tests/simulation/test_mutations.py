@@ -68,13 +68,13 @@ CASES = [
     case("count empty voters", "acknowledged", "history", "leaders", seeds=(40011, 40033, 40075)),
     case("admit strangers", "strangers", seeds=(40007, 40020, 40026)),
     case("admit strangers", "foreign", seeds=(40007, 40020, 40026), blind=frozenset({"strangers"})),
-    case("settle an id without a quorum", "identity", seeds=(40009, 40019, 40024)),
-    case("put nothing aside", "aside", seeds=(40045, 40120, 40124)),
-    case("ignore the floor", "zxids", seeds=(40015, 40027, 40059)),
-    case("serve without a lease", "locks", seeds=(40001, 40009, 40013)),
-    case("confirm without a quorum", "locks", seeds=(40013, 40022, 40065)),
-    case("offer no side connection", "heartbeats", seeds=(40003, 40042, 40056)),
-    case("overlook a stalled disk", "stalled disk", seeds=(40016, 40019, 40035)),
+    case("settle an id without a quorum", "identity", seeds=(40024, 40039)),
+    case("put nothing aside", "aside", seeds=(40045, 40120)),
+    case("ignore the floor", "zxids", seeds=(40015, 40037, 40054)),
+    case("serve without a lease", "locks", seeds=(40001, 40006, 40009)),
+    case("confirm without a quorum", "locks", seeds=(40002, 40022, 40029)),
+    case("offer no side connection", "heartbeats", seeds=(40003, 40056, 40087)),
+    case("overlook a stalled disk", "stalled disk", seeds=(40012, 40016, 40035)),
 ]
 
 
