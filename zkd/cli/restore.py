@@ -410,6 +410,7 @@ def _print_renewal(server: Config, ensemble: EnsembleIdentity | None) -> None:
     click.echo(f"new transactions get zxids above 0x{(ensemble.floor + 1) << 32:x}")
     if server.distributed:
         click.echo("this member joins only members that are restored in the same way, or empty")
+        click.echo("start it before the empty ones")
 
 
 def _print(done: Restored, job: Job) -> None:

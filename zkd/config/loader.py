@@ -118,7 +118,8 @@ def _build(settings: Settings, source: Path | None) -> Config | None:
     mine = None if my_id is None else _with_client_port(settings, my_id, membership, listed)
     if mine is None and my_id is not None and agreed and not _has_port_key(settings):
         mine = _earlier_line(settings, my_id, listed.version)
-    resolve.check(settings, distributed, mine is not None or not whole)
+    unknown_line = distributed and my_id is None  # reported already, and it may have the port
+    resolve.check(settings, distributed, mine is not None or not whole or unknown_line)
     needs.judge(settings, membership, distributed=distributed or not whole)
     listening = _listening(
         settings, mine, listed=remembered.alike(membership, listed), agreed=agreed

@@ -46,6 +46,13 @@ def test_folders_and_myid_are_made(config: Path, capsys: pytest.CaptureFixture[s
     ]
 
 
+def test_the_client_port_may_be_in_the_server_lines(config: Path) -> None:
+    text = config.read_text().replace("clientPort=2181\n", "")
+    config.write_text(text.replace(":3889", ":3889;2182"))
+    assert cli.main(["init", str(config), "--myid", "1"]) == 2
+    assert cli.main(["init", str(config), "--myid", "2"]) == 0
+
+
 def test_json(config: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["init", str(config), "--myid", "1", "--json"]) == 0
     told = json.loads(capsys.readouterr().out)
