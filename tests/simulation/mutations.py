@@ -17,7 +17,7 @@ from tests.zab.node import Node
 from zkd.config.servers import Membership
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Packet
-from zkd.zab import electorate, empty_voters
+from zkd.zab import admission, electorate, empty_voters
 from zkd.zab import leader as leading
 from zkd.zab import outputs as o
 from zkd.zab import peer as peers
@@ -26,6 +26,7 @@ from zkd.zab.catch_up import CatchUp, Phase
 from zkd.zab.disk_watch import DiskWatch
 from zkd.zab.establish import Establishing
 from zkd.zab.establish import Phase as Established
+from zkd.zab.faults import PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.leader import Leader
 from zkd.zab.learner import Learner
@@ -260,7 +261,18 @@ def _count_empty_voters() -> list[Patch]:
 
 
 def _admit_strangers() -> list[Patch]:
-    return [(EnsembleIdentity, "excludes", lambda self, other: False)]
+    """In the election, at the leader and at the learner."""
+    identified = CatchUp._identified
+
+    def identifying(self: CatchUp, shared: int, data: bytes | None) -> None:
+        with contextlib.suppress(PeerFault):
+            identified(self, shared, data)
+
+    return [
+        (EnsembleIdentity, "excludes", lambda self, other: False),
+        (admission, "check", lambda state, sid, theirs, named: None),
+        (CatchUp, "_identified", identifying),
+    ]
 
 
 def _settle_an_id_without_a_quorum() -> list[Patch]:

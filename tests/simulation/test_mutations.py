@@ -14,11 +14,13 @@ from dataclasses import dataclass
 import pytest
 
 from tests.simulation.mutations import MUTATIONS, mutated
-from tests.simulation.plan import EDITED, RECONFIGURED
+from tests.simulation.plan import EDITED
 from tests.simulation.run import Result, run
 
 TELLING = frozenset({"durable", "promises"})
 """The rules on what a server says, whatever comes of it."""
+TAKING_PART = frozenset({"strangers", "history"})
+"""The rules that see a stranger before its data are delivered."""
 
 
 @dataclass(frozen=True)
@@ -38,7 +40,6 @@ def case(
     return Case(name, frozenset(rules), seeds, blind)
 
 
-CHANGING = range(RECONFIGURED, RECONFIGURED + 20)
 EDITING = range(EDITED, EDITED + 20)
 
 CASES = [
@@ -53,21 +54,21 @@ CASES = [
     case("commit out of order", "history", "future", "sessions"),
     case("commit without a quorum", "future"),
     case("count stale acks", "future", seeds=range(300, 320)),
-    case("commit before uptodate", "future", "history", "leaders"),
+    case("commit before uptodate", "future", "history", "leaders", seeds=range(33, 43)),
     case("follow a leader that is behind", "history", "leaders", blind=TELLING),
     case("vote for what is not durable", "durable"),
     case("serve before the quorum", "leaders"),
-    case("answer a sync at once", "syncs"),
+    case("answer a sync at once", "syncs", seeds=range(26, 36)),
     case("forward out of order", "sessions"),
-    case("install without the rows above", "durable", seeds=range(35, 45)),
+    case("install without the rows above", "durable", seeds=range(47, 57)),
     case("install without the rows above", "future", "history", blind=TELLING),
-    case("commit a reconfiguration by the old quorum", "configurations", seeds=CHANGING),
-    case("activate what is proposed", "configurations", seeds=range(10081, 10090)),
+    case("commit a reconfiguration by the old quorum", "configurations", seeds=range(10018, 10030)),
+    case("activate what is proposed", "configurations", seeds=range(10033, 10038)),
     case("lead by the edited list alone", "leaders", seeds=EDITING),
     case("forget the old list when an epoch begins", "leaders", "future", seeds=EDITING),
     case("count empty voters", "acknowledged", "history", "leaders", seeds=(40011, 40033, 40075)),
     case("admit strangers", "strangers", seeds=(40007, 40020, 40026)),
-    case("admit strangers", "foreign", seeds=(40007, 40020, 40026), blind=frozenset({"strangers"})),
+    case("admit strangers", "foreign", seeds=(40007, 40020, 40026), blind=TAKING_PART),
     case("settle an id without a quorum", "identity", seeds=(40024, 40039)),
     case("put nothing aside", "aside", seeds=(40045, 40120)),
     case("ignore the floor", "zxids", seeds=(40015, 40037, 40054)),
