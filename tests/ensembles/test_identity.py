@@ -177,6 +177,12 @@ def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
             create(copy, "/test")
             assert {"/app", "/test"} <= set(seen(copy.port))
             assert identity.read(copy.data_dir).known not in ("", original)
+        with closing(Server()) as alone:
+            one.stop()
+            copy_data(one.data_dir, alone.data_dir)
+            alone.start()
+            create(alone, "/test")
+            assert identity.read(alone.data_dir).copy_of == (original,)
         assert "/test" not in seen(ensemble.servers[2].port)
         assert not any("sid=9" in server.log.read_text() for server in ensemble.servers.values())
 

@@ -44,7 +44,7 @@ from zkd.bus.messages import (
 from zkd.bus.txns import with_data
 from zkd.config.derived import storage_settings
 from zkd.errors import OperatorError
-from zkd.server.storage import lost_files, restore
+from zkd.server.storage import lost_files, restore, standalone_identity
 from zkd.server.storage.exposed_files import ExposedFiles
 from zkd.server.storage.metrics import StorageMetrics, free_bytes, size_of
 from zkd.server.storage.subscribers import Subscribers
@@ -102,7 +102,7 @@ class Storage:
             self.engine.needed_above = 0
         self._tell_migration()
         if not config.distributed:
-            self._settle_identity()
+            standalone_identity.settle(config.data_dir, self.engine.epochs[0], self.log)
         for note in self.engine.notes:
             self.log.warning("storage.note", note=note)
         self.bus = child.join_bus()
@@ -125,16 +125,6 @@ class Storage:
         """When the names of the files, and their times, are looked at again."""
         child.on_lives = self.subscribers.forget_ended
         child.on_reload = self._configure
-
-    def _settle_identity(self) -> None:
-        """A standalone server names its data at its first start. It serves also if the disk is
-        too full for that, and tries again at its next start."""
-        data_dir = self.child.config.data_dir
-        identity.read(data_dir)  # a damaged file stops the start
-        try:
-            identity.settle(data_dir)
-        except OperatorError as error:
-            self.log.warning("storage.note", note=str(error))
 
     def _configure(self) -> None:
         """Take from the configuration what may change while the server runs."""

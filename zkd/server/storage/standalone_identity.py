@@ -1,0 +1,32 @@
+"""The identity of a standalone server's data, which no election gives them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from zkd.config import remembered
+from zkd.errors import OperatorError
+from zkd.storage import identity
+from zkd.storage.files import MEMBERS_NAME
+
+if TYPE_CHECKING:
+    from zkd.logs import Log
+
+
+def settle(data_dir: Path, epoch: int, log: Log) -> None:
+    """Give the data an ID. Data of a member become a fork, because the other members continue
+    under the old ID with the same zxids. `epoch`: the highest that the data know.
+
+    The server also starts if the disk is too full for that, and tries again at its next start.
+    Raises OperatorError if the identity is damaged."""
+    before = identity.read(data_dir)
+    try:
+        kept = remembered.read(data_dir)
+        if before.settled and kept is not None and len(kept.active.voters()) > 1:
+            identity.write(data_dir, before.forked(epoch))
+            (data_dir / MEMBERS_NAME).unlink()
+            log.warning("storage.forked", original=before.id)
+        identity.settle(data_dir)
+    except OperatorError as error:
+        log.warning("storage.note", note=str(error))
