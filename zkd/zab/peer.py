@@ -455,7 +455,8 @@ class Peer:
             line = self.election.line_of(leader)
             learner = self.role = Learner(state, leader, observer=observer, line=line)
             own, theirs = state.identity, self.election.claims.of(leader)
-            if own is not None and theirs is not None:
+            # An appointed leader is a member, and its last vote may be older than the ID.
+            if own is not None and theirs is not None and not appointed:
                 learner.leader_is_new = own.settled and theirs.id != own.id
 
 
