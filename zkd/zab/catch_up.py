@@ -40,7 +40,7 @@ from zkd.jute.quorum import (
 from zkd.zab import admission
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
-from zkd.zab.lists import Served, lists_in
+from zkd.zab.lists import Served, lists_in, share_a_server
 from zkd.zab.observer_master import ObserverMaster
 from zkd.zab.outputs import (
     Close,
@@ -242,6 +242,15 @@ class CatchUp:
         if self._had_committed and self.state.identity is not None:
             self.state.out.append(PutAside(self._had_committed, reason))
 
+    def _is_newcomer(self) -> bool:
+        """Whether data with a settled ID meet a leader that cannot refuse them, although they have
+        never served with any of these members."""
+        state = self.state
+        if self.introduced or state.identity is None or not state.identity.settled:
+            return False
+        served = (one.membership for one in state.lists)
+        return not any(share_a_server(state.sid, one, state.committed) for one in served)
+
     def _check_snapshot(self) -> None:
         """A snapshot may be ahead of this server and still lack what is committed here."""
         committed = self._had_committed
@@ -373,7 +382,12 @@ class CatchUp:
                 raise PeerFault(f"NEWLEADER with an unusable configuration: {fault}") from fault
             if state.settings.reconfig_enabled:
                 state.see(config)
-        if self.committed < self._had_committed:
+        if self._snapshot is not None and self._is_newcomer():
+            self._put_aside(
+                f"the data belong to ensemble {state.identity}; the leader knows no IDs"
+            )
+            state.forget_identity()
+        elif self.committed < self._had_committed:
             self._behind(f"the leader's history ends at {text(self.committed)}")
             if self.over is not None:
                 return

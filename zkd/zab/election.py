@@ -63,6 +63,7 @@ class ElectionSettings:
     max_interval_ms: int = 60_000
     finalize_ms: int = 200  # silence after a quorum agreed
     reconfig_enabled: bool = False
+    founding_ms: int = 0  # after its start an empty server waits so long for voters that it misses
 
 
 # ---- outputs
@@ -189,6 +190,8 @@ class Election:
         """The last zxid in its log, and its epoch."""
         self._empty = False
         """It may have lost what it acknowledged (`empty_voters.py`)."""
+        self._founds_at_ms: int | None = None
+        """From when it founds an ensemble without having heard of every voter."""
         self._may_lead = True
         self._candidate = True
         """It may lead, and has not left that to others for a while."""
@@ -292,6 +295,8 @@ class Election:
         `empty`: the rule for empty voters applies to this server."""
         self._held = last_zxid, current_epoch
         self._empty = empty
+        if self._founds_at_ms is None:
+            self._founds_at_ms = now_ms + self.settings.founding_ms
         self._may_lead = candidate
         return self._search(now_ms, candidate=candidate)
 
@@ -362,9 +367,19 @@ class Election:
         if self.deadline_ms is None or now_ms < self.deadline_ms:
             return []
         supporters = self.electorate.supporters(self._votes, self._proposal)
+        if self._finalizing and self._is_early_to_found(now_ms):
+            self.deadline_ms = now_ms + self.settings.finalize_ms
+            return []
         if self._finalizing:
             return self._decide(self._proposal, supporters)
         return self._end_poll(now_ms, delivered)
+
+    def _is_early_to_found(self, now_ms: int) -> bool:
+        """Of servers that start together, the one with the data tends to be the last."""
+        vote = self._proposal
+        founds = self._empty and vote.zxid == vote.peer_epoch == 0
+        early = self._founds_at_ms is not None and now_ms < self._founds_at_ms
+        return founds and early and not self.claims.has_heard(self.voters - {self.sid})
 
     def _end_poll(self, now_ms: int, delivered: bool) -> list[Output]:
         """No leader was found in time: repeat the proposal, and wait twice as long."""

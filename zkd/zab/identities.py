@@ -93,6 +93,10 @@ class Claims:
         self._outnumbered = found or (self._outnumbered and bool(strangers))
         return self._outnumbered or self.successor(own) is not None
 
+    def has_heard(self, sids: frozenset[int]) -> bool:
+        """Whether all these servers have sent a notification."""
+        return sids <= self._said.keys()
+
     def has_data(self, sids: Iterable[int]) -> bool:
         """Whether one of these servers has shown that an ensemble exists, by whatever vote."""
         return any(

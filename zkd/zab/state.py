@@ -127,6 +127,11 @@ class State:
             self.identity = identity
             self.out.append(SaveIdentity(identity))
 
+    def forget_identity(self) -> None:
+        """The data that the identity names are about to be replaced by another ensemble's."""
+        self.identity = EnsembleIdentity()
+        self.out.append(SaveIdentity(self.identity))
+
     @property
     def highest_epoch(self) -> int:
         """A new leader needs an epoch above this one."""

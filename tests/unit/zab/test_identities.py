@@ -365,3 +365,24 @@ def test_committed_data_are_put_aside_before_the_snapshot_of_a_leader_without_an
     hand.packets(1, bare(Kind.SNAP, z("9:9")))
     hand.feed(i.SnapshotReceived(z("9:9")))
     assert of(hand.packets(1, introduced(OURS), new_leader(10)), o.PutAside)
+
+
+@pytest.mark.parametrize(("current", "is_foreign"), [(0, True), (1, False)])
+def test_a_leader_without_identities_replaces_foreign_data_together_with_their_id(
+    current, is_foreign
+):
+    hand = Hand(1, rows(f"{current}:1-9"), accepted=current, current=current, identity=THEIRS)
+    promised(hand, 3, 2).packets(1, bare(Kind.SNAP, z("2:7")))
+    hand.feed(i.SnapshotReceived(z("2:7")))
+    outputs = hand.packets(1, new_leader(2))
+    assert (len(of(outputs, o.PutAside)), saved(outputs)) == (is_foreign, [NONE] * is_foreign)
+
+
+@pytest.mark.parametrize(("heard", "waits"), [((2,), True), ((1, 2), False)])
+def test_empty_servers_wait_a_moment_for_a_voter_that_may_have_data(heard, waits):
+    settings = replace(SETTINGS, election=replace(SETTINGS.election, founding_ms=2000))
+    hand = Hand(3, identity=NONE, settings=settings)
+    for sid in heard:
+        says(hand, sid, 3, 0, NONE)
+    assert bool(of(hand.tick(200), o.RoleChanged)) is not waits
+    assert bool(of(hand.tick(1800), o.RoleChanged)) is waits

@@ -49,6 +49,7 @@ def core_settings(config: Config) -> Settings:
         side_connections=True,
         observer_delay_ms=config.observer_election_delay,
         election=election.ElectionSettings(
+            founding_ms=2 * config.tick_time,
             min_interval_ms=config.fastleader_min_notification_interval,
             max_interval_ms=config.fastleader_max_notification_interval,
             reconfig_enabled=config.reconfig_enabled,
