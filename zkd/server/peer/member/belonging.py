@@ -91,7 +91,10 @@ def _mend(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
     if ours.id in theirs.former:
         mend += f". Server {sid} was restored or recovered, and this server was not"
         if theirs.id:
-            mend += f"; if that was a mistake, stop server {sid} and restart this server"
+            mend += (
+                "; after a recovery also add this server again with `zkd ensemble add`. If that "
+                f"was a mistake, stop server {sid} and restart this server"
+            )
     elif theirs.id in ours.former:
         mend += f". This server was restored or recovered, and server {sid} was not"
     return mend
