@@ -75,7 +75,7 @@ class Members:
         folder = self.folder / file.stem
         server = self.kind(folder, address=(self.hosts[sid], self.ports[sid][2]))
         text = re.sub("dataDir=.*", f"dataDir={folder}/data", file.read_text())
-        server.config.write_text(text)
+        server.config.write_text(re.sub("runtime.dir=.*", f"runtime.dir={folder}/run", text))
         (folder / "data" / "myid").write_text(f"{sid}\n")
         self.servers[sid] = server
         server.start()

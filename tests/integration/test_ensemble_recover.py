@@ -69,8 +69,8 @@ def add_fourth(found: Members, run_zkd: RunZkd) -> None:
     add = ("ensemble", "add", f"4={found.line(4)}", "-s", config)
     status, text = run_zkd(*add, "--write", new.config)
     assert status == 0, text
-    data = f"{found.folder}/1/data", f"{found.folder}/4/data"
-    new.config.write_text(new.config.read_text().replace(*data))
+    homes = f"{found.folder}/1/", f"{found.folder}/4/"  # on one machine: of data and of sockets
+    new.config.write_text(new.config.read_text().replace(*homes))
     found.servers[4] = new
     new.start()
     status, text = run_zkd(*add)

@@ -98,8 +98,12 @@ FINDS = {
 OF_THE_SIMULATION = {
     *("forget the promised epoch", "install without the rows above"),
     *("commit a reconfiguration by the old quorum", "activate what is proposed"),
+    *("admit strangers", "settle an id without a quorum", "count empty voters"),
+    *("put nothing aside", "ignore the floor", "overlook a stalled disk"),
+    *("serve without a lease", "confirm without a quorum", "offer no side connection"),
 }
-"""They break its disk, or need members that change: tests/unit/zab/test_reconfiguration.py."""
+"""They break its disk, need members that change, or break what zkd adds to the protocol that the
+files describe. tests/unit/zab has their tests."""
 
 
 def plays_broken(fault: str, path: Path) -> bool:
