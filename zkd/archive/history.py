@@ -215,7 +215,7 @@ class History:
         is_own = mark.timeline is point.timeline
         why = "a clock was set back" if is_own else "the timelines disagree, or files are missing"
         return OperatorError(
-            f"the tree at {moment} is not certain, {why}: it may be that of 0x{point.zxid:x} in "
+            f"the tree at {moment} is not certain, {why}: it may be at 0x{point.zxid:x} in "
             f"timeline {point.timeline.name}, but timeline {mark.timeline.name} was at "
             f"0x{mark.zxid:x} at {time_text(mark.time_ms)}",
             self.where,

@@ -27,7 +27,7 @@ class Relation(Enum):
     REPLACED = auto()
     """An earlier timeline of this server."""
     KIN = auto()
-    """By its identity, another member's or that of a predecessor."""
+    """By its identity, another member's or a predecessor's."""
     PEER = auto()
     """The same by its data."""
     UNDECIDED = auto()

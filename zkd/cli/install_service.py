@@ -163,7 +163,7 @@ def _is_packaged(program: Path, root: Path) -> bool:
 
 
 def _hiding(service: Service, root: Path) -> list[str]:
-    """The files in /etc that hide those of the package, without the links of masked units."""
+    """The files in /etc that hide the package's units, without the links of masked units."""
     names = sorted(source.name for source in shipped().iterdir()) if service.is_packaged else []
     copies = (_below(root, _OTHERS.get(name, _UNITS / name)) for name in names)
     return [str(path) for path in copies if path.is_file() and not path.is_symlink()]
@@ -215,7 +215,7 @@ def install_service(file: Path, root: Path, program: Path | None, as_json: bool)
         written.append(str(target))
     if hiding := _hiding(service, root.absolute()):
         click.echo(
-            "warning: these files hide those of the package; remove them unless you have edited "
+            "warning: these files hide the package's units; remove them unless you have edited "
             f"them:\n    rm {shlex.join(hiding)}",
             err=True,
         )

@@ -23,7 +23,7 @@ _LOOK_AGAIN_S: Final = 0.1
 
 
 def require_own(config: Config, host: str, port: int) -> None:
-    """Raise OperatorError if another server than the one of `config` would answer there."""
+    """Raise OperatorError if another server than `config`'s would answer there."""
     if not _has_data(config):
         return
     end = time.monotonic() + STARTS_WITHIN_S

@@ -106,7 +106,7 @@ class Claims:
         )
 
     def under(self, leader: int, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
-        """The servers that follow or vote for this leader, without those of other ensembles."""
+        """The servers that follow or vote for this leader, except strangers."""
         found = {sid: said.identity for sid, said in self._said.items() if said.leader == leader}
         return {sid: one for sid, one in found.items() if one is not None and not own.excludes(one)}
 

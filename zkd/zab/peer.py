@@ -265,7 +265,7 @@ class Peer:
         if own is None or not isinstance(role, Learner) or role.introduced or not self.serving:
             return
         others = self.election.claims.under(role.leader, own)
-        # A settled ID that differs from this server's may be that of a foreign volume.
+        # A settled ID that differs from this server's may come from a foreign volume.
         usable = [one for one in others.values() if not one.settled or own.id in ("", one.id)]
         best = identities.best((own, *usable))
         state.identify(best if best.id else best.named(state.new_id, settled=False))

@@ -47,7 +47,7 @@ class Configurations:
         """All servers of these configurations; where they differ, the one in use is right.
 
         A kept list that shares no other server with the configuration in use is left out: the
-        directory may be a copy, and the addresses those of the original ensemble."""
+        directory may be a copy, and the addresses the original ensemble's."""
         sid = self._config.my_id or 0
         lists = [one.membership for one in self.lists]
         known = [one for one in lists if share_a_server(sid, one, self.committed)]
