@@ -139,6 +139,11 @@ def test_a_wiped_voter_does_not_elect_a_restored_one_that_has_missed_the_first_e
     assert run(40866).failure is None
 
 
+def test_a_wiped_voter_does_not_elect_one_that_crashed_before_the_first_transaction() -> None:
+    """That one had neither a transaction nor a settled ID, and passed for a founder."""
+    assert run(41806).failure is None
+
+
 def test_a_server_with_a_new_role_puts_nothing_aside() -> None:
     """It judged its leader by a vote from before the ensemble had an ID."""
     assert run(40975).failure is None

@@ -30,7 +30,7 @@ from zkd.config.servers import Membership, ServerLine, parse_membership
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab import empty_voters
 from zkd.zab.electorate import Electorate
-from zkd.zab.identities import Claims, has_history
+from zkd.zab.identities import Claims
 from zkd.zab.lists import Served, lists_in
 from zkd.zab.quorum import OracleMajority, Tracker, verifier_of, voters_of
 from zkd.zab.votes import NOBODY, Notification, ServerState, Vote
@@ -662,7 +662,7 @@ class Election:
     def awaited(self) -> frozenset[int]:
         """The absent voters for which the empty voters of this round wait."""
         best = self._best_vote()
-        if not has_history(self.claims.of(best.leader), best.peer_epoch, best.zxid):
+        if best.peer_epoch <= 0:  # no ensemble has begun
             return frozenset()
         votes = {sid: one for sid, one in self._votes.items() if one.state is ServerState.LOOKING}
         empty = {sid for sid, one in votes.items() if one.peer_epoch == 0}

@@ -156,7 +156,7 @@ class Establishing:
         state = self.state
         if self.phase not in (Phase.DISCOVERY, Phase.EPOCH_ACK) or state.identity is None:
             return frozenset()
-        if not identities.has_history(state.identity, *self._summary):
+        if self._summary[0] == 0:  # no ensemble has begun
             return frozenset()
         lists = [one.membership for one in state.lists] or [state.committed]
         if state.last_seen.version > state.committed.version:

@@ -35,13 +35,6 @@ def rank(identity: EnsembleIdentity) -> tuple[bool, int, str, int]:
     return identity.settled, identity.epoch, identity.id, identity.floor
 
 
-def has_history(identity: EnsembleIdentity | None, epoch: int, zxid: int) -> bool:
-    """Whether other servers may hold later transactions of the same ensemble than a server in this
-    epoch. They cannot if the ensemble has never served. Restored data are no exception: other
-    restored members may have served without this one."""
-    return epoch > 0 and (zxid != 0 or (identity is not None and identity.settled))
-
-
 class Claims:
     """The last notification of each server, for the identity in it."""
 

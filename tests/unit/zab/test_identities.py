@@ -291,6 +291,13 @@ def test_an_empty_voter_votes_only_when_all_are_present(identity):
     assert proposed(says(hand, 1, 1, z("2:9"), identity)) == {1}
 
 
+def test_an_empty_voter_does_not_vote_for_a_server_that_has_missed_the_whole_first_epoch():
+    hand = Hand(2, identity=NONE)
+    provisional = replace(OURS, settled=False, epoch=1)
+    said = Notification(LOOKING, 3, 0, hand.peer.election.round, 1, identity=provisional)
+    assert 3 not in proposed(hand.feed(i.Notified(3, said)))
+
+
 def test_empty_voters_do_not_elect_each_other_beside_one_with_data():
     hand = Hand(5, identity=NONE, members=membership(5))
     says(hand, 1, 1, z("1:5"), OURS)
