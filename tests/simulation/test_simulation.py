@@ -144,6 +144,11 @@ def test_a_wiped_voter_does_not_elect_one_that_crashed_before_the_first_transact
     assert run(41806).failure is None
 
 
+def test_a_configuration_whose_transaction_never_came_is_not_activated() -> None:
+    """A learner had it from NEWLEADER, and was elected."""
+    assert run(43057).failure is None
+
+
 def test_a_server_with_a_new_role_puts_nothing_aside() -> None:
     """It judged its leader by a vote from before the ensemble had an ID."""
     assert run(40975).failure is None

@@ -195,6 +195,8 @@ class Volumes:
                 self._copy = (node, node.disk.copy())
             if self.dice.random() < 0.5:
                 return
+        if self._copy and not self._copy[1].identity.id and self._copy[1].identity.floor:
+            self._copy = None  # from before the timeline had an ID: it could found a second one
         if self._copy and self._copy[1].timeline == group.timeline and self._can_bear_a_loss():
             (node, disk), self._copy = self._copy, None
             behind = self._leave_some_behind(node)

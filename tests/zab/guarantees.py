@@ -104,8 +104,11 @@ class Guarantees:
                 f"{node.sid} gives up {text(node.delivered)}, which is committed, without a copy",
             )
 
-    def puts_aside(self, node: Node) -> None:
-        self._demand(False, "history", f"{node.sid} puts data aside, and no volume was rolled back")
+    def puts_aside(self, node: Node, reason: str) -> None:
+        """A leader that was just upgraded has no ID, and cannot be told from a foreign volume."""
+        upgraded = "no ensemble ID" in reason and self.group.counts["upgrades"] > 0
+        what = f"{node.sid} puts data aside, and no volume was rolled back"
+        self._demand(upgraded, "history", what)
         self.group.count("put aside")
         self._put_aside.add((node.sid, node.delivered))
 

@@ -273,7 +273,7 @@ class Node:
             self.disk.identity = output.identity
         elif isinstance(output, o.PutAside):
             group.log(self.sid, "puts its data aside:", output.reason)
-            group.guarantees.puts_aside(self)
+            group.guarantees.puts_aside(self, output.reason)
         elif isinstance(output, o.Stranger):
             group.count("strangers refused")
         elif isinstance(output, o.ConfigurationSeen):

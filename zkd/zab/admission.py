@@ -7,6 +7,7 @@ IDENTITY: before NEWLEADER, and again when the identity is settled.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from zkd.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Kind
@@ -15,6 +16,11 @@ from zkd.zab.history import History
 from zkd.zab.learner_link import FORWARDING, LearnerLink
 from zkd.zab.outputs import SendPackets, Stranger
 from zkd.zab.state import State
+
+UNKNOWN: Final = -1
+"""In place of the shared zxid: the leader's log does not reach back to the learner's."""
+UNNAMED: Final = -2
+"""The same, from a leader that has got its ID from a learner."""
 
 
 def read(data: bytes | None) -> EnsembleIdentity:
@@ -45,19 +51,19 @@ def check(state: State, sid: int, theirs: EnsembleIdentity | None, *, named: boo
         raise PeerFault(f"its data belong to ensemble {theirs}, this server's to {own}")
 
 
-def introduce(state: State, link: LearnerLink, history: History) -> None:
+def introduce(state: State, link: LearnerLink, history: History, unknown: int = UNKNOWN) -> None:
     """Send a learner the identity, with the last zxid that its log and this log can share. That
-    zxid is -1 if this log does not reach back so far."""
+    zxid is `unknown` if this log does not reach back so far."""
     if link.identity is not None:
         shared = history.floor(link.last_zxid)
-        _send(state, link, -1 if shared is None else shared)
+        _send(state, link, unknown if shared is None else shared)
 
 
 def announce(state: State, links: Iterable[LearnerLink]) -> None:
     """Send a changed identity to the learners that have got the earlier one."""
     for link in links:
         if link.identity is not None and link.phase in FORWARDING:
-            _send(state, link, -1)
+            _send(state, link, UNKNOWN)
 
 
 def _send(state: State, link: LearnerLink, zxid: int) -> None:

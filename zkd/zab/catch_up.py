@@ -120,7 +120,7 @@ class CatchUp:
         """By which the leader counts majorities, if it has said so."""
         self.introduced = False
         """The leader has sent its identity."""
-        self.leader_is_new = False
+        self._leader_is_new = False
         """The leader was elected without this ensemble's ID: its data may be another one's."""
         self._shared = -1
         """The last zxid that the leader's log shares with this log; -1 if that is not known."""
@@ -259,7 +259,7 @@ class CatchUp:
             self._put_aside(f"{shared} and {text(committed)}, which is committed here")
         elif self.state.abstention.holds(self.state.now_ms) and self._shared < 0:
             self._put_aside("the data were ahead of a leader that had a quorum")
-        elif self.leader_is_new and self._shared < 0:
+        elif self._leader_is_new and self._shared < 0:
             self._put_aside("the leader's data had no ensemble ID, and share no known transaction")
 
     def snapshot_received(self, zxid: int) -> None:
@@ -364,6 +364,8 @@ class CatchUp:
         own, theirs = self.state.identity, admission.read(data)
         if own is not None and own.settled and own.id != theirs.id:
             raise PeerFault(f"the leader's data belong to ensemble {theirs}, these to {own}")
+        if shared == admission.UNNAMED and own is not None and own.settled:
+            self._leader_is_new = True
         self.state.identify(theirs)
         if self.master is not None:
             admission.announce(self.state, self.master.links.values())

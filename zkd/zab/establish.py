@@ -111,6 +111,8 @@ class Establishing:
         """To be confirmed: the question to wait for, the side connection or None, the tag."""
         self._disputes = Disputes()
         self._track = Tracker(state.verifiers, (state.sid,))
+        self._adopted = False
+        """This server was elected without the ensemble's settled ID, and has it from a learner."""
         self.empty: set[int] = set()
         """The voters of this phase's quorum that have never taken part in an epoch."""
         self._promise_if_quorum()
@@ -345,7 +347,8 @@ class Establishing:
         if pairs:
             link.acked = link.sent = pairs[-1][1]
             state.out.append(SendPackets(conn, pairs))
-        admission.introduce(state, link, self._history)
+        unknown = admission.UNNAMED if self._adopted else admission.UNKNOWN
+        admission.introduce(state, link, self._history, unknown)
         config = state.list_to_send().encode()
         packet = (Kind.NEW_LEADER, self.epoch << 32, config, None)
         state.out.append(SendPackets(conn, (packet,)))
@@ -416,6 +419,7 @@ class Establishing:
         theirs = link.identity = admission.admit(self.state, sid, info.identity, named=named)
         own = self.state.identity
         if own is not None and theirs is not None and not named and kind == Kind.FOLLOWER_INFO:
+            self._adopted = self._adopted or (theirs.settled and theirs.id != own.id)
             self.state.identify(identities.best((own, theirs)))
         for other in list(self.links.values()):
             if other.sid == sid:

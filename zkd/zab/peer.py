@@ -336,6 +336,8 @@ class Peer:
     def _turn(self) -> None:
         """Leave a role that is over; look for a leader when the disk has answered everything."""
         state, role = self.state, self.role
+        if role is not None and role.over is not None:
+            state.forget_unreceived()
         if self._configured != state.configured:
             self._configured = state.configured
             if self.election.configured(state.committed, state.last_seen, state.lists):
@@ -453,11 +455,7 @@ class Peer:
         else:
             observer = decided.state is ServerState.OBSERVING
             line = self.election.line_of(leader)
-            learner = self.role = Learner(state, leader, observer=observer, line=line)
-            own, theirs = state.identity, self.election.claims.of(leader)
-            # An appointed leader is a member, and its last vote may be older than the ID.
-            if own is not None and theirs is not None and not appointed:
-                learner.leader_is_new = own.settled and theirs.id != own.id
+            self.role = Learner(state, leader, observer=observer, line=line)
 
 
 def _missing(awaited: electing.Awaited) -> str:

@@ -112,6 +112,13 @@ class State:
             self.configure(self.committed, membership)
             self.out.append(ConfigurationSeen(membership))
 
+    def forget_unreceived(self) -> None:
+        """A role has ended. NEWLEADER may have named a proposed configuration whose transaction has
+        not come; as after a restart, that configuration does not count."""
+        seen = self.last_seen.version
+        if seen > max(self.positions.received, self.committed.version) and not is_new_epoch(seen):
+            self.configure(self.committed, None)
+
     def activate(self) -> None:
         """The last configuration that was seen is committed."""
         self.serve_by(self.last_seen, self.current)

@@ -15,6 +15,7 @@ from zkd.jute.quorum import Kind, LearnerInfo
 from zkd.zab import identities
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.admission import UNKNOWN, UNNAMED
 from zkd.zab.election import MUST_NOT_VOTE
 from zkd.zab.empty_voters import awaited
 from zkd.zab.lists import Served, lists_in, share_a_server, text_with
@@ -352,7 +353,9 @@ def test_committed_data_are_put_aside_before_a_truncation():
     assert [one.zxid for one in of(outputs, o.PutAside)] == [z("1:9")]
 
 
-@pytest.mark.parametrize(("shared", "aside"), [(z("1:5"), True), (z("1:9"), False), (-1, False)])
+@pytest.mark.parametrize(
+    ("shared", "aside"), [(z("1:5"), True), (z("1:9"), False), (UNKNOWN, False), (UNNAMED, True)]
+)
 def test_committed_data_are_put_aside_before_a_later_snapshot_without_them(shared, aside):
     hand = promised(member(), 2, 3)
     hand.packets(1, bare(Kind.SNAP, z("3:7")))
@@ -362,16 +365,15 @@ def test_committed_data_are_put_aside_before_a_later_snapshot_without_them(share
     assert kinds == [o.PutAside] * aside + [o.InstallSnapshot]
 
 
-def test_committed_data_are_put_aside_before_the_snapshot_of_a_leader_without_an_id():
-    hand = member()
-    says(hand, 3, 3, z("9:9"), NONE)
-    hand.tick(200)
-    hand.feed(i.Connected(1))
-    hand.packets(1, leader_info(10))
+@pytest.mark.parametrize(("elected_as", "shared"), [(NONE, UNNAMED), (OURS, UNKNOWN)])
+def test_a_leader_says_that_it_was_elected_without_the_id(elected_as, shared):
+    hand = Hand(3, rows("9:1-9"), accepted=9, current=9, identity=elected_as)
+    hand.lead()
+    hand.join(1, 1, accepted=1, identity=OURS)
     hand.disk()
-    hand.packets(1, bare(Kind.SNAP, z("9:9")))
-    hand.feed(i.SnapshotReceived(z("9:9")))
-    assert of(hand.packets(1, introduced(OURS), new_leader(10)), o.PutAside)
+    hand.packets(1, ack_epoch(z("1:9"), 1))
+    hand.disk()
+    assert (Kind.IDENTITY, shared) in sent(hand.feed(i.SnapshotStarted(1, z("9:9"))), 1)
 
 
 @pytest.mark.parametrize(("current", "is_foreign"), [(0, True), (1, False)])
