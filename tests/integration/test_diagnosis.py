@@ -152,10 +152,10 @@ def test_the_timeline_has_a_crash_whatever_the_level_of_the_log(
 
 def test_top_in_a_terminal_survives_a_restart(server: Server) -> None:
     ours, theirs = pty.openpty()
-    termios.tcsetwinsize(ours, (24, 80))
+    termios.tcsetwinsize(ours, (48, 80))  # room for the three events of a restart
     before = termios.tcgetattr(theirs)
     command = [sys.executable, "-m", "zkd", "top", server.hosts, "-i", "0.2"]
-    environment = os.environ | {"TERM": "xterm", "COLUMNS": "80", "LINES": "24"}
+    environment = os.environ | {"TERM": "xterm", "COLUMNS": "80", "LINES": "48"}
     top = subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=environment)
 
     def wait_for(text: bytes) -> None:
