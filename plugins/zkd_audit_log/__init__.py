@@ -3,8 +3,8 @@
     2026-11-22 18:00:35,123 INFO audit.Slf4jAuditLogger: session=0x1..<TAB>user=..<TAB>..
 
 A failure has the level ERROR. Fields that do not apply are left out. Backslashes and characters
-that do not print are escaped in values (`zkd.escape`), so that no client can forge or hide a part
-of a line. All processes append to one file: each line is one write, and the file is renamed
+that do not print are escaped in values (`zkd.base.escape`), so that no client can forge or hide
+a part of a line. All processes append to one file: each line is one write, and the file is renamed
 (`audit.log` to `audit.log.1`, and so on) under a lock.
 (`org.apache.zookeeper.audit.AuditEvent`, `Slf4jAuditLogger`, the appender RFAAUDIT of logback.xml)
 
@@ -22,9 +22,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from zkd.escape import printable
+from zkd.base.escape import printable
 from zkd.plugins.api import AuditEvent, AuditSink, Config, flag, hookimpl, settings
-from zkd.rights import open_log
+from zkd.system.rights import open_log
 
 FILE_NAME: Final = "zookeeper_audit.log"
 MAX_BYTES: Final = 10 * 1024 * 1024

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
 
-from zkd.addresses import java_form
+from zkd.base.addresses import java_form
 from zkd.plugins.api import AuthProvider, Config, Identity, Origin, hookimpl
 
 _DECIMAL: Final = re.compile(r"[+-]?[0-9]{1,10}")

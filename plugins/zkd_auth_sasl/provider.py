@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.plugins.api import (
     SUPER,
     AuthExchange,

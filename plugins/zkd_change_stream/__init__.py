@@ -26,7 +26,7 @@ from typing import Any, Final
 
 import apsw
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.plugins.api import (
     Commit,
     CommitObserver,
@@ -39,7 +39,7 @@ from zkd.plugins.api import (
     hookimpl,
     settings,
 )
-from zkd.plugins.current import CurrentTree, open_current
+from zkd.snapshots.current import CurrentTree, open_current
 from zkd.tree.paths import is_valid
 from zkd.tree.settings import TreeSettings
 from zkd_change_stream.store import MAX_ZXID, Event, Reading, Store

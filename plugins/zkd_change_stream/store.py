@@ -18,9 +18,9 @@ from typing import Any, Final, NamedTuple
 
 import apsw
 
-from zkd import rights
-from zkd.ensemble_identity import EPOCH_JUMP
+from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.plugins.api import Change, Commit, SnapshotNode
+from zkd.system import rights
 
 SCHEMA: Final = """
 CREATE TABLE meta(key TEXT PRIMARY KEY, value) WITHOUT ROWID;

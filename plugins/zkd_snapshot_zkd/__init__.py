@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import apsw
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.plugins.api import (
     Config,
     SnapshotFormat,
@@ -24,7 +24,7 @@ from zkd.plugins.api import (
     flag,
     hookimpl,
 )
-from zkd.plugins.trees import TreeSource
+from zkd.snapshots.trees import TreeSource
 from zkd.storage import schema
 from zkd.storage.check import check_tree_file
 from zkd.storage.identity import META_KEY

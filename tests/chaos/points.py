@@ -1,8 +1,8 @@
 """Deaths at named fail points: the short windows that random kills do not hit.
 
-A server is started with one fail point armed to kill (zkd/failpoints.py). Each life of the process
-that passes it dies there at the n-th hit, under load, again and again, until the server is killed
-whole and started without it. Then everything is judged as after any other fault.
+A server is started with one fail point armed to kill (zkd/base/failpoints.py). Each life of the
+process that passes it dies there at the n-th hit, under load, again and again, until the server is
+killed whole and started without it. Then everything is judged as after any other fault.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.chaos.harness import Bounds, Outcome
 from tests.chaos.history import History, Mark, Note
 from tests.chaos.load import Load, Shape
 from tests.harness.servers import Server, ServerFailed
-from zkd import failpoints
+from zkd.base import failpoints
 
 NOT_REACHED = (
     "log.epoch", "log.truncate", "log.truncated", "generation.", "snapshot.", "tree.checkpoint",

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from zkd import config as configuration
 from zkd import logs
+from zkd.base.errors import OperatorError
 from zkd.bus.places import listen
-from zkd.errors import OperatorError
 from zkd.server.child import Board, Child, SupervisorGone, quiet_collector
 from zkd.server.supervisor import client_ports
 

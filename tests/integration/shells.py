@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
 from zkd import cli
-from zkd.cli.zkclient import Client, Event
+from zkd.client.session import Client, Event
 from zkd.testing import server as zkd_server
 
 WITHIN_S = 20.0
@@ -40,7 +40,9 @@ def run(
     target: Target, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> Callable[..., tuple[int, str, str]]:
     """One-shot use: the exit status, standard output and standard error of a command."""
-    monkeypatch.setattr("zkd.cli.server_status.PATIENCE_S", WITHIN_S)  # tests know what is printed
+    monkeypatch.setattr(
+        "zkd.client.server_status.PATIENCE_S", WITHIN_S
+    )  # tests know what is printed
 
     def one_shot(*words: str, options: tuple[str, ...] = ()) -> tuple[int, str, str]:
         status = cli.main(["shell", "-s", target.hosts, *options, *words])

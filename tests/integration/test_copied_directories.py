@@ -13,9 +13,9 @@ from tests.harness.trees import zxid_on_disk
 from tests.harness.waiting import until
 from zkd import cli, testing
 from zkd import config as configuration
-from zkd.cli import own_port
-from zkd.cli.container import health
 from zkd.cli.files import server_of
+from zkd.container import health
+from zkd.local import own_port
 from zkd.testing.throwaway import Server, ServerFailed
 
 

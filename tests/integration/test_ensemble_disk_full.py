@@ -15,7 +15,7 @@ from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.small_disk import fill, mounted
 from tests.harness.variants import slow
 from tests.harness.waiting import until
-from zkd.cli.server_status import inquire
+from zkd.client.server_status import inquire
 from zkd.status.four_letter_words import NOT_SERVING
 
 SIZE_MIB = 24

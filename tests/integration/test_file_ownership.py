@@ -14,12 +14,12 @@ import pytest
 
 from tests.harness.ports import free_port
 from tests.harness.waiting import until
-from zkd import ownership
 from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.cli import main
 from zkd.storage.engine import Engine
 from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
+from zkd.system import ownership
 
 NOBODY = 65534
 

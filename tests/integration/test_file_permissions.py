@@ -20,9 +20,9 @@ from zkd import cli
 from zkd.cli.snapshot import snapshot
 from zkd.config import load
 from zkd.config.exposures import Exposure, writable
-from zkd.rights import writable_by_others
 from zkd.server.peer.session_passwords import fingerprint
 from zkd.server.storage.exposed_files import LOOK_EVERY_S, ExposedFiles
+from zkd.system.rights import writable_by_others
 from zkd.testing import server as running
 from zkd.testing.members import Ensemble
 from zkd.testing.throwaway import ServerFailed

@@ -15,7 +15,7 @@ from tests.harness.waiting import until
 from tests.integration.test_audit import AUDIT, zkd_lines
 from tests.integration.test_change_stream import STREAM, Listener
 from zkd.cli.check import check
-from zkd.cli.transactions import newest
+from zkd.diagnosis.transactions import newest
 from zkd.jute.protocol import Err
 from zkd.server.frontend.connection import OUT_LIMIT_BYTES
 from zkd.testing import server as zkd_server

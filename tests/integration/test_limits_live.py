@@ -19,9 +19,9 @@ from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.words import last_zxid, metric
 from zkd import testing
-from zkd.cli.console import ask
 from zkd.config import load
 from zkd.jute.protocol import Err
+from zkd.local.processes import ask
 from zkd.server.admin.metrics import as_families
 
 QUICK = {"frontends": "1", "fsync.warningthresholdms": "60000"}

@@ -13,8 +13,8 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.cli.console import ask
 from zkd.config import load
+from zkd.local.processes import ask
 from zkd.server.storage.warnings import EarlyWarnings, low_water
 from zkd.storage.sums import stat_sum
 from zkd.testing.throwaway import Server

@@ -27,8 +27,8 @@ from tests.integration.pipelines import (
     prepare,
 )
 from zkd import testing
-from zkd.cli.console import ask
 from zkd.config import load
+from zkd.local.processes import ask
 
 
 def disturb(server: testing.Server, rng: random.Random) -> None:

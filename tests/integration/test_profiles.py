@@ -19,8 +19,8 @@ from tests.harness.waiting import until
 from zkd import cli
 from zkd import config as configuration
 from zkd.cli import default_server
-from zkd.cli.container.health import fault
-from zkd.cli.probe import spoken_at
+from zkd.client.probe import spoken_at
+from zkd.container.health import fault
 from zkd.sasl import users
 from zkd.testing.members import Ensemble, Member
 from zkd.testing.ports import stable_ports

@@ -13,11 +13,11 @@ import pytest
 from tests.harness.ports import free_port
 from tests.harness.waiting import until
 from tests.unit.cli.test_status import NOT_ALLOWED, SRVR, answering
-from zkd.cli.access import Access
-from zkd.cli.ensemble import stop_watch
-from zkd.cli.ensemble.operator_command import failure_of
-from zkd.cli.ensemble.stop_watch import StopWatch
-from zkd.cli.server_status import ServerStatus
+from zkd.client.access import Access
+from zkd.client.server_status import ServerStatus
+from zkd.ensemble import stop_watch
+from zkd.ensemble.operator_command import failure_of
+from zkd.ensemble.stop_watch import StopWatch
 
 
 def runs(pid: int) -> bool:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 
-from zkd.cli.server_status import inquire
+from zkd.client.server_status import inquire
 from zkd.config import Level, examine
 from zkd.testing.ports import HOST, stable_ports
 

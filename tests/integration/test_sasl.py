@@ -25,7 +25,7 @@ from tests.harness.kerberos import Realm, environment
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd import testing
-from zkd.cli import zkclient
+from zkd.client import session as zkclient
 from zkd.jute.protocol import Err, Op
 from zkd.sasl import users
 from zkd.sasl.digest import CLIENTS, DigestClient, keys

@@ -14,8 +14,8 @@ from tests.integration.shells import root as root
 from tests.integration.shells import run as run
 from tests.integration.shells import target as target
 from zkd.cli.shell_session import Shell
-from zkd.cli.shell_text import OPEN_ACL
-from zkd.cli.zkclient import NO_WATCHER, Client, ZkError, walk
+from zkd.client.session import NO_WATCHER, Client, ZkError, walk
+from zkd.client.text import OPEN_ACL
 
 # -- one-shot ------------------------------------------------------------------------------------
 
@@ -83,7 +83,7 @@ def test_deep_and_wide_trees_are_walked_in_few_round_trips(target: Target, root:
 
 
 def _create(client: Client, path: str):  # type: ignore[no-untyped-def]
-    from zkd.cli import zkrequests
+    from zkd.client import requests as zkrequests
 
     return zkrequests.create(client.full(path), None, OPEN_ACL, 0, 0)
 
@@ -200,7 +200,7 @@ class Person:
 def test_many_znodes_are_listed_in_order_with_several_requests_under_way(
     run: Run, root: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkd.cli.zkclient.LISTING_BATCH", 2)
+    monkeypatch.setattr("zkd.client.session.LISTING_BATCH", 2)
     paths = [f"{root}/many", *(f"{root}/many/{n:02}" for n in range(11))]
     below = [f"{root}/many/{n:02}/below" for n in (0, 1, 9, 10)]
     for path in paths + below:

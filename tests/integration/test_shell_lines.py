@@ -27,8 +27,8 @@ from tests.integration.shells import target as target
 from zkd import cli
 from zkd.cli.shell_prompt import ShellCompleter, open_history
 from zkd.cli.shell_session import Shell
-from zkd.cli.shell_text import OPEN_ACL
-from zkd.cli.zkclient import Client
+from zkd.client.session import Client
+from zkd.client.text import OPEN_ACL
 
 # -- lines from a pipe, beside zkCli -------------------------------------------------------------
 
@@ -225,7 +225,7 @@ def test_a_server_that_is_not_there_is_status_1(
 def test_a_wait_for_a_server_is_not_silent(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkd.cli.server_status.PATIENCE_S", 0.3)
+    monkeypatch.setattr("zkd.client.server_status.PATIENCE_S", 0.3)
     hosts = f"127.0.0.1:{free_port()}"
     assert cli.main(["shell", "-s", hosts, "-t", "0.6", "ls", "/"]) == 1
     first, last = capsys.readouterr().err.splitlines()

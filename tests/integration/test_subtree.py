@@ -12,9 +12,9 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from tests.integration.conftest import RunZkd
-from zkd.cli.subtree.lines import Znode
-from zkd.cli.subtree.writing import Writer
-from zkd.cli.zkclient import CONNECTION_LOSS, Client, ZkError
+from zkd.client.session import CONNECTION_LOSS, Client, ZkError
+from zkd.client.subtree.lines import Znode
+from zkd.client.subtree.writing import Writer
 from zkd.testing import Server
 from zkd.testing import server as zkd_server
 

@@ -141,7 +141,7 @@ def test_the_plugin_works_through_the_registry(python: Path) -> None:
 
 def test_without_its_key_a_demanded_plugin_stops_the_start(python: Path) -> None:
     code = """
-        from zkd.errors import OperatorError
+        from zkd.base.errors import OperatorError
         from zkd.plugins import loader
         try:
             loader.load({"authProvider.1": "plugin:token"}, "peer")

@@ -43,7 +43,8 @@ def use_earlier_core(folder: Path) -> None:
         ["git", "-C", ROOT, "archive", RELEASE, "zkd"], stdout=subprocess.PIPE, check=True
     )
     subprocess.run(["tar", "x", "-C", folder], input=archive.stdout, check=True)
-    identity = Path("zkd/ensemble_identity.py")
+    identity = Path("zkd/base/ensemble_identity.py")
+    (folder / identity).parent.mkdir()
     (folder / identity).write_bytes((ROOT / identity).read_bytes())
     sys.path.insert(0, str(folder))
     from tests.simulation import earlier_driver

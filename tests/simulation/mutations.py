@@ -14,8 +14,8 @@ from unittest import mock
 
 from tests.zab.disk import Disk
 from tests.zab.node import Node
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
-from zkd.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Packet
 from zkd.zab import admission, electorate, empty_voters
 from zkd.zab import leader as leading

@@ -19,8 +19,8 @@ from tests.zab.disk import Disk
 from tests.zab.group import Group, membership_of
 from tests.zab.guarantees import FOREIGN
 from tests.zab.node import Node
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
-from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab.inputs import Txn
 from zkd.zab.lists import Served
 from zkd.zab.zxid import epoch_of

@@ -6,10 +6,10 @@ import os
 from pathlib import Path
 from unittest.mock import Mock
 
-from zkd.cgroup import ControlGroup, Memory
 from zkd.config import load, memory
 from zkd.metrics.registry import families
 from zkd.server.admin.memory_watch import MemoryWatch
+from zkd.system.cgroup import ControlGroup, Memory
 
 MIB = 1 << 20
 PRESSURE = (

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from zkd.archive.packing import packed
+from zkd.diagnosis import problems
 from zkd.metrics.table import SECONDS
-from zkd.server.admin.console import members, problems, series, values
+from zkd.server.admin.console import members, series, values
 from zkd.server.admin.console.errors import STATUSES
 from zkd.server.admin.console.routes import PREFIX, ROUTES
 from zkd.server.admin.console.runbooks import runbooks

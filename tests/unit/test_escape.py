@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from zkd.escape import printable
+from zkd.base.escape import printable
 
 ESCAPE = re.compile(r"\\(?:\\|n|x[0-9a-f]{2}|u[0-9a-f]{4}|U[0-9a-f]{8})")
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from zkd import config as configuration
-from zkd.cli import server_status
+from zkd.client import server_status
 from zkd.status import four_letter_words
 from zkd.status.answers import Connection, FrontEnd, Gathered, Peer, Storage
 from zkd.status.environment import full_version

@@ -21,11 +21,12 @@ import yaml
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from zkd import logs, rights
-from zkd.errors import OperatorError
+from zkd import logs
+from zkd.base.errors import OperatorError
 from zkd.logs.format import LEVELS, VALUE_MAX, Event, Rows, as_fields, as_json, as_text, plain
 from zkd.logs.settings import LogSettings, Output, parse_settings, read_settings
 from zkd.logs.sinks import StreamSink
+from zkd.system import rights
 
 ROOT = Path(__file__).parents[2]
 

@@ -1,4 +1,4 @@
-"""zkd.rights: the commands that messages tell root to type are commands that root can type."""
+"""The commands that messages about permissions tell root to type are commands that root can type."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from zkd import rights
+from zkd.system import rights
 
 NAMELESS = 54321
 """A user and group without entries, as containers have them."""

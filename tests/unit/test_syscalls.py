@@ -1,4 +1,4 @@
-"""zkd uses no name that a build of Python may lack, except through zkd.syscalls."""
+"""zkd uses no name that a build of Python may lack, except through zkd.system.syscalls."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.lacking import OPTIONAL
-from zkd import syscalls
+from zkd.system import syscalls
 
 ROOT = Path(__file__).parents[2]
 

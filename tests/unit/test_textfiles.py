@@ -9,15 +9,16 @@ import logging
 
 import pytest
 
-from zkd import config, logs, textfiles
+from zkd import config, logs
+from zkd.apache.folders import read_number
+from zkd.base.errors import OperatorError
 from zkd.cli.files import is_configuration
-from zkd.cli.subtree import key_values, lines
-from zkd.errors import OperatorError
+from zkd.client.subtree import key_values, lines
 from zkd.logs.settings import read_settings
 from zkd.sasl import jaas, users
 from zkd.sasl.logins import JAAS_FILE, Logins
 from zkd.server.peer.session_passwords import session_key
-from zkd.storage.apache_folders import read_number
+from zkd.system import textfiles
 from zkd.tls import stores
 
 FORMS = {

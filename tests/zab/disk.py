@@ -16,8 +16,8 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
-from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.inputs import Txn

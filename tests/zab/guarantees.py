@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 from tests.zab.bodies import Kind, read_body
 from tests.zab.disk import Order
-from zkd.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab import outputs as o
 from zkd.zab.inputs import Txn
 from zkd.zab.votes import ServerState

@@ -7,8 +7,8 @@ from typing import TypeVar
 
 from tests.zab.group import membership
 from tests.zab.rows import Rows
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
-from zkd.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Kind, LearnerInfo, Packet
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o

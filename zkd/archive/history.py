@@ -14,8 +14,8 @@ from zkd.archive.changes import Change, ChangeFinder
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import Segment, time_of
 from zkd.archive.timeline import Span, Timeline
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage.log import MAX_ZXID
 from zkd.storage.renewal import line_of, related

@@ -14,7 +14,7 @@ from typing import Final
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import time_of
 from zkd.archive.timeline import Timeline
-from zkd.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.jute.codec import LONG
 from zkd.storage.log import LogReader
 from zkd.storage.reader import TreeReader

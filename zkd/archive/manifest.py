@@ -7,8 +7,8 @@ from dataclasses import asdict, dataclass, field
 from typing import Final
 
 from zkd.archive.packing import Damaged
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 
 FORMAT: Final = 1
 """The version of all files of an archive. Readers ignore keys that they do not know."""

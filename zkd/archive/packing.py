@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from typing import BinaryIO, Final
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 
 if sys.version_info >= (3, 14):
     from compression import zstd

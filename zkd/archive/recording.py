@@ -16,9 +16,9 @@ from zkd.archive.retention import Limits, superfluous, tree_is_due
 from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import Timeline, put_manifest, put_segment
-from zkd.errors import OperatorError
-from zkd.ownership import make_folder
+from zkd.base.errors import OperatorError
 from zkd.storage.files import tree_path
+from zkd.system.ownership import make_folder
 
 PACKED_AT_BEST: Final = 10
 """A tree's file is not expected to get smaller than by this factor."""

@@ -15,7 +15,7 @@ from zkd.archive.changes import needles_of_subtree
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import Segment
 from zkd.archive.timeline import Timeline
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage import database, schema
 from zkd.storage.check import Progress

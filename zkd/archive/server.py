@@ -23,9 +23,8 @@ from zkd.archive.packing import PIECE_BYTES, packed
 from zkd.archive.segment import SEGMENT_BYTES, Segment, time_of
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import Span, Timeline
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
-from zkd.ownership import make_folder
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.storage import database, identity
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
 from zkd.storage.generation import remove_tree
@@ -34,6 +33,7 @@ from zkd.storage.reader import open_tree
 from zkd.storage.schema import TreeMeta, put_meta
 from zkd.storage.snapshot import list_snapshots
 from zkd.storage.stored_settings import is_member
+from zkd.system.ownership import make_folder
 
 CACHE_BYTES: Final = 1 << 20
 FEW_CALLERS: Final = 32

@@ -10,11 +10,11 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from zkd import ownership
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.files import sync_folder
 from zkd.storage.unfinished import claimed, remove_abandoned
+from zkd.system import ownership
 
 SYNC_BYTES: Final = 4 << 20
 """A large file is synced after so many bytes, so that the log's syncs never wait for more."""

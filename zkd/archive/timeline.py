@@ -17,7 +17,7 @@ from zkd.archive.names import ManifestFile, SegmentFile, TreeFile, parse
 from zkd.archive.packing import Damaged, packed, unpacked
 from zkd.archive.segment import Segment
 from zkd.archive.store import Missing, Store
-from zkd.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.storage.log import MAX_ZXID
 
 MANIFEST_BYTES_MAX: Final = 1 << 20

@@ -15,7 +15,7 @@ from typing import Final
 from zkd.archive.lineage import comparable, floor_of
 from zkd.archive.segment import time_of, zxid_of
 from zkd.archive.timeline import Span, Timeline
-from zkd.ensemble_identity import EPOCH_JUMP
+from zkd.base.ensemble_identity import EPOCH_JUMP
 
 SKEW_MS: Final = 1000
 """The clocks of different machines may differ so much without counting as set."""

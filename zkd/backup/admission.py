@@ -15,7 +15,7 @@ from zkd.archive.segment import time_of
 from zkd.archive.server import ServerTimeline
 from zkd.archive.timeline import Timeline
 from zkd.backup.catalog import Catalog
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.renewal import related
 
 SameData = Callable[[Timeline], bool]

@@ -12,7 +12,7 @@ from zkd.archive.names import parse
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import Timeline, put_manifest
 from zkd.backup.destination import Destination
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 
 
 class Catalog(Store):

@@ -13,7 +13,7 @@ from zkd.archive.names import parse
 from zkd.archive.store import Store
 from zkd.backup.shell_command import ShellCommand
 from zkd.backup.state import State
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 
 _WORD: Final = re.compile(r"""[^\s/"',]+""")
 """A word in the output of backup.list, which may be a list of paths, a table or JSON."""

@@ -12,8 +12,8 @@ from zkd.archive.store import FolderStore
 from zkd.backup.command_store import Commands, CommandStore
 from zkd.backup.shell_command import NAME, ShellCommand
 from zkd.backup.state import State, name_for
+from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.errors import OperatorError
 
 _STATE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 

@@ -29,11 +29,11 @@ from zkd.backup.destination import Destination
 from zkd.backup.merging import Merger
 from zkd.backup.purging import purge
 from zkd.backup.retention import Rule, base_of
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.config.origin import origin_of
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
+from zkd.snapshots.origin import origin_of
 from zkd.storage import identity
 from zkd.storage.check import Progress
 from zkd.storage.files import tree_path

@@ -18,9 +18,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, BinaryIO, Final
 
+from zkd.base.errors import OperatorError
 from zkd.config.kinds import show_ms
 from zkd.config.redaction import Redactor
-from zkd.errors import OperatorError
 
 NAME: Final = "{name}"
 """Stands for the name of a file in a command."""

@@ -18,10 +18,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from zkd import ownership
 from zkd.backup.status import FOLDER
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.files import IDENTITY_NAME
+from zkd.system import ownership
 
 _REMOVED: Final = "-"
 

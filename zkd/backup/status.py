@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from zkd import ownership
+from zkd.system import ownership
 
 FOLDER: Final = "backup"
 BACKUP: Final = "last-backup.json"

@@ -14,7 +14,7 @@ from zkd.archive.replay import write_tree_at
 from zkd.archive.segment import time_of
 from zkd.archive.timeline import Timeline
 from zkd.backup.retention import covered
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute import txn
 from zkd.storage.check import Progress
 from zkd.storage.reader import TreeReader

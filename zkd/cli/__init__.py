@@ -14,11 +14,11 @@ import re
 import sys
 from collections.abc import Sequence
 
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.serve import refusal_status, serve
 from zkd.cli.streams import discard_output, open_missing
 from zkd.cli.terminal import tell
-from zkd.errors import OperatorError
-from zkd.escape import printable
 
 NOT_FOR_ALL = 0o002
 """Bits of the umask: no command makes a file or folder that every user may write to."""

@@ -8,10 +8,10 @@ from typing import Final
 
 import click
 
-from zkd.cli.console import committed_of
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.plugins.current import CACHE_BYTES, CurrentTree, data_missing, open_current
+from zkd.local.processes import committed_of
+from zkd.snapshots.current import CACHE_BYTES, CurrentTree, data_missing, open_current
 from zkd.storage.log import MAX_ZXID
 from zkd.storage.reader import open_tree
 from zkd.storage.stored_settings import is_member

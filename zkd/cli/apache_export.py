@@ -14,19 +14,17 @@ from pathlib import Path
 import apsw
 import click
 
-from zkd import rights
+from zkd.apache.exporting import Exported, ExportSource, export_folders, first_transactions
+from zkd.apache.folders import ID_MAX, MYID, outer, read_number
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.default_server import profile_option
 from zkd.cli.files import bar, server_of
-from zkd.cli.termination import unwound_on_sigterm
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.errors import OperatorError
-from zkd.escape import printable
-from zkd.plugins.current import data_missing, open_current
-from zkd.plugins.reading import native_file
+from zkd.snapshots.current import data_missing, open_current
+from zkd.snapshots.reading import native_file
 from zkd.storage import identity
-from zkd.storage.apache_export import Exported, ExportSource, export_folders, first_transactions
-from zkd.storage.apache_folders import ID_MAX, MYID, outer, read_number
 from zkd.storage.apache_log import FOLDER
 from zkd.storage.check import scan_all
 from zkd.storage.database import leaving_no_trace
@@ -35,6 +33,8 @@ from zkd.storage.log import LogReader
 from zkd.storage.schema import split
 from zkd.storage.snapshot import opened
 from zkd.storage.stored_settings import is_member
+from zkd.system import rights
+from zkd.system.termination import unwound_on_sigterm
 from zkd.tree.settings import TreeSettings
 
 _PATH = click.Path(path_type=Path)

@@ -10,21 +10,21 @@ from typing import Any
 
 import click
 
-from zkd import rights
+from zkd.apache.folders import ID_MAX, MYID, ApacheFolders, read_number
+from zkd.apache.importing import Imported, ImportOptions, import_folders, require_apart
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.files import bar, server_to_fill
 from zkd.cli.init import folders
 from zkd.config import Config, ConfigError
 from zkd.config.derived import storage_settings
-from zkd.config.origin import seal_history
-from zkd.errors import OperatorError
-from zkd.escape import printable
-from zkd.ownership import adopt, make_folder
-from zkd.plugins.current import CurrentTree
-from zkd.storage.apache_folders import ID_MAX, MYID, ApacheFolders, read_number
+from zkd.snapshots.current import CurrentTree
+from zkd.snapshots.origin import seal_history
 from zkd.storage.apache_format import is_snapshot
-from zkd.storage.apache_import import Imported, ImportOptions, import_folders, require_apart
 from zkd.storage.generation import NodeRow
 from zkd.storage.reader import TreeReader
+from zkd.system import rights
+from zkd.system.ownership import adopt, make_folder
 
 _PATH = click.Path(path_type=Path)
 _DIGEST = {

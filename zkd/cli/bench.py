@@ -13,10 +13,10 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from zkd.cli.access import Access
-from zkd.cli.addresses import address_of, split
-from zkd.cli.benchload import WORKLOADS, Plan, Result, run
 from zkd.cli.connecting import connecting
+from zkd.client.access import Access
+from zkd.client.addresses import address_of, split
+from zkd.client.load import WORKLOADS, Plan, Result, run
 
 LIMITED_FROM = 0.85
 """Share of a core from which the generator counts as the limit."""

@@ -17,14 +17,13 @@ from typing import Any
 import apsw
 import click
 
+from zkd.base.errors import OperatorError
 from zkd.cli.files import bar, require_folders, server_of, which_server
 from zkd.config import Config
 from zkd.config.derived import storage_settings
-from zkd.errors import OperatorError
 from zkd.jute import txn
 from zkd.jute.codec import Malformed
 from zkd.jute.protocol import Op
-from zkd.ownership import give_to_owner
 from zkd.storage import identity
 from zkd.storage.aside import Folders, put_aside
 from zkd.storage.check import Finding, check_tree_readable
@@ -38,6 +37,7 @@ from zkd.storage.renewal import highest_zxid, order_end_of_sessions
 from zkd.storage.replay import replayer
 from zkd.storage.restore import later_snapshots, writing
 from zkd.storage.stored_settings import is_member
+from zkd.system.ownership import give_to_owner
 
 ROWS_SHOWN = 20
 """How many of the transactions that are given up a terminal shows; JSON has all of them."""

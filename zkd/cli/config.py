@@ -12,7 +12,8 @@ import click
 from rich.console import Console
 from rich.text import Text
 
-from zkd.cgroup import ControlGroup
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli import terminal
 from zkd.cli.tables import plain
 from zkd.config import memory, risks
@@ -21,8 +22,7 @@ from zkd.config.explain import KeyRow, rows
 from zkd.config.findings import Finding, Level
 from zkd.config.loader import Examination, examine
 from zkd.config.model import Config
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.system.cgroup import ControlGroup
 
 INDENT = 4
 _STYLES = {
@@ -134,7 +134,7 @@ def _with_data(examined: Examination) -> Examination:
 
 def _with_permissions(examined: Examination) -> Examination:
     """Add an error for each file that root can open, but the server's user cannot."""
-    from zkd.cli.service_files import closed_files
+    from zkd.local.service_files import closed_files
 
     if examined.config is None:
         return examined
@@ -155,7 +155,7 @@ def _with_memory(examined: Examination) -> Examination:
 
 def _with_own_address(examined: Examination) -> Examination:
     """Add a warning if a member's own name is a loopback address on its machine."""
-    from zkd.cli.own_address import findings
+    from zkd.local.own_address import findings
 
     if examined.config is None:
         return examined
@@ -164,8 +164,8 @@ def _with_own_address(examined: Examination) -> Examination:
 
 def _with_measurement(examined: Examination) -> Examination:
     """Add what the network and the tree ask of an ensemble's times."""
-    from zkd.cli.measure import measure
     from zkd.config.advice import advise
+    from zkd.diagnosis.measure import measure
 
     if examined.config is None or not examined.config.distributed:
         return examined

@@ -9,9 +9,9 @@ from typing import Any, Final
 
 import click
 
-from zkd.cli.access import PASSWORD, Access
-from zkd.cli.client_tls import NO_CHECK
 from zkd.cli.default_server import Command, named_profile, profile_option
+from zkd.client.access import PASSWORD, Access
+from zkd.client.tls import NO_CHECK
 
 SERVERS: Final = "HOST:PORT,...|CONFIG"
 _FILE: Final = click.Path(readable=False)

@@ -15,9 +15,9 @@ from typing import Any, Final
 
 import click
 
-from zkd.cli.addresses import DEFAULT_PORT, DEFAULT_TLS_PORT, address_of, split
-from zkd.cli.profile import VARIABLE, Profile, read_profile
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
+from zkd.client.addresses import DEFAULT_PORT, DEFAULT_TLS_PORT, address_of, split
+from zkd.client.profile import VARIABLE, Profile, read_profile
 
 SERVICE_CONFIG: Final = Path("/etc/zkd/zoo.cfg")
 Command = Callable[..., Any]
@@ -86,7 +86,7 @@ def config_if_any() -> Path | None:
 def _is_another(path: Path, servers: str) -> bool:
     """Whether none of the addresses is a client port of this CONFIG on this machine."""
     from zkd import config as configuration
-    from zkd.cli.listeners import local_addresses
+    from zkd.local.listeners import local_addresses
 
     try:
         config = configuration.load(path, {})

@@ -12,20 +12,20 @@ from typing import Final
 import click
 
 from zkd import config as configuration
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli import terminal
-from zkd.cli.access import Access, session
-from zkd.cli.addresses import ANY_HOST, address_of, joined
-from zkd.cli.client_tls import Tls
 from zkd.cli.connecting import asking
 from zkd.cli.diagnosis.bundle import bundle
-from zkd.cli.diagnosis.tree_checks import Check, checks_of, verdict
 from zkd.cli.files import require_folders, server_of, which_server
-from zkd.cli.server_status import ask, inquire
-from zkd.cli.service_files import closed_files
+from zkd.client.access import Access, session
+from zkd.client.addresses import ANY_HOST, address_of, joined
+from zkd.client.server_status import ask, inquire
+from zkd.client.tls import Tls
 from zkd.config import exposures
-from zkd.errors import OperatorError
-from zkd.escape import printable
-from zkd.server.supervisor import data_folders
+from zkd.diagnosis.tree_checks import Check, checks_of, verdict
+from zkd.local import data_folders
+from zkd.local.service_files import closed_files
 
 KEPT_EVERY: Final = 128
 """Every server keeps the digest of the tree at the zxids that are multiples of this."""

@@ -13,13 +13,13 @@ from rich.markup import escape
 from rich.progress import Progress
 
 from zkd import config as configuration
-from zkd import textfiles
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.default_server import default_config, named_profile, profile_option
 from zkd.config import Config
-from zkd.errors import OperatorError
-from zkd.escape import printable
 from zkd.storage.check import Progress as Tell
 from zkd.storage.stored_settings import log_dir_of
+from zkd.system import textfiles
 
 Command = Callable[..., Any]
 

@@ -13,14 +13,14 @@ from pathlib import Path
 import click
 
 from zkd import config as configuration
-from zkd import rights
+from zkd.base.errors import OperatorError
 from zkd.config import ConfigError
-from zkd.errors import OperatorError
-from zkd.ownership import give_to_owner, make_folder
 from zkd.storage.aside import Folders, put_aside, take_back
 from zkd.storage.files import IDENTITY_NAME, LOG_NAME, MEMBERS_NAME, OLD_LOG_NAME, TREES
 from zkd.storage.renaming import take_new_names
 from zkd.storage.restore import files_of, later_snapshots, locked
+from zkd.system import rights
+from zkd.system.ownership import give_to_owner, make_folder
 
 MYID = "myid"
 MARK = "initialize"

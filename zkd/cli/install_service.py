@@ -21,8 +21,8 @@ import click
 
 from zkd import config as configuration
 from zkd.backup.destination import require_absolute
+from zkd.base.errors import OperatorError
 from zkd.cli.init import folders
-from zkd.errors import OperatorError
 from zkd.storage.apache_log import refuse_folders
 
 SHIPPED_PROGRAM = "/usr/bin/zkd"

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import click
 
-from zkd.cli.console import ask
+from zkd.base.errors import OperatorError
 from zkd.cli.files import server_of, which_server
 from zkd.config import Config
-from zkd.errors import OperatorError
+from zkd.local.processes import ask
 
 LOOK_S: Final = 0.02
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 import apsw
 import click
 
+from zkd.base.escape import printable
 from zkd.cli.default_server import profile_option
 from zkd.cli.logged import (
     Change,
@@ -26,8 +27,7 @@ from zkd.cli.logged import (
     place,
     session_id,
 )
-from zkd.cli.shell_text import code_name, data_object
-from zkd.escape import printable
+from zkd.client.text import code_name, data_object
 from zkd.jute.protocol import Op
 from zkd.logs.format import stamp
 from zkd.server.frontend.replies import OP_LABELS

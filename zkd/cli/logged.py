@@ -16,10 +16,10 @@ import apsw
 import click
 
 from zkd import config as configuration
+from zkd.base.errors import OperatorError
 from zkd.cli.default_server import default_config
 from zkd.cli.files import folders_of
-from zkd.cli.transactions import error_of, parts, record_of
-from zkd.errors import OperatorError
+from zkd.diagnosis.transactions import error_of, parts, record_of
 from zkd.jute.codec import Malformed
 from zkd.jute.protocol import Op
 from zkd.jute.txn import HEADER, HEADER_BYTES, TxnHeader

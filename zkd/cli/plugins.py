@@ -13,8 +13,8 @@ from rich.console import Console
 from rich.table import Table
 
 from zkd import config as configuration
+from zkd.base.errors import OperatorError
 from zkd.cli.tables import plain, width_of
-from zkd.errors import OperatorError
 from zkd.plugins import loader
 from zkd.plugins.api import Config
 from zkd.plugins.loader import KINDS_OF_ROLE, Installed, Role

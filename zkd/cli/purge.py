@@ -8,10 +8,10 @@ from pathlib import Path
 
 import click
 
+from zkd.base.escape import printable
 from zkd.cli.files import server_of, server_to_alter, which_server
-from zkd.escape import printable
-from zkd.plugins.current import data_missing
-from zkd.plugins.snapshots import old_snapshots
+from zkd.snapshots.current import data_missing
+from zkd.snapshots.taking import old_snapshots
 from zkd.storage.retention import by_hand_mark
 
 

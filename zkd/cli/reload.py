@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.server.supervisor.systemd import reload_answer
 
 WITHIN_S = 30.0

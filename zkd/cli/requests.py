@@ -17,12 +17,12 @@ from typing import Any
 import apsw
 import click
 
-from zkd.cli.console import ask_at
 from zkd.cli.logged import session_id
 from zkd.cli.servers import sockets_of, which_running_server
-from zkd.cli.shell_text import code_name
-from zkd.cli.transactions import Transaction, newest
+from zkd.client.text import code_name
+from zkd.diagnosis.transactions import Transaction, newest
 from zkd.jute.protocol import Op
+from zkd.local.processes import ask_at
 from zkd.logs.format import stamp
 from zkd.server.frontend.replies import OP_LABELS
 from zkd.tree.paths import is_below

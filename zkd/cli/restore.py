@@ -23,14 +23,15 @@ from typing import Any
 import apsw
 import click
 
-from zkd import rights
 from zkd.archive import names
 from zkd.archive.given_up import with_archive
 from zkd.archive.history import History, Moment
 from zkd.archive.store import Store
 from zkd.backup.destination import is_configured
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.backup.destination import configured_store
-from zkd.cli.console import folder_of_server
 from zkd.cli.files import (
     arguments_for,
     bar,
@@ -42,23 +43,15 @@ from zkd.cli.files import (
 )
 from zkd.cli.history import live
 from zkd.cli.history.arguments import BEFORE, MomentType, which_timeline, znode_path
-from zkd.cli.history.past import PastTree, from_history, from_snapshot, require_same_ensemble
-from zkd.cli.history.rewriting import present_tree
-from zkd.cli.history.source import (
-    backup_history,
-    history_store,
-    opened_history,
-    server_history,
-)
-from zkd.cli.termination import unwound_on_sigterm
 from zkd.config import Config
 from zkd.config.derived import storage_settings, tree_settings
-from zkd.config.origin import seal_history
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
-from zkd.escape import printable
-from zkd.plugins.current import data_missing
-from zkd.plugins.reading import native_file
+from zkd.local.histories import backup_history, history_store, opened_history, server_history
+from zkd.local.processes import folder_of_server
+from zkd.restore.past import PastTree, from_history, from_snapshot, require_same_ensemble
+from zkd.restore.rewriting import present_tree
+from zkd.snapshots.current import data_missing
+from zkd.snapshots.origin import seal_history
+from zkd.snapshots.reading import native_file
 from zkd.storage.check import check as check_files
 from zkd.storage.files import find_log
 from zkd.storage.renewal import ZXID_MAX, Renewal, line_of
@@ -66,6 +59,8 @@ from zkd.storage.replay import replayer
 from zkd.storage.restore import ExistingData, Restored, locked
 from zkd.storage.restore import restore as restore_files
 from zkd.storage.undo import undo
+from zkd.system import rights
+from zkd.system.termination import unwound_on_sigterm
 from zkd.tree.paths import ROOT
 
 

@@ -9,7 +9,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 
 USAGE = """\
 Usage: zkd serve [OPTIONS] [CONFIG]

@@ -9,13 +9,13 @@ from typing import Any
 
 import click
 
-from zkd.cli.access import Access
-from zkd.cli.addresses import address_of, config_in
-from zkd.cli.console import folder_of_server
+from zkd.base.errors import OperatorError
 from zkd.cli.default_server import named_profile, profile_option
 from zkd.cli.files import server_of
-from zkd.cli.listeners import folder_of
-from zkd.errors import OperatorError
+from zkd.client.access import Access
+from zkd.client.addresses import address_of, config_in
+from zkd.local.listeners import folder_of
+from zkd.local.processes import folder_of_server
 
 Command = Callable[..., Any]
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import click
 
-from zkd.cli.console import ask_at
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.servers import sockets_of, which_running_server
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.local.processes import ask_at
 
 UNSIGNED = (1 << 64) - 1
 NO_CONNECTION = "not connected here"

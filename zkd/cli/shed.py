@@ -10,8 +10,8 @@ from pathlib import Path
 
 import click
 
-from zkd.cli.console import ask_at
 from zkd.cli.servers import sockets_of, which_running_server
+from zkd.local.processes import ask_at
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})

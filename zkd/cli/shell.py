@@ -16,14 +16,14 @@ from dataclasses import replace
 
 import click
 
-from zkd.cli.access import Access
-from zkd.cli.addresses import config_in
+from zkd.base.errors import OperatorError
 from zkd.cli.connecting import in_a_session
 from zkd.cli.shell_commands import COMMANDS
 from zkd.cli.shell_session import Quit, Shell, names, run_lines
-from zkd.cli.shell_text import Arguments, ShellError
-from zkd.cli.zkclient import REQUEST_MAX, Client, Event
-from zkd.errors import OperatorError
+from zkd.client.access import Access
+from zkd.client.addresses import config_in
+from zkd.client.session import REQUEST_MAX, Client, Event
+from zkd.client.text import Arguments, ShellError
 
 _SERVER_OPTIONS = ("-s", "-server", "--server")
 _ADDRESSES = re.compile(r"(\[[^\]]+\]|[\w.-]+):\d{1,5}(,(\[[^\]]+\]|[\w.-]+):\d{1,5})*(/.*)?")

@@ -14,8 +14,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
-from zkd.cli import zkrequests as rq
-from zkd.cli.shell_text import (
+from zkd.base.escape import printable
+from zkd.client import requests as rq
+from zkd.client.session import Client, ZkError, walk
+from zkd.client.text import (
     OPEN_ACL,
     Arguments,
     ShellError,
@@ -29,8 +31,6 @@ from zkd.cli.shell_text import (
     stat_lines,
     stat_object,
 )
-from zkd.cli.zkclient import Client, ZkError, walk
-from zkd.escape import printable
 
 CONFIG_NODE = "/zookeeper/config"
 DELETE_BATCH = 1000

@@ -16,11 +16,11 @@ from prompt_toolkit.document import Document
 from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from prompt_toolkit.patch_stdout import patch_stdout
 
+from zkd.base.escape import printable
 from zkd.cli.shell_commands import COMMANDS
 from zkd.cli.shell_session import Quit, Shell, names
-from zkd.cli.shell_text import ShellError
-from zkd.cli.zkclient import ZkError
-from zkd.escape import printable
+from zkd.client.session import ZkError
+from zkd.client.text import ShellError
 
 SECRETIVE = ("addauth",)
 """Commands that carry passwords: their lines are not written to the history file."""

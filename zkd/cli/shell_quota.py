@@ -12,8 +12,8 @@ import re
 from collections.abc import Mapping
 
 from zkd.cli.shell_commands import COMMANDS, Surroundings, command
-from zkd.cli.shell_text import OPEN_ACL, Arguments, ShellError, check_path
-from zkd.cli.zkclient import NO_NODE, Client, ZkError, walk
+from zkd.client.session import NO_NODE, Client, ZkError, walk
+from zkd.client.text import OPEN_ACL, Arguments, ShellError, check_path
 
 ROOT = "/zookeeper/quota"
 LIMITS = "zookeeper_limits"

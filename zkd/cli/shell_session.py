@@ -16,13 +16,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import zkd.cli.shell_quota
-from zkd.cli.client_tls import Tls
-from zkd.cli.server_status import DIAGNOSIS_S, wait_for
-from zkd.cli.server_status import reason as reasons
+from zkd.base.escape import printable
 from zkd.cli.shell_commands import COMMANDS, Command, Person
-from zkd.cli.shell_text import Arguments, ShellError, explain, harmless, split
-from zkd.cli.zkclient import CONNECTION_LOSS, Client, Event, ZkError
-from zkd.escape import printable
+from zkd.client.server_status import DIAGNOSIS_S, wait_for
+from zkd.client.server_status import reason as reasons
+from zkd.client.session import CONNECTION_LOSS, Client, Event, ZkError
+from zkd.client.text import Arguments, ShellError, explain, harmless, split
+from zkd.client.tls import Tls
 
 HISTORY_SHOWN = 11
 NOT_FOUND = 127

@@ -1,7 +1,7 @@
 """`zkd snapshot`: keep a whole tree in one file, from a running or a stopped server.
 
 It works in a process of its own with a low priority; what was acknowledged before it began is in
-the file. All else is in zkd/plugins/snapshots.py.
+the file. All else is in zkd/snapshots/taking.py.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from rich.console import Console
 from rich.progress import Progress
 
 from zkd import config as configuration
-from zkd.cli.console import committed_of
 from zkd.cli.default_server import default_config, profile_option
 from zkd.cli.files import folders_of
 from zkd.config import Config
 from zkd.config.derived import rank_among_members
-from zkd.plugins.snapshots import DEFAULT_FORMAT, FOLDER, take
+from zkd.local.processes import committed_of
+from zkd.snapshots.taking import DEFAULT_FORMAT, FOLDER, take
 from zkd.storage.stagger import wait_for_slot
 
 NICENESS: Final = 10

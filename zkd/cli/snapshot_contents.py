@@ -17,9 +17,9 @@ import apsw
 import click
 
 from zkd import config as configuration
+from zkd.base.errors import OperatorError
 from zkd.cli.acknowledged import acknowledged_tree
 from zkd.cli.files import folders_of, is_configuration
-from zkd.cli.termination import unwound_on_sigterm
 from zkd.cli.znodes import (
     Counts,
     difference_line,
@@ -28,12 +28,12 @@ from zkd.cli.znodes import (
     node_text,
     print_differences_json,
 )
-from zkd.errors import OperatorError
 from zkd.plugins.api import SnapshotNode
-from zkd.plugins.reading import native_file
+from zkd.snapshots.reading import native_file
 from zkd.storage.check import scan_all
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.snapshot import opened
+from zkd.system.termination import unwound_on_sigterm
 from zkd.tree.paths import is_below
 from zkd.tree.settings import TreeSettings
 

@@ -10,10 +10,10 @@ import time
 
 import click
 
-from zkd.cli.access import Access
 from zkd.cli.connecting import asking, from_any_member
-from zkd.cli.server_status import inquire
 from zkd.cli.status_table import print_table
+from zkd.client.access import Access
+from zkd.client.server_status import inquire
 
 _LOOK_AGAIN_S = 0.2
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from zkd.base.escape import printable
 from zkd.cli import terminal
-from zkd.escape import printable
 
 if TYPE_CHECKING:
-    from zkd.cli.server_status import ServerStatus
+    from zkd.client.server_status import ServerStatus
 
 COLUMN_MIN = 14
 """Below this width the columns of the table are hard to read."""

@@ -13,8 +13,8 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from zkd.base.escape import printable
 from zkd.cli import terminal
-from zkd.escape import printable
 
 _ANY_WIDTH = 100_000
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from zkd.cli.console import ask_at
 from zkd.cli.servers import sockets_of, which_running_server
+from zkd.local.processes import ask_at
 from zkd.metrics.registry import Dump, merge
 
 

@@ -15,14 +15,14 @@ from pathlib import Path
 import click
 
 from zkd import config as configuration
-from zkd import rights, textfiles
-from zkd.cli.ensemble.secured import names
-from zkd.cli.ensemble.secured.names import CA_CERTIFICATE, CA_KEY
-from zkd.cli.service_files import closed_stores
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.config import Config
-from zkd.errors import OperatorError
-from zkd.escape import printable
-from zkd.ownership import adopt, make_folder
+from zkd.ensemble.secured import names
+from zkd.ensemble.secured.names import CA_CERTIFICATE, CA_KEY
+from zkd.local.service_files import closed_stores
+from zkd.system import rights, textfiles
+from zkd.system.ownership import adopt, make_folder
 from zkd.tls import authority
 from zkd.tls.authority import Identity
 from zkd.tls.examine import Finding, examine, names_of

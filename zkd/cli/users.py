@@ -12,10 +12,10 @@ from typing import Any
 
 import click
 
-from zkd import textfiles
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.sasl import users as file_of_users
+from zkd.system import textfiles
 
 CLIENTS, SERVERS = "clients", "servers"
 

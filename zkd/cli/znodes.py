@@ -11,9 +11,9 @@ from typing import Any, Final
 from kazoo.protocol.serialization import stat_struct
 from kazoo.protocol.states import ZnodeStat
 
+from zkd.base.escape import printable
 from zkd.cli.log import data_text
-from zkd.cli.shell_text import data_object, permissions, stat_object
-from zkd.escape import printable
+from zkd.client.text import data_object, permissions, stat_object
 from zkd.logs.format import stamp
 from zkd.plugins.api import SnapshotNode
 from zkd.tree import acl as acls

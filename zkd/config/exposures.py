@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from operator import attrgetter
 from pathlib import Path
 
-from zkd import rights
+from zkd.base.errors import OperatorError
 from zkd.config.model import Config
-from zkd.errors import OperatorError
 from zkd.storage.files import LOG_NAME, OLD_LOG_NAME, SNAPSHOTS_NAME, TREES
+from zkd.system import rights
 
 STATE = tuple(f"{name}*" for name in (LOG_NAME, OLD_LOG_NAME, TREES, f"{SNAPSHOTS_NAME}/"))
 """The files of dataDir and dataLogDir that hold znodes."""

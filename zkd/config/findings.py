@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 
 
 class Level(StrEnum):

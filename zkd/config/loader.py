@@ -16,14 +16,14 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from zkd import rights, textfiles
+from zkd.base.errors import OperatorError
 from zkd.config import needs, reader, remembered, resolve
 from zkd.config.findings import ConfigError, Finding, Level
 from zkd.config.model import Config
 from zkd.config.reader import COMMAND_LINE, GivenKey, Settings
 from zkd.config.redaction import HIDDEN, Redactor, is_stray
 from zkd.config.servers import Membership, ServerLine, parse_membership
-from zkd.errors import OperatorError
+from zkd.system import rights, textfiles
 
 
 @dataclass(frozen=True, slots=True)

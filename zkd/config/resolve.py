@@ -12,6 +12,7 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
+from zkd.base.errors import OperatorError
 from zkd.config import keys, needs, tenants
 from zkd.config.findings import Level
 from zkd.config.key import Action
@@ -20,7 +21,6 @@ from zkd.config.pending import ENSEMBLE_ONLY, is_pending
 from zkd.config.reader import COMMAND_LINE, Settings
 from zkd.config.runtime import default_runtime_dir
 from zkd.config.servers import Membership, ServerLine, faults
-from zkd.errors import OperatorError
 
 HARMLESS_WORDS = frozenset(
     ("conf", "cons", "dirs", "dump", "envi", "hash", "isro", "mntr", "ruok", "srvr", "stat", "wchs")

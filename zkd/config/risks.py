@@ -20,7 +20,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address
 
-from zkd import rights
 from zkd.config import exposures, keys
 from zkd.config.logins import (
     UNPROVED,
@@ -39,6 +38,7 @@ from zkd.config.words import (
     SETTING_WORDS,
     withheld_from_strangers,
 )
+from zkd.system import rights
 
 WEAK_DIGESTS = frozenset({"MD5"})
 StoreComparison = Callable[[StoreSettings, StoreSettings], bool]

@@ -16,9 +16,9 @@ import stat
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
+from zkd.base.errors import OperatorError
 from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD, is_answered, listen, reach, short_enough
 from zkd.config import holder
-from zkd.errors import OperatorError
 
 
 def default_runtime_dir(data_dir: Path, environ: Mapping[str, str]) -> Path:

@@ -22,7 +22,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 from urllib.parse import SplitResult, urlsplit
 
-from zkd.escape import printable
+from zkd.base.escape import printable
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -9,11 +9,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from zkd import textfiles
+from zkd.base.errors import OperatorError
 from zkd.config.kinds import BYTES, MIB
-from zkd.errors import OperatorError
 from zkd.logs.format import LEVELS, as_json, as_text
 from zkd.logs.sinks import FileSink, JournalSink, Render, Sink, StreamSink, SyslogSink
+from zkd.system import textfiles
 
 _SIZE = 64 * MIB
 _STREAMS = {"stdout": 1, "stderr": 2}

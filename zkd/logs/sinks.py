@@ -22,8 +22,8 @@ from time import monotonic
 from typing import Protocol
 
 from zkd.logs.format import PRIORITIES, Event, as_fields
-from zkd.ownership import adopt, make_folder
-from zkd.rights import keep_access, open_log
+from zkd.system.ownership import adopt, make_folder
+from zkd.system.rights import keep_access, open_log
 
 Render = Callable[[Event], str]
 _CHECK_EVERY = 64

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from zkd.logs.timeline_feed import KINDS
-from zkd.ownership import adopt
+from zkd.system.ownership import adopt
 
 FILE_NAME: Final = "timeline.jsonl"
 FILE_BYTES_MAX: Final = 2 << 20

@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from zkd import installation
-from zkd.descriptors import open_files, open_files_max
+from zkd.metrics.descriptors import open_files, open_files_max
 from zkd.metrics.instruments import (
     BASIC_SAMPLE_MAX,
     SAMPLE_MAX,

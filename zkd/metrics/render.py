@@ -18,7 +18,7 @@ from itertools import accumulate, chain
 from math import floor, inf
 from typing import Any, Final
 
-from zkd.escape import printable
+from zkd.base.escape import printable
 from zkd.metrics.table import BY_NAME, HISTOGRAMS, SECONDS, SETS, SUMMARIES, TABLE, Kind, Spec
 from zkd.plugins.api import HistogramValue, MetricFamily, MetricKind, SummaryValue, Value
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Final, Generic, TypeVar
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 
 T = TypeVar("T")
 

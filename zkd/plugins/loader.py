@@ -32,8 +32,8 @@ from typing import Any, Final, Generic, Literal, TypeVar
 
 import pluggy
 
+from zkd.base.errors import OperatorError
 from zkd.config.redaction import Redactor
-from zkd.errors import OperatorError
 from zkd.installation import DISTRIBUTION, FORMER_DISTRIBUTION
 from zkd.plugins import hookspecs
 from zkd.plugins.api import (

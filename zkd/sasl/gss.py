@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.sasl.mechanism import SaslFailed
 
 if TYPE_CHECKING:

@@ -18,8 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zkd import textfiles
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
+from zkd.system import textfiles
 
 DIGEST: Final = "org.apache.zookeeper.server.auth.DigestLoginModule"
 KERBEROS: Final = "com.sun.security.auth.module.Krb5LoginModule"

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Generic, TypeVar
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.sasl import digest, jaas, users
 from zkd.sasl.digest import Keys, Service
 from zkd.sasl.gss import Login

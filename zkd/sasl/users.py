@@ -20,11 +20,11 @@ from typing import Any, Final
 
 import yaml
 
-from zkd import textfiles
-from zkd.errors import OperatorError
-from zkd.ownership import adopt
+from zkd.base.errors import OperatorError
 from zkd.sasl import digest
 from zkd.sasl.digest import Keys
+from zkd.system import textfiles
+from zkd.system.ownership import adopt
 
 GROUPS: Final = {"clients": digest.CLIENTS, "servers": digest.SERVERS}
 """The groups, and for which service the hashes of their passwords are."""

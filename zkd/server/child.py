@@ -26,8 +26,8 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from zkd import logs
+from zkd.base.errors import OperatorError
 from zkd.config.servers import parse_membership
-from zkd.errors import OperatorError
 from zkd.server import stacks
 
 if TYPE_CHECKING:

@@ -21,10 +21,10 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from zkd.addresses import java_form
+from zkd.base.addresses import java_form
+from zkd.base.escape import visible
 from zkd.config.servers import OBSERVER
 from zkd.config.words import withheld_from_strangers
-from zkd.escape import visible
 from zkd.metrics.names import without_names
 from zkd.metrics.registry import merge
 from zkd.metrics.render import average, flatten, java_number

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from zkd.escape import printable
+from zkd.base.escape import printable
 from zkd.logs.timeline_feed import COUNTED, KINDS
 from zkd.logs.timeline_file import FILE_NAME
 

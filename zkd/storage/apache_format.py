@@ -22,7 +22,7 @@ from struct import Struct
 from typing import BinaryIO, Protocol, cast
 from zlib import adler32
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.generation import NodeRow
 from zkd.storage.snappy import MAGIC as SNAPPY_MAGIC
 from zkd.storage.snappy import SnappyError, SnappyReader

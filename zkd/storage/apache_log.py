@@ -12,7 +12,7 @@ import shlex
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.apache_format import (
     LOG_HEADER_BYTES,
     EndsTooEarly,

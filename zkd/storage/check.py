@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import apsw
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.agreement import GO_ON, MEND_LOG, MEND_OLD_TREE, MEND_TREE, missing, tree_fault
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.storage.files import TREES, Claims, find_log, find_mark, read_mark

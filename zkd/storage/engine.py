@@ -25,8 +25,8 @@ from typing import Any
 
 import apsw
 
-from zkd import failpoints
-from zkd.errors import OperatorError
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
 from zkd.storage import database, shared_wal, stored_settings
 from zkd.storage.aside import FOUND, Folders, put_aside
 from zkd.storage.errors import (

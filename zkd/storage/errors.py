@@ -6,7 +6,7 @@ the operator: each names its file, and the zxid where there is one.
 
 from __future__ import annotations
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.protocol import Err
 from zkd.tree.errors import ClientRefusal
 

@@ -29,9 +29,9 @@ import zlib
 from dataclasses import dataclass
 from pathlib import Path
 
+from zkd.base.errors import OperatorError
 from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD
-from zkd.errors import OperatorError
-from zkd.ownership import adopt
+from zkd.system.ownership import adopt
 
 LOG_NAME = "transactions.db"
 """In dataLogDir: the log."""

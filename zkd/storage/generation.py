@@ -15,8 +15,8 @@ from typing import Any
 
 import apsw
 
-from zkd import failpoints
-from zkd.errors import OperatorError
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
 from zkd.storage import schema, sums
 from zkd.storage.files import sync_file, sync_folder
 from zkd.storage.reader import tree_path

@@ -25,8 +25,8 @@ from typing import Any
 
 import apsw
 
-from zkd import failpoints
-from zkd.errors import OperatorError
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
 from zkd.storage import database, formats
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import LOG_NAME as LOG_NAME

@@ -18,7 +18,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import apsw
 
-from zkd import failpoints
+from zkd.base import failpoints
 from zkd.storage import database
 from zkd.storage.database import FRAME_BYTES
 from zkd.storage.log import ALL_ZXIDS, LogWriter

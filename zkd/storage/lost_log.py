@@ -14,7 +14,7 @@ from pathlib import Path
 
 import apsw
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.aside import REPLACED, Folders, Move, folders_of, move, moves_aside
 from zkd.storage.files import (
     LOG_NAME,

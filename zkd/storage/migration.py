@@ -23,8 +23,8 @@ from typing import Any, Final
 
 import apsw
 
-from zkd import failpoints
-from zkd.errors import OperatorError
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
 from zkd.storage import database, formats, schema
 from zkd.storage.agreement import MEND_TREE
 from zkd.storage.files import sync_file, sync_folder, tree_path

@@ -14,11 +14,11 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
-from zkd import textfiles
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.snappy import HEADER_BYTES as SNAPPY_HEADER_BYTES
 from zkd.storage.snappy import MAGIC as SNAPPY_MAGIC
 from zkd.storage.snappy import SnappyError, decode_block
+from zkd.system import textfiles
 
 HEAD_BYTES: Final = 64 << 10
 """How many bytes `recognise` needs: a whole block of snappy-java is among them."""

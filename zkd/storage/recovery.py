@@ -16,8 +16,8 @@ from pathlib import Path
 
 import apsw
 
-from zkd import failpoints, ownership
-from zkd.errors import OperatorError
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
 from zkd.storage import database, identity, schema, stored_settings
 from zkd.storage.agreement import (
     GO_ON,
@@ -52,6 +52,7 @@ from zkd.storage.renaming import take_new_names
 from zkd.storage.renewal import end_sessions_as_ordered, end_sessions_of
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treewriter import TreeWriter
+from zkd.system import ownership
 from zkd.tree.effects import Effect
 
 EffectsOf = Callable[[TreeReader], Callable[[bytes], list[Effect]]]

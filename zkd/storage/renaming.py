@@ -17,8 +17,8 @@ import os
 import shutil
 from pathlib import Path
 
-from zkd import failpoints
-from zkd.errors import OperatorError
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
 from zkd.storage.files import (
     BESIDE,
     LOG_NAME,

@@ -19,8 +19,8 @@ from typing import Final
 
 import apsw
 
-from zkd.ensemble_identity import EPOCH_JUMP, EPOCH_MAX, EnsembleIdentity
-from zkd.errors import OperatorError
+from zkd.base.ensemble_identity import EPOCH_JUMP, EPOCH_MAX, EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.jute.codec import INT
 from zkd.jute.protocol import Op
 from zkd.jute.txn import HEADER, HEADER_BYTES

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import apsw
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.aside import RESCUED, Folders, remove_empty
 from zkd.storage.files import sync_folder, with_beside

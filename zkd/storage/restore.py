@@ -28,11 +28,10 @@ from typing import Any
 
 import apsw
 
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.jute import txn
 from zkd.jute.codec import Malformed
-from zkd.ownership import give_to_owner, make_folder
 from zkd.storage import apache_log
 from zkd.storage.agreement import MEND_LOG
 from zkd.storage.apache_format import is_snapshot, zxid_of
@@ -79,6 +78,7 @@ from zkd.storage.retention import by_hand_mark
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshot import ensemble_of, opened, require_related, restore_into
 from zkd.storage.treewriter import TreeWriter
+from zkd.system.ownership import give_to_owner, make_folder
 
 NEW_LOG = f"restore-{LOG_NAME}"
 DIGEST_ROWS = 1000

@@ -17,7 +17,7 @@ from typing import Final
 
 import apsw
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.files import BESIDE, SAVED, sync_file, sync_folder
 

@@ -9,9 +9,8 @@ from pathlib import Path
 
 import apsw
 
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
-from zkd.ownership import give_to_owner
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.aside import Folders
 from zkd.storage.files import MEMBERS_NAME, find_log, sync_folder
@@ -20,6 +19,7 @@ from zkd.storage.renewal import Renewal, end_sessions
 from zkd.storage.replay import replayer
 from zkd.storage.restore import locked, opened_once, writing
 from zkd.storage.settings import StorageSettings
+from zkd.system.ownership import give_to_owner
 
 
 def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:

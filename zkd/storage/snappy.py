@@ -13,7 +13,7 @@ import io
 import sys
 from typing import BinaryIO
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 
 MAGIC = b"\x82SNAPPY\0"
 HEADER_BYTES = 16

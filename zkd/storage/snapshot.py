@@ -23,9 +23,9 @@ from pathlib import Path
 
 import apsw
 
-from zkd import failpoints
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
+from zkd.base import failpoints
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage import apache_format, database, formats, identity, recognition
 from zkd.storage.check import Progress, check_tree_file, scan_all

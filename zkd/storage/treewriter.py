@@ -31,7 +31,7 @@ from typing import Any
 
 import apsw
 
-from zkd import failpoints
+from zkd.base import failpoints
 from zkd.storage import database
 from zkd.storage.changes import Changes
 from zkd.storage.counters import TopCounters

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import apsw
 
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.aside import (
     ABOUT,

@@ -22,10 +22,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Protocol
 
-from zkd import syscalls
+from zkd.base.errors import OperatorError
 from zkd.config.sections.admin import MetricsTlsSettings
 from zkd.config.sections.security import StoreSettings, TlsSettings
-from zkd.errors import OperatorError
+from zkd.system import syscalls
 from zkd.tls import ciphers
 from zkd.tls.stores import Store, key_store, read_identity, read_trusted, trust_store
 

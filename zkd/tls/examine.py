@@ -15,9 +15,9 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from zkd.base.errors import OperatorError
 from zkd.config.sections.security import StoreSettings
-from zkd.errors import OperatorError
-from zkd.rights import open_to_others
+from zkd.system.rights import open_to_others
 from zkd.tls.contexts import Stores
 from zkd.tls.names import stands_for
 from zkd.tls.sets import Set

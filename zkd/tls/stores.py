@@ -12,9 +12,9 @@ import textwrap
 from dataclasses import dataclass
 from pathlib import Path
 
-from zkd import rights, textfiles
+from zkd.base.errors import OperatorError
 from zkd.config.sections.security import StoreSettings
-from zkd.errors import OperatorError
+from zkd.system import rights, textfiles
 from zkd.tls import jks
 
 _PEM = b"-----BEGIN "

@@ -6,7 +6,7 @@ import random
 from collections.abc import Mapping
 from typing import Final
 
-from zkd.escape import printable
+from zkd.base.escape import printable
 from zkd.jute.protocol import Err
 from zkd.metrics.moments import hops
 from zkd.plugins.api import Span

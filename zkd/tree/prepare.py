@@ -30,7 +30,7 @@ from typing import Final
 
 from librt.strings import BytesWriter, write_i32_be, write_i64_be
 
-from zkd.defects import DEFECTS
+from zkd.base.defects import DEFECTS
 from zkd.jute.codec import Malformed, int_, string
 from zkd.jute.protocol import Err, Op
 from zkd.jute.txn import DIGEST_VERSION, HEADER_BYTES

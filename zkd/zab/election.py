@@ -26,8 +26,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership, ServerLine, parse_membership
-from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab import empty_voters
 from zkd.zab.electorate import Electorate
 from zkd.zab.identities import Claims

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from zkd.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.quorum import Verifier
 from zkd.zab.votes import Notification, ServerState
 from zkd.zab.zxid import LOWEST

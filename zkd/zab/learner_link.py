@@ -18,7 +18,7 @@ import enum
 from collections import deque
 from collections.abc import Iterable
 
-from zkd.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Kind, name
 from zkd.zab.faults import PeerFault
 from zkd.zab.zxid import text

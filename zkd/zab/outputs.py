@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership, ServerLine
-from zkd.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Authinfo, Packet
 from zkd.zab.inputs import Txn
 from zkd.zab.lists import Served

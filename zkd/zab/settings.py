@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from zkd.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.election import ElectionSettings
 from zkd.zab.synchronise import Limits
 

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
-from zkd.ensemble_identity import EnsembleIdentity
 from zkd.zab.abstention import Abstention
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import History, Positions

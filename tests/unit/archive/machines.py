@@ -22,7 +22,7 @@ from zkd.archive.store import FolderStore
 from zkd.archive.timeline import timelines
 from zkd.backup.destination import destination_of
 from zkd.backup.sending import Round, Sender
-from zkd.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.jute import records as rec
 from zkd.jute import txn
 from zkd.jute.protocol import Op

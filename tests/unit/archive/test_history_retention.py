@@ -6,9 +6,9 @@ import pytest
 
 from zkd.archive.names import SegmentFile, TreeFile
 from zkd.archive.retention import Limits, superfluous, tree_is_due
+from zkd.base.errors import OperatorError
 from zkd.config import load
 from zkd.config.kinds import DAY, GIB, HOUR, MIB, Retention
-from zkd.errors import OperatorError
 
 NOW, OLD = "0000000a", "0000000b"
 WEEK = Limits(7 * DAY, 1000)

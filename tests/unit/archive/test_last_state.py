@@ -15,10 +15,10 @@ from zkd.archive import recording
 from zkd.archive.history import History, Moment
 from zkd.archive.manifest import Manifest, Origin
 from zkd.archive.server import ServerTimeline
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.config.kinds import DAY, HOUR
-from zkd.config.origin import origin_of
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
+from zkd.snapshots.origin import origin_of
 from zkd.storage import identity
 
 NAMELESS = EnsembleIdentity()

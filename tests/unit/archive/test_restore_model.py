@@ -19,8 +19,8 @@ from machines import EMPTY, Clock, Machine, Version, history_of, named, names_at
 
 from tests.harness.variants import slow
 from zkd.archive.history import Moment
-from zkd.ensemble_identity import EnsembleIdentity
-from zkd.errors import OperatorError
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 
 STEPS = 30
 LOSSES = 4

@@ -15,7 +15,7 @@ from zkd.archive.manifest import Manifest, Origin
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import Segment, zxid_of
 from zkd.archive.timeline import put_manifest, put_segment, timelines
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute import records as rec
 from zkd.jute import txn
 from zkd.jute.protocol import Op

@@ -11,10 +11,10 @@ from click.testing import CliRunner
 from zkd.backup import status
 from zkd.backup.command_store import CommandStore
 from zkd.backup.destination import destination_of
+from zkd.base.errors import OperatorError
 from zkd.cli.backup.destination import configured_store
 from zkd.cli.backup.verify import verify
 from zkd.config import Config, load
-from zkd.errors import OperatorError
 
 
 def config(folder: Path, **keys: str) -> Config:

@@ -16,12 +16,12 @@ import pytest
 
 from tests.harness.small_disk import fill, mounted
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401
-from zkd import failpoints
+from zkd.apache import importing as apache_import
+from zkd.base import failpoints
 from zkd.cli.snapshot_contents import opened_tree
 from zkd.jute import records as rec
 from zkd.jute import txn
 from zkd.jute.protocol import Op
-from zkd.storage import apache_import
 from zkd.storage.apache_format import read_txn_log, write_snapshot, write_txn_log
 from zkd.storage.files import Lock
 from zkd.storage.schema import FRESH_NODES

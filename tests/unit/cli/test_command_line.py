@@ -11,9 +11,9 @@ import pytest
 
 import zkd
 from zkd import cli, installation
+from zkd.base.errors import OperatorError
 from zkd.cli.serve import parse
 from zkd.config.findings import ConfigError, Finding, Level
-from zkd.errors import OperatorError
 
 
 def test_serve_reads_its_command_line() -> None:

@@ -9,10 +9,10 @@ import pytest
 
 from tests.installs.kubelet import objects
 from zkd import config as configuration
-from zkd.cli.container import dropped, files, resources, variables
+from zkd.base.errors import OperatorError
 from zkd.config import Config, dynamic_files, keys
 from zkd.config.servers import parse_membership
-from zkd.errors import OperatorError
+from zkd.container import dropped, files, resources, variables
 
 ROOT = Path(__file__).parents[3]
 THREE = " ".join(f"server.{n}=zk{n}:2888:3888;2181" for n in (1, 2, 3))

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from zkd.cli.access import Access
+from zkd.base.errors import OperatorError
 from zkd.cli.doctor import Digests, doctor, newest_common, servers_of
-from zkd.errors import OperatorError
+from zkd.client.access import Access
 
 
 def test_the_members_of_a_configuration_are_asked_where_clients_reach_them(tmp_path: Path) -> None:

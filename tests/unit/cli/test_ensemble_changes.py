@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from zkd.cli.ensemble import changes
-from zkd.cli.ensemble.changes import Change, Place
-from zkd.cli.ensemble.first_configuration import for_new_server
-from zkd.cli.ensemble.joiner import CLOSED, OPEN, SILENT, Joiner, Reached, faults
-from zkd.cli.ensemble.member import Member
-from zkd.cli.server_status import ServerStatus
+from zkd.client.server_status import ServerStatus
 from zkd.config.servers import OBSERVER, PARTICIPANT, parse_membership, parse_server
+from zkd.ensemble import changes
+from zkd.ensemble.changes import Change, Place
+from zkd.ensemble.first_configuration import for_new_server
+from zkd.ensemble.joiner import CLOSED, OPEN, SILENT, Joiner, Reached, faults
+from zkd.ensemble.member import Member
 
 THREE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in (1, 2, 3)))
 FIVE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in range(1, 6)))

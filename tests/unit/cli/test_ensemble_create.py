@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from zkd import cli, testing
-from zkd.cli.ensemble.secured import starting, texts
-from zkd.cli.own_address import findings
 from zkd.config import load
+from zkd.ensemble.secured import starting, texts
+from zkd.local.own_address import findings
 from zkd.sasl import users
 from zkd.tls import authority
 from zkd.tls.examine import names_of

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.cli.test_ensemble_members import GROUPS, THREE
-from zkd.cli.ensemble.losses import Held, refusals
 from zkd.config.servers import parse_membership
+from zkd.ensemble.losses import Held, refusals
 
 OWN = Held("here", 2, 0x200000005)
 

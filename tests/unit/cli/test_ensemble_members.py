@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from zkd.cli.ensemble.member import Ensemble, Member, behind, short_version
-from zkd.cli.ensemble.strength import needed, strength_of
 from zkd.cli.ensemble.table import TITLES, as_object, remarks, row, short_size
-from zkd.cli.server_status import ServerStatus
+from zkd.client.server_status import ServerStatus
 from zkd.config.servers import parse_membership
+from zkd.ensemble.member import Ensemble, Member, behind, short_version
+from zkd.ensemble.strength import needed, strength_of
 
 THREE = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n"
 GROUPS = "".join(f"server.{n}=h{n}:1:2\n" for n in range(1, 10))

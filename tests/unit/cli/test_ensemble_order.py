@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.cli.test_ensemble_members import THREE, answered, ensemble
-from zkd.cli.access import Access
-from zkd.cli.ensemble.member import Ensemble, Member
-from zkd.cli.ensemble.order import hindrances, irreplaceable, order
-from zkd.cli.ensemble.rolling import Rolling, on_this_machine
-from zkd.cli.ensemble.template import check, filled
-from zkd.cli.server_status import ServerStatus
+from zkd.base.errors import OperatorError
+from zkd.client.access import Access
+from zkd.client.server_status import ServerStatus
 from zkd.config.servers import parse_server
-from zkd.errors import OperatorError
+from zkd.ensemble.member import Ensemble, Member
+from zkd.ensemble.order import hindrances, irreplaceable, order
+from zkd.ensemble.rolling import Rolling, on_this_machine
+from zkd.ensemble.template import check, filled
 
 FIVE = "".join(f"server.{n}=h{n}:1:2{':observer' if n in (1, 5) else ''}\n" for n in range(1, 6))
 

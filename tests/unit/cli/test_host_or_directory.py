@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from zkd.cli.addresses import config_in
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
+from zkd.client.addresses import config_in
 
 
 def test_a_directory_does_not_hide_the_host_of_its_name(tmp_path, monkeypatch) -> None:

@@ -12,14 +12,14 @@ import click
 import pytest
 
 from zkd import cli
+from zkd.base.errors import OperatorError
 from zkd.cli import default_server
-from zkd.cli.access import Access
 from zkd.cli.commands import zkd
-from zkd.cli.diagnosis.tree_checks import Check, verdict
 from zkd.cli.files import server_of, server_to_fill
-from zkd.cli.profile import BYTES_MAX, Profile, read_profile
-from zkd.cli.server_status import knows_info
-from zkd.errors import OperatorError
+from zkd.client.access import Access
+from zkd.client.profile import BYTES_MAX, Profile, read_profile
+from zkd.client.server_status import knows_info
+from zkd.diagnosis.tree_checks import Check, verdict
 
 WITHOUT_A_DEFAULT_SERVER = {
     "config", "container", "ensemble create", "ensemble fork", "ensemble install",
@@ -139,7 +139,7 @@ def test_a_host_without_a_port(monkeypatch: pytest.MonkeyPatch) -> None:
     assert Access(given="a,[::1]/app").hosts == "a:2181,[::1]:2181/app"
     assert Access(given="b,c", named=Profile(None, "a:1,b:2", ca="ca.pem")).hosts == "b:2,c:1"
     closed = {("new", 2181), ("old", 2281), ("down", 2181), ("down", 2281)}
-    monkeypatch.setattr("zkd.cli.access._refuses", lambda *address: address in closed)
+    monkeypatch.setattr("zkd.client.access._refuses", lambda *address: address in closed)
     assert Access(given="new,old,down", ca="ca.pem").hosts == "new:2281,old:2181,down:2281"
 
 
@@ -227,7 +227,7 @@ def test_a_server_on_the_default_port_stays_the_default(
     """Scripts for 0.3.0 mean that server, for example an Apache ZooKeeper beside the service."""
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
-        monkeypatch.setattr("zkd.cli.access.DEFAULT_PORT", port)
+        monkeypatch.setattr("zkd.client.access.DEFAULT_PORT", port)
         assert Access().hosts == f"localhost:{port}"
     assert Access().hosts == "localhost:1"
 

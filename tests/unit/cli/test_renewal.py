@@ -17,11 +17,11 @@ import pytest
 from tests.harness.plugins import PluginFolder
 from zkd import cli
 from zkd.archive.names import SegmentFile
-from zkd.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
+from zkd.base.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
 from zkd.jute import txn
 from zkd.jute.codec import int_, string
 from zkd.jute.protocol import Op
-from zkd.plugins.current import open_current
+from zkd.snapshots.current import open_current
 from zkd.storage import identity
 from zkd.storage.apache_format import read_txn_log, write_txn_log
 from zkd.storage.engine import Engine, LogBehind

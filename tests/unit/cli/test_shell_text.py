@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from kazoo.security import ACL, Id
 
-from zkd.cli.shell_text import (
+from zkd.client.session import ZkError
+from zkd.client.text import (
     Arguments,
     ShellError,
     check_path,
@@ -18,7 +19,6 @@ from zkd.cli.shell_text import (
     permissions,
     split,
 )
-from zkd.cli.zkclient import ZkError
 
 
 @pytest.mark.parametrize(

@@ -13,11 +13,12 @@ import pytest
 from tests.harness.ports import free_port
 from tests.harness.terminal import on_terminal
 from zkd import cli
-from zkd.cli import server_status, status
-from zkd.cli.addresses import address_of
-from zkd.cli.server_status import REASON, WRITES_WAIT
+from zkd.base.errors import OperatorError
+from zkd.cli import status
 from zkd.cli.status_table import duration, rows
-from zkd.errors import OperatorError
+from zkd.client import server_status
+from zkd.client.addresses import address_of
+from zkd.client.server_status import REASON, WRITES_WAIT
 
 SRVR = """Zookeeper version: 3.9.5-zkd-0.1.0, built on 2026-11-22 18:12 UTC
 Latency min/avg/max: 0/0.8714/7

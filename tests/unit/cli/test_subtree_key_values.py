@@ -7,8 +7,8 @@ from base64 import b64encode
 
 import pytest
 
-from zkd.cli.subtree.key_values import parse
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
+from zkd.client.subtree.key_values import parse
 
 
 def etcd(*keys: bytes, **more: object) -> bytes:

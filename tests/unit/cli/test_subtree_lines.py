@@ -7,10 +7,10 @@ import json
 import pytest
 from kazoo.security import ACL, Id
 
-from zkd.cli.shell_text import OPEN_ACL
-from zkd.cli.subtree import lines
-from zkd.cli.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
+from zkd.client.subtree import lines
+from zkd.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
+from zkd.client.text import OPEN_ACL
 
 OPEN = tuple(OPEN_ACL)
 TOP = Znode("", b"top", OPEN)

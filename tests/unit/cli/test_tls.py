@@ -11,8 +11,8 @@ import pytest
 from click.testing import CliRunner
 
 from tests.harness.certificates import Authority, client_context, handshake, settings, to_jks
+from zkd.base.errors import OperatorError
 from zkd.cli.tls import tls
-from zkd.errors import OperatorError
 from zkd.tls.contexts import server_context
 from zkd.tls.examine import Finding, examine
 from zkd.tls.sets import Set

@@ -6,9 +6,9 @@ import pytest
 from rich.cells import cell_len
 
 from zkd import config as configuration
-from zkd.cli.diagnosis.figures import figures_of
-from zkd.cli.diagnosis.readings import Reading
 from zkd.cli.diagnosis.screen import screen
+from zkd.diagnosis.figures import figures_of
+from zkd.diagnosis.readings import Reading
 from zkd.metrics.instruments import Histogram
 from zkd.metrics.render import monitor
 from zkd.metrics.top_keys import TopKeys

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from zkd.base.errors import OperatorError
 from zkd.config import Config, ConfigError, Finding, Level, examine, load
-from zkd.errors import OperatorError
 
 BASE = "dataDir=/var/lib/zkd\nclientPort=2181\n"
 

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from zkd.base.errors import OperatorError
 from zkd.config import remembered
 from zkd.config.remembered import Remembered
 from zkd.config.servers import parse_membership
-from zkd.errors import OperatorError
 
 OLD = parse_membership("server.1=a:2888:3888\nserver.2=b:2888:3888:observer\nversion=100000002")
 NEW = parse_membership("server.1=a:2888:3888;2181\ngroup.1=1\nweight.1=3\nversion=10000000f")

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from zkd.base.errors import OperatorError
 from zkd.bus.places import SOCKET_PATH_MAX, direct_place, listen, short_enough
 from zkd.config import holder
 from zkd.config.runtime import (
@@ -21,7 +22,6 @@ from zkd.config.runtime import (
     prepare_runtime_dir,
     record,
 )
-from zkd.errors import OperatorError
 from zkd.storage.files import LOCK_NAME, Lock
 
 DATA = Path("/var/lib/zkd")

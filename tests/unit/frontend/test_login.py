@@ -6,9 +6,9 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
+from zkd.base.errors import OperatorError
 from zkd.bus import messages as bus
 from zkd.config import load
-from zkd.errors import OperatorError
 from zkd.server.frontend import login, login_required, states
 
 

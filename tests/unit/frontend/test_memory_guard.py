@@ -7,9 +7,9 @@ from collections.abc import Callable
 from one_process import PASSWORD, SESSION, InOneProcess
 
 from tests.harness import wire
-from zkd.cgroup import Memory
 from zkd.server.frontend import states
 from zkd.server.frontend.memory_guard import MemoryGuard
+from zkd.system.cgroup import Memory
 
 MIB = 1 << 20
 

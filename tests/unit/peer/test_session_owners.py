@@ -8,7 +8,7 @@ from time import monotonic
 import pytest
 from peer_support import Bus, configured
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.protocol import Err
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member.sessions import MemberSessions

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from peer_support import configured
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.server.peer.wire.snapshot_child import Control, Descriptor, Job, receive, send
 from zkd.storage.apache_format import FormatError
 from zkd.storage.reader import tree_path

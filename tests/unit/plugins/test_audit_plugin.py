@@ -17,11 +17,11 @@ import pytest
 import zkd_audit_json
 import zkd_audit_log as audit
 import zkd_audit_syslog
-from zkd import rights
 from zkd.audit.sinks import AuditDispatcher, acl_text
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import Faults, Source
 from zkd.plugins.loader import Loaded
+from zkd.system import rights
 
 DEADLINE_S = 20.0
 EVENT = AuditEvent(

@@ -13,7 +13,7 @@ import pytest
 
 import zkd_auth_ensemble
 import zkd_auth_sasl
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.plugins.api import SUPER, AuthExchange, AuthFailed, AuthProvider, Disconnect, Origin
 from zkd.plugins.auth import AuthRegistry
 from zkd.plugins.loader import PluginSet

@@ -12,7 +12,7 @@ import pytest
 from plugins.test_snapshot_zkd import Source, stat
 
 import zkd_change_stream as plugin
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.plugins.api import Change, Commit, PageRequest, SnapshotNode
 from zkd.tree import acl as acls
 from zkd_change_stream import ChangeStream

@@ -18,7 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import zkd_metrics_prometheus as prometheus
 import zkd_metrics_statsd as statsd
 from tests.harness.certificates import Authority
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.metrics.registry import Metrics, families
 from zkd.plugins.api import MetricFamily, MetricsExporter, ReadMetrics
 from zkd.plugins.guard import Faults, Source

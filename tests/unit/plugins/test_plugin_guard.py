@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.metrics.registry import CounterSet
 from zkd.plugins.guard import Faults, Late, Limited, Source, described, run_limited
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.plugins import hookspecs, loader
 from zkd.plugins.api import KINDS
 

@@ -10,7 +10,7 @@ import pytest
 from plugins.test_snapshot_zkd import NODES, SESSION, ZXID, Source, stat
 
 import zkd_snapshot_apache as plugin
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.plugins.api import SnapshotFormat, SnapshotNode
 from zkd.storage.apache_format import GZIP_MAGIC, is_snapshot
 from zkd.storage.snapshot import opened

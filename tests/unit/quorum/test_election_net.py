@@ -13,7 +13,7 @@ from election_ports import LOCAL, Group, OnLoop, security
 from election_ports import on_loop as on_loop
 from net_support import free_port, has_ipv6, until
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.server.peer.wire import sockets
 
 

@@ -18,7 +18,7 @@ from election_ports import Raw, security
 from net_support import LOOPS, free_port, run, until
 
 from tests.harness.waiting import quickest
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute import quorum
 from zkd.jute.quorum import Kind, LearnerInfo, Packet, encode
 from zkd.server.peer.wire import election_claims, sockets

@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from net_support import LOOPS, run, until
 from test_learner_net import Events, Pair
 
+from zkd.base.errors import OperatorError
 from zkd.config import Config, load
-from zkd.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.jute.quorum import encode_commits
 from zkd.sasl import users

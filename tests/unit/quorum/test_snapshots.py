@@ -16,7 +16,7 @@ from test_learner_net import Pair, tls  # noqa: F401  (a fixture)
 from tests.harness.generations import new_generation
 from tests.harness.raw_stat import RAW_STAT
 from tests.harness.waiting import quickest
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.quorum import Kind, encode
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.link import Sink

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from tests.harness import kerberos
 from tests.harness.kerberos import REALM, Realm, environment
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.sasl.gss import GssClient, GssServer, Login, default_realm
 from zkd.sasl.mechanism import SaslFailed
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from zkd.base.errors import OperatorError
 from zkd.cli.commands import zkd as command
-from zkd.errors import OperatorError
 from zkd.sasl import jaas, users
 from zkd.sasl.digest import CLIENTS, SERVERS, keys
 from zkd.sasl.gss import Login

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.apache_format import SNAPSHOT_MAGIC
 from zkd.storage.apache_log import newest_snapshot, rows_above
 

@@ -15,7 +15,7 @@ import pytest
 from crash_child import ALONE, MEMBER, grown
 from storage_model import dump, expected, open_engine
 
-from zkd.failpoints import NAMES
+from zkd.base.failpoints import NAMES
 from zkd.storage.check import check
 
 HERE = Path(__file__).parent

@@ -11,7 +11,7 @@ import apsw
 import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.check import check
 from zkd.storage.engine import Engine, LogBehind, TreeDamaged
 from zkd.storage.log import LogReader, LogWriter

@@ -25,7 +25,7 @@ from storage_model import (
     work_until,
 )
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage import check as check_module
 from zkd.storage import database, recovery
 from zkd.storage.check import check, tree_digest

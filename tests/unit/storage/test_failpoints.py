@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from zkd import failpoints
+from zkd.base import failpoints
 
 ROOT = Path(__file__).parents[3]
 
@@ -52,7 +52,8 @@ def test_what_is_unknown_is_refused(text: str) -> None:
     ("action", "status"), [("kill:2", -signal.SIGKILL), ("exit:2", failpoints.EXIT_CODE)]
 )
 def test_a_process_ends_at_the_hit_that_the_environment_names(action: str, status: int) -> None:
-    code = "from zkd.failpoints import hit; [print(i, hit('tree.slice'), flush=True) for i in '12']"
+    code = "from zkd.base.failpoints import hit;"
+    code += "[print(i, hit('tree.slice'), flush=True) for i in '12']"
     env = {**os.environ, "ZKD_FAILPOINTS": f"tree.slice={action}", "PYTHONPATH": str(ROOT)}
     done = subprocess.run(
         [sys.executable, "-c", code], env=env, check=False, capture_output=True, text=True

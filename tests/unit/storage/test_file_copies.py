@@ -13,7 +13,7 @@ import pytest
 from storage_model import SMALL, Model, effects_of, open_engine, work_until
 
 from zkd import cli
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.check import check
 from zkd.storage.engine import Engine, LogBehind, TreeDamaged

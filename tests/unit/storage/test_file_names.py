@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 from storage_model import Model, feed, open_engine
 
-from zkd import failpoints, testing
-from zkd.errors import OperatorError
+from zkd import testing
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME, find_log, find_mark
 from zkd.storage.log import LogReader
 from zkd.storage.renaming import take_new_names

@@ -8,7 +8,7 @@ import apsw
 import pytest
 from storage_model import Model, feed, open_engine
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.formats import LOGS, TREES
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "operations.md"

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.check import check
 from zkd.storage.engine import Engine, LogFull
 from zkd.storage.reader import open_tree

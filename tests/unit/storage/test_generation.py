@@ -17,7 +17,7 @@ from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 from test_engine import random_txns
 
 from tests.harness.generations import new_generation
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.check import check
 from zkd.storage.engine import Engine, TreeDamaged
 from zkd.storage.generation import GenerationWriter

@@ -19,7 +19,7 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, feed, open_engine
 from test_engine import random_txns
 
-from zkd import failpoints
+from zkd.base import failpoints
 from zkd.storage import formats, migration
 from zkd.storage.check import check
 from zkd.storage.errors import RowDamaged

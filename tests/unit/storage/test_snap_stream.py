@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from test_apache_format import EXTENDED, PLAIN, SETTINGS, VECTORS, imported, read, vectors
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.apache_format import FormatError
 from zkd.storage.check import check_tree_file, scan_all
 from zkd.storage.engine import Engine

@@ -13,9 +13,9 @@ from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 from test_engine import EAGER, random_txns
 
 from tests.harness.generations import new_generation
-from zkd import failpoints
-from zkd.errors import OperatorError
-from zkd.plugins import current
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
+from zkd.snapshots import current
 from zkd.storage import snapshot
 from zkd.storage.check import check
 from zkd.storage.engine import Engine

@@ -11,7 +11,7 @@ import apsw
 import pytest
 
 from tests.harness.raw_stat import RAW_STAT
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.protocol import Err
 from zkd.storage.check import check_tree_file
 from zkd.storage.errors import RowDamaged

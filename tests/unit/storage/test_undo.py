@@ -11,7 +11,7 @@ import apsw
 import pytest
 from storage_model import SMALL, Model, dump, effects_of, expected, feed, open_engine
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage import aside
 from zkd.storage.aside import Folders, take_back
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME, DiskReserve

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from zkd.archive.store import FolderStore
-from zkd.plugins import snapshots
+from zkd.snapshots import taking as snapshots
 from zkd.storage import snapshot
 from zkd.storage.unfinished import claimed
 

@@ -21,7 +21,7 @@ from tests.harness.certificates import (
     to_pkcs12,
     trust_as,
 )
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.tls import ciphers, contexts
 from zkd.tls.contexts import Stores, server_context
 

@@ -9,8 +9,8 @@ import pytest
 from tests.zab.group import membership, membership_of
 from tests.zab.hand import SETTINGS, Hand, ack_epoch, bare, leader_info, new_leader, of, sent
 from tests.zab.rows import rows, z
+from zkd.base.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
 from zkd.config.servers import parse_membership
-from zkd.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
 from zkd.jute.quorum import Kind, LearnerInfo
 from zkd.zab import identities
 from zkd.zab import inputs as i

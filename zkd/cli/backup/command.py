@@ -16,21 +16,21 @@ from typing import Final
 import apsw
 import click
 
-from zkd import ownership
 from zkd.archive.store import FolderStore
 from zkd.backup import status
 from zkd.backup.command_store import CommandStore
 from zkd.backup.edited_commands import EditedCommands
 from zkd.backup.sending import Round, Sender
 from zkd.backup.state import Locked
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli import explain
 from zkd.cli.backup.destination import Target, with_target
-from zkd.cli.console import recent_callers
 from zkd.cli.files import bar
 from zkd.cli.status_table import size
 from zkd.config.kinds import MINUTE
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.local.processes import recent_callers
+from zkd.system import ownership
 
 NICENESS: Final = 10
 RETRY_MAX_S: Final = 30.0

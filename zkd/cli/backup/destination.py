@@ -11,17 +11,17 @@ from typing import Any, Final
 import click
 
 from zkd import config as configuration
-from zkd import rights
 from zkd.archive.store import Store
 from zkd.archive.timeline import Timeline, timelines
 from zkd.backup import status
 from zkd.backup.command_store import CommandStore
 from zkd.backup.destination import Destination, destination_of, is_configured, state_of
-from zkd.cli.console import committed_of
+from zkd.base.errors import OperatorError
 from zkd.cli.default_server import config_if_any, profile_option
 from zkd.cli.files import Command, folders_of
 from zkd.config import Config
-from zkd.errors import OperatorError
+from zkd.local.processes import committed_of
+from zkd.system import rights
 
 _COMMANDS: Final = {
     "put": "Shell command that stores its standard input as the file {name}.",

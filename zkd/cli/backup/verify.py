@@ -21,15 +21,15 @@ from zkd.archive.timeline import Timeline
 from zkd.backup import status
 from zkd.backup.retention import covered
 from zkd.backup.verification import Trial, agrees_with, read_all, restore_newest
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.backup.command import NICENESS
 from zkd.cli.backup.destination import Target, with_target
 from zkd.cli.files import bar
 from zkd.cli.status_table import duration
-from zkd.cli.termination import unwound_on_sigterm
 from zkd.config.derived import storage_settings
-from zkd.errors import OperatorError
-from zkd.escape import printable
 from zkd.storage.check import Progress
+from zkd.system.termination import unwound_on_sigterm
 
 ATTEMPTS: Final = 3
 """How often the restore begins, if a running backup removes files that it needs."""

@@ -10,9 +10,9 @@ import sys
 import click
 
 from zkd import config as configuration
-from zkd.cli.container import dropped, files
-from zkd.cli.container.health import fault
-from zkd.escape import printable
+from zkd.base.escape import printable
+from zkd.container import dropped, files
+from zkd.container.health import fault
 
 _ID_FROM_HOSTNAME = click.option(
     "--id-from-hostname",

@@ -14,10 +14,10 @@ from typing import BinaryIO, Final
 
 import click
 
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.default_server import default_config, profile_option
 from zkd.cli.files import is_configuration
-from zkd.errors import OperatorError
-from zkd.escape import printable
 
 ENDINGS: Final = (".tar.gz", ".tgz")
 README: Final = """\
@@ -57,7 +57,7 @@ def bundle(
     without FILE it is zkd-HOST-TIME.tar.gz. The server may be running, hanging or stopped: the
     command lists what it could not get. Run it on the server's machine, as its user or as root.
     """
-    from zkd.cli.diagnosis.bundle_contents import collect
+    from zkd.diagnosis.bundle_contents import collect
 
     file, config = _file_and_config(paths)
     if config is not None and data is not None:

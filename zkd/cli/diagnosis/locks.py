@@ -9,14 +9,14 @@ from typing import Any, Final
 
 import click
 
-from zkd.cli.access import Access
-from zkd.cli.diagnosis.lock_search import Search, lock_at, locks_below
-from zkd.cli.diagnosis.session_owners import Owner, owners_of
+from zkd.base.escape import printable
 from zkd.cli.status_table import duration
 from zkd.cli.subtree.access import as_a_client, checked, connected
 from zkd.cli.tables import show
-from zkd.cli.zkclient import NO_NODE, ZkError
-from zkd.escape import printable
+from zkd.client.access import Access
+from zkd.client.session import NO_NODE, ZkError
+from zkd.diagnosis.lock_search import Search, lock_at, locks_below
+from zkd.diagnosis.session_owners import Owner, owners_of
 from zkd.logs.format import stamp
 from zkd.status.locks import Contender
 

@@ -9,9 +9,9 @@ from typing import Final
 from rich.cells import cell_len
 from rich.text import Text
 
-from zkd.cli.diagnosis.figures import Figures, Timing
 from zkd.cli.status_table import duration, size
 from zkd.cli.tables import plain
+from zkd.diagnosis.figures import Figures, Timing
 from zkd.logs.format import stamp
 from zkd.status.timeline import Event
 from zkd.status.top import Row, TopLists

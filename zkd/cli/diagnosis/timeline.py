@@ -15,12 +15,12 @@ from typing import Final
 import click
 
 from zkd.archive.history import Moment
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli import terminal
 from zkd.cli.default_server import profile_option
 from zkd.cli.files import is_configuration, server_of
 from zkd.cli.history.arguments import MomentType
-from zkd.errors import OperatorError
-from zkd.escape import printable
 from zkd.logs.format import stamp
 from zkd.logs.timeline_feed import KINDS
 from zkd.logs.timeline_file import FILE_BYTES_MAX, FILE_NAME

@@ -20,12 +20,12 @@ from typing import Final
 import click
 from rich.console import Console
 
-from zkd.cli.access import Access
 from zkd.cli.connecting import asking
-from zkd.cli.diagnosis.figures import Figures, figures_of
-from zkd.cli.diagnosis.members import Members
-from zkd.cli.diagnosis.readings import ANSWER_S, Reading, Source
 from zkd.cli.diagnosis.screen import screen
+from zkd.client.access import Access
+from zkd.diagnosis.figures import Figures, figures_of
+from zkd.diagnosis.members import Members
+from zkd.diagnosis.readings import ANSWER_S, Reading, Source
 
 WINDOW_S: Final = 3.0
 """Rates and percentiles are those of about this time, or of one interval if that is longer."""

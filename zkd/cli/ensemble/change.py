@@ -12,28 +12,21 @@ from typing import Any
 
 import click
 
-from zkd.cli.access import Access
-from zkd.cli.addresses import config_in
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.connecting import asking
-from zkd.cli.ensemble import changes
-from zkd.cli.ensemble.changes import Change, Place
-from zkd.cli.ensemble.client_ports import ALLOW_PLAIN
-from zkd.cli.ensemble.first_configuration import for_new_server
-from zkd.cli.ensemble.member import Member
-from zkd.cli.ensemble.reconfigure import (
-    Make,
-    Plan,
-    carry_out,
-    plain_change,
-    plan_of,
-    wait_for_all,
-)
-from zkd.cli.ensemble.strength import strength_of
-from zkd.cli.ensemble.survey import members_of
+from zkd.client.access import Access
+from zkd.client.addresses import config_in
 from zkd.config import properties
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, ServerLine
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.ensemble import changes
+from zkd.ensemble.changes import Change, Place
+from zkd.ensemble.client_ports import ALLOW_PLAIN
+from zkd.ensemble.first_configuration import for_new_server
+from zkd.ensemble.member import Member
+from zkd.ensemble.reconfigure import Make, Plan, carry_out, plain_change, plan_of, wait_for_all
+from zkd.ensemble.strength import strength_of
+from zkd.ensemble.survey import members_of
 from zkd.tls.sets import sets_of
 
 Command = Callable[..., Any]

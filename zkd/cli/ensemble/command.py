@@ -7,11 +7,11 @@ from difflib import get_close_matches
 import click
 
 from zkd.cli.ensemble.change import add, demote, promote, remove, replace
+from zkd.cli.ensemble.create import create
 from zkd.cli.ensemble.fork import fork
+from zkd.cli.ensemble.install import install
 from zkd.cli.ensemble.recover import recover
 from zkd.cli.ensemble.restart import restart, upgrade
-from zkd.cli.ensemble.secured.create import create
-from zkd.cli.ensemble.secured.install import install
 from zkd.cli.ensemble.status import status
 
 _HELP = ("-h", "--help")

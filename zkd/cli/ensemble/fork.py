@@ -8,11 +8,11 @@ from pathlib import Path
 import click
 
 from zkd import config as configuration
-from zkd import rights
+from zkd.base.escape import printable
 from zkd.cli.files import require_folders
-from zkd.config.origin import seal_history
-from zkd.escape import printable
+from zkd.snapshots.origin import seal_history
 from zkd.storage.separation import fork as fork_data
+from zkd.system import rights
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})

@@ -15,24 +15,24 @@ from typing import Any
 import click
 
 from zkd import config as configuration
-from zkd.cli.access import Access
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.connecting import asking
-from zkd.cli.ensemble.holdings import at_address, in_folder
-from zkd.cli.ensemble.joiner import OPEN, reach
-from zkd.cli.ensemble.losses import Held, refusals
 from zkd.cli.files import require_folders
 from zkd.cli.status_table import duration
+from zkd.client.access import Access
 from zkd.config import Config, dynamic_files, properties, remembered, wildcards
 from zkd.config.derived import storage_settings
-from zkd.config.origin import seal_history
 from zkd.config.remembered import Remembered
 from zkd.config.servers import PARTICIPANT, Membership, ServerLine
-from zkd.errors import OperatorError
-from zkd.escape import printable
-from zkd.ownership import give_to_owner
+from zkd.ensemble.holdings import at_address, in_folder
+from zkd.ensemble.joiner import OPEN, reach
+from zkd.ensemble.losses import Held, refusals
+from zkd.snapshots.origin import seal_history
 from zkd.storage.files import Lock
 from zkd.storage.renewal import Renewal
 from zkd.storage.separation import recovered
+from zkd.system.ownership import give_to_owner
 
 BACKUP = ".before-recovery"
 _ALONE = "standaloneEnabled"

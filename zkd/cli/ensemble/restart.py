@@ -9,11 +9,13 @@ from typing import Any
 
 import click
 
-from zkd.cli.access import Access
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.connecting import asking, from_any_member
-from zkd.cli.ensemble.member import Ensemble, Member, ids
-from zkd.cli.ensemble.order import irreplaceable, order
-from zkd.cli.ensemble.rolling import (
+from zkd.client.access import Access
+from zkd.ensemble.member import Ensemble, Member, ids
+from zkd.ensemble.order import irreplaceable, order
+from zkd.ensemble.rolling import (
     BY_SSH,
     COMMAND_TIMEOUT_S,
     NotBack,
@@ -21,11 +23,9 @@ from zkd.cli.ensemble.rolling import (
     on_this_machine,
     settled,
 )
-from zkd.cli.ensemble.strength import strength_of
-from zkd.cli.ensemble.survey import members_of
-from zkd.cli.ensemble.template import check
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.ensemble.strength import strength_of
+from zkd.ensemble.survey import members_of
+from zkd.ensemble.template import check
 
 Command = Callable[..., Any]
 WAIT_S = 300.0

@@ -6,10 +6,10 @@ import json
 
 import click
 
-from zkd.cli.access import Access
 from zkd.cli.connecting import asking, from_any_member
-from zkd.cli.ensemble.survey import survey
 from zkd.cli.ensemble.table import as_object, print_table
+from zkd.client.access import Access
+from zkd.ensemble.survey import survey
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})

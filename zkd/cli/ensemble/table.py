@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from zkd.cli.addresses import DEFAULT_PORT
-from zkd.cli.ensemble.member import Ensemble, Member
-from zkd.cli.ensemble.strength import strength_of
-from zkd.cli.ensemble.survey import ANSWERS
+from zkd.client.addresses import DEFAULT_PORT
+from zkd.ensemble.member import Ensemble, Member
+from zkd.ensemble.strength import strength_of
+from zkd.ensemble.survey import ANSWERS
 
 _UNITS = "KMGT"
 TITLES = ("", "Server", "Role", "Zxid", "Lag", "Epoch", "ms", "Version", "Clients", "Disk")

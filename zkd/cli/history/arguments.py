@@ -12,9 +12,9 @@ from typing import Any, Final
 import click
 
 from zkd.archive.history import Moment
+from zkd.base.escape import printable
 from zkd.cli.default_server import profile_option
 from zkd.config.kinds import MS
-from zkd.escape import printable
 from zkd.storage.log import MAX_ZXID
 from zkd.tree.paths import is_valid
 

@@ -14,15 +14,15 @@ import click
 from zkd.archive.changes import OPERATIONS, Change
 from zkd.archive.history import Moment, time_text
 from zkd.archive.timeline import Span
+from zkd.base.escape import printable
 from zkd.cli import terminal
 from zkd.cli.history.arguments import MOMENT, which_history, znode_path
 from zkd.cli.history.members import with_callers
-from zkd.cli.history.source import opened_history, server_in
 from zkd.cli.log import data_text
 from zkd.cli.logged import session_id
-from zkd.cli.shell_text import data_object
+from zkd.client.text import data_object
 from zkd.config import Config
-from zkd.escape import printable
+from zkd.local.histories import opened_history, server_in
 
 _LINE: Final = "{:<24}  {:<11}  {:<7}  {:>7}  {:>7}  {:<17}  {:<21}  {:<16}  {}"
 _TITLES: Final = ("Time", "Zxid", "Op", "Version", "Bytes", "Session", "Client", "Identity", "Path")

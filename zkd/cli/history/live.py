@@ -12,19 +12,19 @@ from typing import Any
 import click
 
 from zkd.archive.recording import base_of
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli import terminal
-from zkd.cli.console import committed_of, folder_of_server
 from zkd.cli.files import arguments_for, bar
-from zkd.cli.history import rewriting
-from zkd.cli.history.past import PastTree, require_same_ensemble
-from zkd.cli.history.rewriting import CHANGE, CREATE, DELETE, Plan
-from zkd.cli.history.source import server_history
 from zkd.cli.history.trees import no_such_znode
 from zkd.config import Config
-from zkd.errors import OperatorError
-from zkd.escape import printable
-from zkd.plugins.snapshots import DEFAULT_FORMAT, take
-from zkd.server.admin.rewriting import AGAIN, Session
+from zkd.local.histories import server_history
+from zkd.local.processes import committed_of, folder_of_server
+from zkd.local.rewriting import AGAIN, Session
+from zkd.restore import rewriting
+from zkd.restore.past import PastTree, require_same_ensemble
+from zkd.restore.rewriting import CHANGE, CREATE, DELETE, Plan
+from zkd.snapshots.taking import DEFAULT_FORMAT, take
 from zkd.storage.difference import Leaves
 from zkd.storage.rows import Rows
 from zkd.tree.paths import ROOT

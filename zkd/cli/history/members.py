@@ -23,10 +23,10 @@ import click
 from zkd.archive.callers import Caller, Callers
 from zkd.archive.changes import Change
 from zkd.backup.shell_command import ShellCommand
-from zkd.cli.history.source import opened_history
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.config import Config
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.local.histories import opened_history
 
 AT_ONCE: Final = 10_000
 """So many changes are held back for one question."""

@@ -17,11 +17,11 @@ import click
 from zkd.archive.history import Moment, Point
 from zkd.archive.packing import Damaged
 from zkd.archive.replay import write_tree_at
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.files import bar
 from zkd.cli.history.arguments import BEFORE, MOMENT, which_history, which_timeline, znode_path
-from zkd.cli.history.source import opened_history
 from zkd.cli.log import data_text
-from zkd.cli.termination import unwound_on_sigterm
 from zkd.cli.znodes import (
     Counts,
     difference_line,
@@ -30,12 +30,12 @@ from zkd.cli.znodes import (
     node_text,
     print_differences_json,
 )
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.local.histories import opened_history
 from zkd.plugins.api import SnapshotNode
 from zkd.storage.reader import TreeReader
 from zkd.storage.rows import subtree
 from zkd.storage.schema import join
+from zkd.system.termination import unwound_on_sigterm
 from zkd.tree.settings import TreeSettings
 
 LINES_COMPARED: Final = 5000

@@ -13,12 +13,17 @@ from typing import Final
 import apsw
 import click
 
-from zkd import textfiles
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli import explain
 from zkd.cli.default_server import profile_option
-from zkd.cli.history.source import server_in
-from zkd.cli.sql import history, output, sessions, sources, znodes
-from zkd.cli.sql.limits import (
+from zkd.cli.sql import output
+from zkd.config import Config
+from zkd.config.derived import tree_settings
+from zkd.config.kinds import duration, show_ms
+from zkd.local.histories import server_in
+from zkd.sql import history, sessions, sources, znodes
+from zkd.sql.limits import (
     MEMORY_BYTES,
     PROCESS_BYTES,
     VALUE_BYTES,
@@ -26,13 +31,9 @@ from zkd.cli.sql.limits import (
     memory_limit,
     time_limit,
 )
-from zkd.cli.sql.query import SEE_VIEWS, WHERE, Query, Row
-from zkd.cli.sql.tables import View
-from zkd.config import Config
-from zkd.config.derived import tree_settings
-from zkd.config.kinds import duration, show_ms
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.sql.query import SEE_VIEWS, WHERE, Query, Row
+from zkd.sql.tables import View
+from zkd.system import textfiles
 from zkd.tree.settings import TreeSettings
 
 QUERY_BYTES: Final = 1 << 20

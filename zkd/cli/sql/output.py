@@ -15,9 +15,9 @@ from typing import Final
 import apsw
 from rich.cells import cell_len
 
-from zkd.cli.sql.query import Row
-from zkd.cli.sql.values import text_of
-from zkd.escape import printable
+from zkd.base.escape import printable
+from zkd.sql.query import Row
+from zkd.sql.values import text_of
 
 AHEAD_BYTES: Final = 16 << 20
 """About so much of a result is read before its first row is printed."""

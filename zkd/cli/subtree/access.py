@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from zkd.cli.access import Access, session
+from zkd.base.errors import OperatorError
 from zkd.cli.connecting import from_any_member, in_a_session
 from zkd.cli.default_server import Command
-from zkd.errors import OperatorError
+from zkd.client.access import Access, session
 
 if TYPE_CHECKING:
-    from zkd.cli.zkclient import Client
+    from zkd.client.session import Client
 
 
 def as_a_client(command: Command) -> Command:
@@ -26,8 +26,8 @@ def connected(access: Access) -> Iterator[Client]:
 
     Raises OperatorError if there is no connection, and in place of a ZkError that was not handled.
     """
-    from zkd.cli.shell_text import explain
-    from zkd.cli.zkclient import ZkError
+    from zkd.client.session import ZkError
+    from zkd.client.text import explain
 
     try:
         with session(access.hosts, access, access.timeout_s) as client:
@@ -38,14 +38,14 @@ def connected(access: Access) -> Iterator[Client]:
 
 def longest_request(access: Access) -> int:
     """`jute.maxbuffer` of the servers: the value in CONFIG, or else the default."""
-    from zkd.cli.zkclient import REQUEST_MAX
+    from zkd.client.session import REQUEST_MAX
 
     return access.config.jute_maxbuffer if access.config is not None else REQUEST_MAX
 
 
 def checked(path: str) -> str:
     """A path of a znode from the command line. Raises OperatorError."""
-    from zkd.cli.shell_text import ShellError, check_path
+    from zkd.client.text import ShellError, check_path
 
     try:
         return check_path(path)

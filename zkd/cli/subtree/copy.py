@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from zkd.cli.access import Access
+from zkd.base.errors import OperatorError
 from zkd.cli.files import bar
 from zkd.cli.subtree.access import as_a_client, checked, connected
 from zkd.cli.subtree.transfer import EPHEMERALS, require_parent, tell_counts, tell_refused
-from zkd.errors import OperatorError
+from zkd.client.access import Access
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -31,8 +31,8 @@ def cp(
     Data and ACLs are copied; versions and times begin again. Clients see the znodes appear one
     batch after the other.
     """
-    from zkd.cli.subtree.reading import subtree
-    from zkd.cli.subtree.writing import Writer
+    from zkd.client.subtree.reading import subtree
+    from zkd.client.subtree.writing import Writer
 
     source, destination = checked(source), checked(destination)
     if f"{destination}/".startswith("/" if source == "/" else f"{source}/"):

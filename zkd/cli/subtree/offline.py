@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from zkd.cli.access import Access
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
+from zkd.client.access import Access
 
 if TYPE_CHECKING:
-    from zkd.cli.subtree.lines import Znode
+    from zkd.client.subtree.lines import Znode
     from zkd.plugins.api import SnapshotNode
 
 OFFLINE = click.option(
@@ -71,7 +71,7 @@ def znode_of(node: SnapshotNode, top: str) -> Znode:
     """A stored znode as one of the subtree at `top`."""
     from kazoo.security import ACL, Id
 
-    from zkd.cli.subtree import lines
+    from zkd.client.subtree import lines
     from zkd.tree import acl, ephemeral, stat
     from zkd.tree.settings import TreeSettings
 

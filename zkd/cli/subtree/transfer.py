@@ -14,18 +14,18 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from zkd import rights
-from zkd.cli.access import Access
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.cli.files import bar
 from zkd.cli.subtree.access import as_a_client, checked, connected, longest_request
 from zkd.cli.subtree.offline import OFFLINE, files_named, stored_subtree, znode_of
-from zkd.errors import OperatorError
-from zkd.escape import printable
+from zkd.client.access import Access
+from zkd.system import rights
 
 if TYPE_CHECKING:
-    from zkd.cli.subtree.lines import Znode
-    from zkd.cli.subtree.writing import Writer
-    from zkd.cli.zkclient import Client
+    from zkd.client.session import Client
+    from zkd.client.subtree.lines import Znode
+    from zkd.client.subtree.writing import Writer
 
 _HELP = {"help_option_names": ["-h", "--help"]}
 _TOLD_EVERY = 1000
@@ -58,8 +58,8 @@ def export_(path: str, files: Path | None, output: Path | None, access: Access) 
 
     Only an export from files, with --from, shows which znodes are containers or have a TTL.
     """
-    from zkd.cli.subtree import lines
-    from zkd.cli.subtree.reading import subtree as znodes_of
+    from zkd.client.subtree import lines
+    from zkd.client.subtree.reading import subtree as znodes_of
 
     path = checked(path)
     if output is not None and output.exists():
@@ -93,7 +93,7 @@ def _export(
     znodes: Iterable[Znode], path: str, zxid: int, file: IO[bytes], progress: Callable[[int], None]
 ) -> int:
     """Write the first line and those of the znodes; their number. Raises ZkError."""
-    from zkd.cli.subtree import lines
+    from zkd.client.subtree import lines
 
     now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     count = 0
@@ -109,7 +109,7 @@ def _export(
 
 def _number_below(client: Client, path: str) -> int:
     """For a progress bar; 0 if the server cannot say it."""
-    from zkd.cli.zkclient import ZkError
+    from zkd.client.session import ZkError
 
     try:
         return client.descendants_count(path) + 1
@@ -187,8 +187,8 @@ def import_(
     Nothing is written before the whole file was read and found complete. Znodes that exist are left
     alone without --replace. After an interruption run the same command again.
     """
-    from zkd.cli.subtree import key_values, lines
-    from zkd.cli.subtree.writing import Writer
+    from zkd.client.subtree import key_values, lines
+    from zkd.client.subtree.writing import Writer
 
     if delete and not (plan or yes):
         raise click.UsageError("--delete needs --plan, which only shows what it does, or --yes")
@@ -236,7 +236,7 @@ def _examined(
 ) -> tuple[set[str], str]:
     """The paths in a file, and where its top is to be. Raises OperatorError for all that keeps the
     file from being written whole, and if `delete` would remove what the export could not read."""
-    from zkd.cli.subtree import lines
+    from zkd.client.subtree import lines
 
     top = to or checked(lines.top_of(source, name))
     source.seek(0)
@@ -283,7 +283,7 @@ def _examined_keys(znodes: Iterable[Znode], name: str, top: str, limit: int) -> 
 
 def _require_size(znode: Znode, top: str, limit: int, where: str) -> None:
     """Raises OperatorError if a request that writes a znode has more than `limit` bytes."""
-    from zkd.cli.subtree.writing import request_bytes
+    from zkd.client.subtree.writing import request_bytes
 
     size = request_bytes(znode.below(top), znode)
     if size > limit:

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import click
 
-from zkd.cli.access import Access
 from zkd.cli.files import bar
 from zkd.cli.subtree.access import as_a_client, checked, connected, longest_request
 from zkd.cli.subtree.offline import OFFLINE, files_named, stored_subtree
 from zkd.cli.subtree.transfer import tell_refused
+from zkd.client.access import Access
 from zkd.storage.check import Progress
 
 LISTING_BYTES = 16 + 4 + 68
@@ -94,7 +94,7 @@ def du(path: str, files: Path | None, depth: int, as_json: bool, access: Access)
 
     The command reads all data in the subtree. With --from it needs no running server.
     """
-    from zkd.cli.zkclient import REQUEST_MAX
+    from zkd.client.session import REQUEST_MAX
 
     path = checked(path)
     files = files_named(files, access)
@@ -122,7 +122,7 @@ def du(path: str, files: Path | None, depth: int, as_json: bool, access: Access)
 def _count_served(
     usages: Usages, top: str, access: Access, refused: list[str], progress: Progress
 ) -> None:
-    from zkd.cli.subtree.reading import subtree
+    from zkd.client.subtree.reading import subtree
 
     with connected(access) as client:
         total = client.get(top)[1].numChildren and client.descendants_count(top) + 1

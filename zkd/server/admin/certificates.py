@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.tls.sets import sets_of
 
 if TYPE_CHECKING:

@@ -24,11 +24,11 @@ from zkd.archive.segment import SEGMENT_BYTES, time_of
 from zkd.archive.server import ServerTimeline, TreeUnavailable
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import timelines
+from zkd.base.errors import OperatorError
 from zkd.config.derived import rank_among_members
-from zkd.config.origin import origin_of
-from zkd.errors import OperatorError
 from zkd.logs.format import trace
 from zkd.server.admin.callers import CallerJournal
+from zkd.snapshots.origin import origin_of
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.log import MAX_ZXID, LogReader, count_between
 from zkd.storage.stagger import wait_for_slot

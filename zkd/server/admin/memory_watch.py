@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from zkd.cgroup import ControlGroup
 from zkd.config.memory import ENOUGH, LOW
+from zkd.system.cgroup import ControlGroup
 
 if TYPE_CHECKING:
     from zkd.logs import Log

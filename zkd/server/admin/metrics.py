@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.backup import status as backup_status
 from zkd.backup.destination import state_of
-from zkd.escape import printable
+from zkd.base.escape import printable
 from zkd.metrics.loop_stalls import Stalls
 from zkd.metrics.registry import Dump, Metrics, families, merge
 from zkd.metrics.table import BY_NAME

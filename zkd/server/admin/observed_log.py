@@ -12,7 +12,7 @@ from pathlib import Path
 import apsw
 
 from zkd import logs
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.server.admin.observers import BATCH_BYTES, LogPurged
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.log import LOG_NAME, LogReader

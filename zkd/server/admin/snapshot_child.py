@@ -25,16 +25,16 @@ from typing import Any
 import apsw
 
 from zkd import config as configuration
-from zkd import rights
+from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.errors import OperatorError
-from zkd.plugins.snapshots import purge, take
-from zkd.server.admin.rewriting import put_back, scratch_folder
+from zkd.local.rewriting import put_back, scratch_folder
 from zkd.server.child import die_with_parent
+from zkd.snapshots.taking import purge, take
 from zkd.storage.check import check_tree_file
 from zkd.storage.recognition import NoSnapshot
 from zkd.storage.snapshot import ensemble_of, opened, require_related
+from zkd.system import rights
 
 
 def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:

@@ -18,10 +18,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.errors import OperatorError
 from zkd.config import keys
 from zkd.config.derived import rank_among_members
-from zkd.errors import OperatorError
-from zkd.plugins.snapshots import DEFAULT_FORMAT, FOLDER, TEMPORARY
+from zkd.snapshots.taking import DEFAULT_FORMAT, FOLDER, TEMPORARY
 from zkd.storage.recognition import NoSnapshot
 from zkd.storage.stagger import wait_for_slot
 
@@ -125,9 +125,7 @@ class Snapshots:
         """Make the tree of the ensemble that of a snapshot, while it serves (rewriting.py). The
         zxid at which it was so, and the path of a snapshot of the tree before. Raises
         OperatorError."""
-        from zkd.server.admin.rewriting import (
-            Session,  # much that this process does not need otherwise
-        )
+        from zkd.local.rewriting import Session
 
         try:
             session = Session(self._runtime_dir())  # can it be done?

@@ -12,7 +12,7 @@ from zkd.server.frontend.rate_limits import RateLimits
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.descriptors import Reserve
+    from zkd.metrics.descriptors import Reserve
 
 SECURE = "tls "
 """Before the address of clients that are counted apart."""

@@ -22,7 +22,6 @@ import time
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.addresses import java_form
 from zkd.audit.events import (
     OPERATIONS,
     READS,
@@ -32,6 +31,7 @@ from zkd.audit.events import (
     session_end_events,
 )
 from zkd.audit.sinks import AuditDispatcher
+from zkd.base.addresses import java_form
 from zkd.bus.txns import CONN, EFFECTS, ERR, LIFE, RESULTS, XID, ZXID
 from zkd.jute.protocol import Err
 from zkd.plugins.api import AuditEvent, AuditResult

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 from librt.strings import BytesWriter, read_i32_be
 
+from zkd.base.defects import DEFECTS
 from zkd.bus.messages import CLIENT_SESSION, GONE, NEW_SESSION, READ_ONLY
 from zkd.bus.txns import EFFECTS, ERR, RESULTS, XID, ZXID
-from zkd.defects import DEFECTS
 from zkd.jute.codec import Malformed, Reader
 from zkd.jute.protocol import Err, Op
 from zkd.server.frontend import handshake, login_required, reads, replies, states, undecided

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import failpoints
+from zkd.base import failpoints
 from zkd.bus.messages import JOIN
 from zkd.bus.sockets import Outbox
 from zkd.bus.txns import ZXID

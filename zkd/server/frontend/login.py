@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any
 
+from zkd.base.defects import DEFECTS
 from zkd.bus.messages import IDENTITIES
-from zkd.defects import DEFECTS
 from zkd.jute.protocol import Err
 from zkd.plugins.api import AuthFailed, Disconnect
 from zkd.plugins.auth import SASL

@@ -12,7 +12,7 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.protocol import Err, Op
 from zkd.server.frontend import reads, replies, states
 from zkd.server.frontend.client import Client

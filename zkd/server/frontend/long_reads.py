@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from time import monotonic
 from typing import Any
 
-from zkd.defects import DEFECTS
+from zkd.base.defects import DEFECTS
 from zkd.server.frontend import replies
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.shared import Shared

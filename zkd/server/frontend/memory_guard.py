@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Final
 from zkd.config.memory import ENOUGH, FULL, LOW
 
 if TYPE_CHECKING:
-    from zkd.cgroup import Memory
     from zkd.config import Config
     from zkd.logs import Log
     from zkd.server.frontend.admission import Admission
     from zkd.server.frontend.replica import Replica
+    from zkd.system.cgroup import Memory
 
 UNLIMITED_EVERY_S: Final = 5.0
 """How often a group without a limit is read: it may get one while the server runs."""

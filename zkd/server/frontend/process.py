@@ -17,7 +17,9 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import uvloop
 
-from zkd import failpoints, logs
+from zkd import logs
+from zkd.base import failpoints
+from zkd.base.defects import DEFECTS
 from zkd.bus.messages import (
     ANSWERS,
     ATTACHED,
@@ -50,10 +52,8 @@ from zkd.bus.messages import (
 from zkd.bus.questions import Questions
 from zkd.bus.sockets import Outbox
 from zkd.bus.txns import CONN, EFFECTS, LIFE, ZXID
-from zkd.cgroup import ControlGroup
-from zkd.defects import DEFECTS
-from zkd.descriptors import Reserve
 from zkd.jute.protocol import Err
+from zkd.metrics.descriptors import Reserve
 from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.child import SupervisorGone, collect_cycles
@@ -82,6 +82,7 @@ from zkd.server.frontend.to_peer import ToPeer
 from zkd.server.frontend.traces import Traces
 from zkd.server.frontend.word_answers import WordAnswers
 from zkd.storage.log import count_between
+from zkd.system.cgroup import ControlGroup
 from zkd.tree import effects as fx
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from struct import Struct
 from typing import Final
 
 from zkd.audit.events import READS
+from zkd.base.defects import DEFECTS
 from zkd.bus.messages import READ_ONLY
-from zkd.defects import DEFECTS
 from zkd.jute.codec import Malformed, Reader, int_, int_at, text
 from zkd.jute.protocol import Err, Op, Perm
 from zkd.server.frontend import login, replies, states

@@ -20,7 +20,7 @@ import time
 from collections import deque
 from typing import Any, Final
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.codec import last_frame
 from zkd.server.frontend.connection import Connection
 from zkd.server.frontend.shared import Shared, start_task

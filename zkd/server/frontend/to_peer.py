@@ -21,7 +21,7 @@ import time
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import failpoints
+from zkd.base import failpoints
 from zkd.bus.messages import HOLD, HOLD_MULTIS, NEW_SESSION, REFUSE, REQUESTS
 from zkd.bus.sockets import Outbox
 from zkd.bus.txns import CONN, LIFE, RESULTS, XID

@@ -15,8 +15,9 @@ import secrets as _secrets
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zkd import logs, rights, textfiles
-from zkd.errors import OperatorError
+from zkd import logs
+from zkd.base.errors import OperatorError
+from zkd.system import rights, textfiles
 
 if TYPE_CHECKING:
     from zkd.config import Config

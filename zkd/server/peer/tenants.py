@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import apsw
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.tree import TreeReader, open_tree
 from zkd.tree.errors import ClientRefusal
 

@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 
 if TYPE_CHECKING:
     from zkd.logs import Log

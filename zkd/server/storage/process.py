@@ -22,7 +22,9 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import failpoints, logs
+from zkd import logs
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
 from zkd.bus.messages import (
     COMMITTED,
     EPOCHS,
@@ -43,7 +45,6 @@ from zkd.bus.messages import (
 )
 from zkd.bus.txns import with_data
 from zkd.config.derived import storage_settings
-from zkd.errors import OperatorError
 from zkd.server.storage import lost_files, restore, standalone_identity
 from zkd.server.storage.exposed_files import ExposedFiles
 from zkd.server.storage.metrics import StorageMetrics, free_bytes, size_of

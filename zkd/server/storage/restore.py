@@ -15,11 +15,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import rights
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.storage.aside import JOURNAL
 from zkd.storage.files import HISTORY_NAME, PENDING_RESTORES, sync_folder
 from zkd.storage.generation import remove_tree
+from zkd.system import rights
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -57,7 +57,7 @@ def _one(
 ) -> dict[str, Any]:
     from zkd.archive.given_up import with_archive
     from zkd.archive.store import FolderStore
-    from zkd.config.origin import seal_history
+    from zkd.snapshots.origin import seal_history
     from zkd.storage.renewal import Renewal
     from zkd.storage.replay import replayer
     from zkd.storage.restore import ExistingData, restore

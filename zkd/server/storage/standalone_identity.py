@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from zkd.base.errors import OperatorError
 from zkd.config import remembered
-from zkd.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.files import MEMBERS_NAME
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Final
 
-from zkd import failpoints
+from zkd.base import failpoints
 from zkd.bus.messages import DURABLE, encode
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.errors import OperatorError
 from zkd.http.listener import listen_on_all
 
 DEFAULT_BACKLOG = 1024

@@ -26,15 +26,16 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 
 from zkd import config as configuration
-from zkd import descriptors, failpoints, installation, logs, rights, syscalls
-from zkd.cgroup import ControlGroup
+from zkd import installation, logs
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
 from zkd.config import memory
 from zkd.config.derived import fixed_at_start, own_line
-from zkd.errors import OperatorError
+from zkd.local import data_folders
 from zkd.logs import timeline_file
 from zkd.logs.format import conceal
 from zkd.logs.timeline_feed import Feed
-from zkd.ownership import give_to_owner
+from zkd.metrics import descriptors
 from zkd.server import stacks
 from zkd.server.child import (
     NOT_SERVING,
@@ -45,11 +46,14 @@ from zkd.server.child import (
     keep_freed_memory,
     quiet_collector,
 )
-from zkd.server.supervisor import client_ports, data_folders, signals
+from zkd.server.supervisor import client_ports, signals
 from zkd.server.supervisor.socket_folder import SocketFolder
 from zkd.server.supervisor.systemd import Systemd
 from zkd.server.supervisor.temporary_files import temporary_folder
 from zkd.server.supervisor.workers import Worker, main_of, preload, title
+from zkd.system import rights, syscalls
+from zkd.system.cgroup import ControlGroup
+from zkd.system.ownership import give_to_owner
 
 STOP_LIMIT_S = 1.7
 """All children together have this long to stop before the rest is killed."""

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.config import gate
 from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membership
+from zkd.diagnosis.problems import problems
 from zkd.server.admin.console import values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.members import WILDCARDS, client_endpoint
-from zkd.server.admin.console.problems import problems
 from zkd.server.admin.console.runbooks import runbooks
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.metrics import lag

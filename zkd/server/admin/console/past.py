@@ -11,7 +11,7 @@ import apsw
 from zkd.archive.changes import Change, ChangeFinder
 from zkd.archive.segment import zxid_of
 from zkd.archive.server import ServerTimeline
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.server.admin.console.errors import ApiError
 

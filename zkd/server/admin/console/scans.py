@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import apsw
 
+from zkd.base.errors import OperatorError
 from zkd.config.gate import Caller
-from zkd.errors import OperatorError
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.reader import TreeReader, open_tree
 from zkd.tree.errors import ClientRefusal

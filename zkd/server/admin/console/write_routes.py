@@ -11,16 +11,16 @@ import socket
 from contextlib import closing, suppress
 from typing import BinaryIO, Final
 
+from zkd.base.errors import OperatorError
 from zkd.config.gate import LATE
-from zkd.errors import OperatorError
 from zkd.jute.codec import buffer, int_, int_at, string
 from zkd.jute.protocol import Err, Op, Perm
 from zkd.jute.records import ConnectRequest, Stat
+from zkd.local.rewriting import connect_trusted
 from zkd.server.admin.console import values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
-from zkd.server.admin.rewriting import connect_trusted
 from zkd.tree import acl as acls
 from zkd.tree.paths import parent_and_name
 from zkd.tree.stat import STAT_BYTES

@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import textfiles
-from zkd.addresses import java_form
+from zkd.base.addresses import java_form
 from zkd.config.redaction import shown, shown_file
 from zkd.metrics.names import without_names
 from zkd.metrics.registry import merge, monitor
 from zkd.metrics.render import average
 from zkd.status.environment import environment, full_version, temporary_folder, working_folder
+from zkd.system import textfiles
 from zkd.tree.digest import DIGEST_VERSION
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from tornado.httpserver import HTTPServer
 from tornado.httputil import HTTPServerConnectionDelegate
 from tornado.iostream import IOStream, StreamClosedError
 
-from zkd.descriptors import Reserve
 from zkd.logs import Log
+from zkd.metrics.descriptors import Reserve
 
 CONNECTIONS_MAX: Final = 256
 OF_ONE_ADDRESS_MAX: Final = 192

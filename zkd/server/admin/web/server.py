@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.http.listener import listen_on_all
 from zkd.server.admin.console.state import Console
 from zkd.server.admin.web.handlers import Site

@@ -14,8 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from zkd.addresses import java_form
 from zkd.audit.sinks import AuditDispatcher
+from zkd.base.addresses import java_form
 from zkd.jute.protocol import Err
 from zkd.plugins.api import AuditEvent, Identity
 

@@ -20,7 +20,7 @@ from tornado.http1connection import HTTP1Connection
 from tornado.iostream import StreamClosedError
 from tornado.web import stream_request_body
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.actions import Action, Limiter
 from zkd.storage.files import pending_restore

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from zkd.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.storage import identity
 from zkd.zab.leader import Leader
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
+from zkd.base.errors import OperatorError
 from zkd.config import dynamic_files, remembered, wildcards
 from zkd.config.remembered import Remembered
-from zkd.errors import OperatorError
 from zkd.zab.lists import Served, share_a_server
 
 if TYPE_CHECKING:

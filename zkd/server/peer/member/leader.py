@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from librt.strings import read_i64_be
 
+from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.bus.messages import CLOSE_CONN, DENIED, SESSION_CLOSED, SYNCED
 from zkd.config.reconfiguration import next_configuration
-from zkd.ensemble_identity import EPOCH_JUMP
 from zkd.jute.protocol import Err, Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member import local_clients

@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Any
 import apsw
 
 from zkd import logs
+from zkd.base.errors import OperatorError
 from zkd.config.derived import reachable
 from zkd.config.servers import ServerLine
-from zkd.errors import OperatorError
 from zkd.jute import election as votes
 from zkd.jute import quorum
 from zkd.jute.quorum import Kind, Packet, encode

@@ -18,7 +18,7 @@ from collections import deque
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import failpoints
+from zkd.base import failpoints
 from zkd.bus.messages import (
     CLOSE_CONN,
     COMMITTED,

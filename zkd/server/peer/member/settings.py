@@ -9,13 +9,14 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import logs, textfiles
+from zkd import logs
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.derived import is_observer, own_addresses, reachable, serves_observers
-from zkd.ensemble_identity import EnsembleIdentity
 from zkd.server.peer.wire import election_port
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
 from zkd.storage.identity import new_id
+from zkd.system import textfiles
 from zkd.tls.contexts import Stores
 from zkd.tls.names import stands_for
 from zkd.zab import election

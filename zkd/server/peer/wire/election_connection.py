@@ -10,7 +10,7 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import Protocol, cast
 
-from zkd.escape import printable
+from zkd.base.escape import printable
 from zkd.jute import election
 from zkd.jute.codec import Malformed
 from zkd.server.peer.wire.admission import REFUSAL

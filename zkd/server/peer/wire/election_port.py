@@ -23,7 +23,7 @@ import ssl
 from collections.abc import Collection, Coroutine, Mapping, Sequence
 from typing import Any, Protocol
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute import election
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.election_connection import ElectionConnection, ElectionPeer

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.quorum import encode_history
 from zkd.server.peer.wire.link import Producer, Sink
 from zkd.storage.log import LOG_NAME, LogReader

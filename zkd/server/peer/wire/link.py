@@ -23,7 +23,7 @@ from typing import Protocol, cast
 
 import apsw
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute import quorum
 from zkd.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.jute.quorum import Kind, Packet, PacketDecoder

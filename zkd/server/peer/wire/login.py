@@ -22,8 +22,8 @@ from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
+from zkd.base.errors import OperatorError
 from zkd.config.derived import own_line
-from zkd.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.plugins.api import flag
 from zkd.sasl import gss

@@ -18,7 +18,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.jute.election import ANONYMOUS
 from zkd.jute.quorum import Kind, LearnerInfo, Packet

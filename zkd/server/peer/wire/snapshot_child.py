@@ -32,7 +32,7 @@ from typing import Any
 
 import apsw
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.server.child import SupervisorGone, die_with_parent
 from zkd.storage.apache_format import FormatError
 from zkd.storage.generation import GenerationWriter

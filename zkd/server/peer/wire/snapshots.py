@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from zkd.errors import OperatorError
+from zkd.base.errors import OperatorError
 from zkd.jute.codec import DEFAULT_LIMIT
 from zkd.jute.quorum import Kind, encode
 from zkd.server.peer.wire.link import Link, Sink

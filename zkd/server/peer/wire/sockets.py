@@ -18,7 +18,7 @@ from typing import Protocol
 import uvloop
 
 from zkd import logs
-from zkd.descriptors import Reserve
+from zkd.metrics.descriptors import Reserve
 from zkd.server.peer.wire.admission import Allows, Gate
 
 Address = tuple[str, int]

@@ -1,0 +1,225 @@
+"""Writing folders from which Apache ZooKeeper starts: `zkd export`.
+
+Each `version-2` is written under another name, read back and compared, and renamed last.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from itertools import chain
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import apsw
+
+from zkd.apache.folders import EPOCH_FILES, ID_MAX, MYID, ApacheFolders, read_number
+from zkd.apache.model import ApacheModel
+from zkd.apache.source import apply_log, counted, load_snapshot
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
+from zkd.jute.protocol import Op
+from zkd.jute.txn import HEADER
+from zkd.storage.apache_format import write_snapshot, write_txn_log
+from zkd.storage.apache_log import FOLDER
+from zkd.storage.check import Progress
+from zkd.storage.files import TREES, find_log, sync_folder
+from zkd.storage.generation import NodeRow
+from zkd.system.ownership import adopt, give_to_owner, make_folder
+from zkd.tree.ephemeral import ENDED_SESSION_MS
+
+UNFINISHED: Final = "zkd-export.tmp"
+MAXBUFFER: Final = 0xFFFFF
+"""The default of `jute.maxbuffer`."""
+RECORD_BYTES: Final = 1 << 16
+"""Room for the path and the ACL beside the data of a znode."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExportSource:
+    """A tree at `zxid` and what else a server has on disk.
+
+    `nodes` gives the znodes sorted by parent and name, and is called twice. `rows` are the (zxid,
+    body) that the log has above the tree. `epochs`: the accepted and the current one.
+    """
+
+    zxid: int
+    digest: int | None
+    node_count: int
+    nodes: Callable[[], Iterable[NodeRow]]
+    sessions: Mapping[int, int]
+    acls: Iterable[bytes | None]
+    rows: Iterable[tuple[int, bytes]] = ()
+    epochs: tuple[int, int] = (0, 0)
+
+
+@dataclass(frozen=True, slots=True)
+class Exported:
+    """What was written. `properties`: the Java system properties that Apache ZooKeeper needs."""
+
+    snapshot: Path
+    zxid: int
+    nodes: int
+    sessions: int
+    transactions: int
+    epochs: tuple[int, int]
+    properties: dict[str, str]
+
+
+def first_transactions(floor: int, sessions: Mapping[int, int]) -> Iterator[tuple[int, bytes]]:
+    """What a restored standalone server would write at its first start: it begins the epoch above
+    `floor`, and closes the ended sessions (renewal.py). Closing session 0 changes nothing."""
+    ended = sorted(one for one, timeout in sessions.items() if timeout == ENDED_SESSION_MS)
+    now_ms = time.time_ns() // 1_000_000
+    for zxid, session in enumerate(ended or [0], ((floor + 1) << 32) + 1):
+        yield zxid, HEADER.pack(session, 0, zxid, now_ms, Op.CLOSE_SESSION)
+
+
+def export_folders(
+    source: ExportSource, data_dir: Path, log_dir: Path, my_id: int | None, progress: Progress
+) -> Exported:
+    """Write `version-2` into both folders, which may be the same, and the file myid.
+
+    Raises OperatorError; nothing of the export is left then.
+    """
+    folders = list(dict.fromkeys((log_dir.resolve(), data_dir.resolve())))
+    data_dir, log_dir = folders[-1], folders[0]
+    for folder in folders:
+        _require_unused(folder)
+    old_id = read_number(data_dir / MYID, ID_MAX)
+    if my_id is not None and old_id not in (None, my_id):
+        what = f"this folder is that of server {old_id}, not of server {my_id}"
+        raise OperatorError(what, str(data_dir / MYID), f"give --myid {old_id}, or another folder")
+    try:
+        with ExitStack() as undo:
+            for folder in folders:
+                undo.enter_context(_staging(folder))
+            staged = ApacheFolders(data_dir / UNFINISHED, log_dir / UNFINISHED)
+            exported = _write(source, staged, data_dir / FOLDER, progress)
+            failpoints.hit("export.written")
+            _publish(folders, my_id if old_id is None else None)
+    except (OSError, apsw.FullError, apsw.IOError, apsw.CantOpenError) as error:
+        raise OperatorError(
+            f"the export could not be written: {getattr(error, 'strerror', None) or error}",
+            str(getattr(error, "filename", None) or data_dir),
+            "is there space on the disk, and may this user write there?",
+        ) from error
+    return exported
+
+
+def _require_unused(folder: Path) -> None:
+    if folder.exists() and not folder.is_dir():
+        raise OperatorError("this is not a folder", str(folder), "give a new or empty folder")
+    if find_log(folder).exists() or any(folder.glob(TREES)):
+        raise OperatorError("this folder has the data of zkd", str(folder), "give another folder")
+    if any((folder / FOLDER).glob("*")):
+        raise OperatorError(
+            "this folder already has data of Apache ZooKeeper",
+            str(folder / FOLDER),
+            "stop that server and move the folder away, or give another one",
+        )
+
+
+@contextmanager
+def _staging(folder: Path) -> Iterator[None]:
+    """Lock a folder, and make an empty UNFINISHED in it, which is gone when the context ends."""
+    made = make_folder(folder)
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            what = "another export is writing to this folder"
+            raise OperatorError(what, str(folder), "wait for it, or give another folder") from None
+        except OSError:
+            pass  # a network file system that cannot lock folders
+        try:
+            shutil.rmtree(folder / UNFINISHED, ignore_errors=True)  # of one that was killed
+            make_folder(folder / UNFINISHED)
+            yield
+        finally:
+            shutil.rmtree(folder / UNFINISHED, ignore_errors=True)
+            if made and not any(folder.iterdir()):
+                folder.rmdir()
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def _new_file(path: Path) -> Iterator[BinaryIO]:
+    with path.open("xb") as file:
+        yield file
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def _write(
+    source: ExportSource, staged: ApacheFolders, final: Path, progress: Progress
+) -> Exported:
+    rows = iter(source.rows)
+    first = next(rows, None)
+    if first is not None:  # before the snapshot: a running server soon purges these rows
+        with _new_file(staged.log_dir / f"log.{first[0]:x}") as file:
+            write_txn_log(file, (body for _, body in chain([first], rows)))
+    name = f"snapshot.{source.zxid:x}"
+    with _new_file(staged.snapshot_dir / name) as file:
+        write_snapshot(
+            file,
+            counted(source.nodes(), "write", source.node_count, progress),
+            sessions=source.sessions,
+            acl_lists=sorted(acl for acl in source.acls if acl is not None),
+            zxid=source.zxid,
+            digest=source.digest,
+        )
+    scratch = staged.snapshot_dir / "model.db"
+    with closing(ApacheModel(scratch)) as model:
+        state = load_snapshot(staged, model, progress)
+        differs = model.first_difference(
+            counted(source.nodes(), "compare", source.node_count, progress)
+        )
+        if differs is not None:
+            what = f"the written snapshot is not equal to the tree: {differs}"
+            raise OperatorError(what, str(staged.snapshot_dir / name), "see `zkd check`")
+        apply_log(staged, model, state, progress, accept_log_end=True)
+        properties = {f"zookeeper.{key}": value for key, value in model.needed_settings().items()}
+        if model.longest_data() > MAXBUFFER:
+            properties["jute.maxbuffer"] = str(model.longest_data() + RECORD_BYTES)
+        nodes, sessions = model.node_count(), len(model.sessions)
+    scratch.unlink()
+    current = max(source.epochs[1], state.zxid >> 32)
+    epochs = (max(source.epochs[0], current), current)
+    for file_name, epoch in zip(EPOCH_FILES, epochs, strict=True):
+        with _new_file(staged.snapshot_dir / file_name) as file:
+            file.write(b"%d" % epoch)
+    return Exported(
+        final / name, state.zxid, nodes, sessions, state.transactions, epochs, properties
+    )
+
+
+def _publish(folders: list[Path], my_id: int | None) -> None:
+    """Rename the folder of the log first: Apache ZooKeeper refuses a log without a snapshot."""
+    data_dir = folders[-1]
+    with ExitStack() as undo:
+        if my_id is not None:
+            draft = data_dir / UNFINISHED / MYID
+            with _new_file(draft) as file:
+                file.write(b"%d\n" % my_id)
+            adopt(draft)
+            draft.rename(data_dir / MYID)
+            undo.callback((data_dir / MYID).unlink)
+        for folder in folders:
+            give_to_owner(folder / UNFINISHED)
+            sync_folder(folder / UNFINISHED)
+        for folder in folders:
+            (folder / UNFINISHED).rename(folder / FOLDER)  # fails if that has files by now
+            undo.callback((folder / FOLDER).rename, folder / UNFINISHED)
+            sync_folder(folder)
+        undo.pop_all()
+    with contextlib.suppress(OSError):  # this user may be unable to open the folder above
+        sync_folder(data_dir.parent)

@@ -1,0 +1,1 @@
+"""Errors, escapes and other values that all of zkd uses. Only the standard library is imported."""

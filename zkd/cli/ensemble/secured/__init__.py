@@ -1,1 +1,0 @@
-"""`zkd ensemble create` and `zkd ensemble install`: an ensemble with TLS and logins."""

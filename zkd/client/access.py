@@ -1,0 +1,330 @@
+"""How a command reaches its servers: addresses, TLS and logins.
+
+Each value comes from the command line, or else from the profile, or else from the CONFIG that is
+the command's target. `zkd.cli.connecting` has the options.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
+from zkd.cli.default_server import service_config
+from zkd.client.addresses import (
+    ANY_HOST,
+    DEFAULT_PORT,
+    DEFAULT_TLS_PORT,
+    address_of,
+    config_in,
+    joined,
+    split,
+)
+from zkd.client.profile import Profile, password_in, profile_beside
+from zkd.client.tls import NO_CHECK, Tls
+
+if TYPE_CHECKING:
+    from zkd.client.session import Client
+    from zkd.config import Config
+    from zkd.config.servers import ServerLine
+
+SESSION_S: Final = 10.0
+PASSWORD: Final = "ZKD_PASSWORD"
+"""The environment variable with the password of --auth."""
+_PORT_WITHIN_S: Final = 1.0
+Login = tuple[str, str]
+
+
+@dataclass(frozen=True)
+class Access:
+    """The options of a command that connects. Files are read when they are first needed, so every
+    property and method may raise OperatorError.
+
+    `given`: the connect string or CONFIG on the command line. `named`: the profile of --profile or
+    ZKD_PROFILE.
+    """
+
+    timeout_s: float = 5.0
+    ca: str | None = None
+    cert: str | None = None
+    auth: tuple[str, ...] = ()
+    password_file: Path | None = None
+    verifies_host: bool = True
+    given: str | None = None
+    named: Profile | None = None
+
+    def within(self, timeout_s: float) -> Access:
+        """A copy that waits at most this long. It shares what was read and typed so far."""
+        shorter = replace(self, timeout_s=min(self.timeout_s, timeout_s))
+        vars(shorter).update(vars(self) | {"timeout_s": shorter.timeout_s})
+        return shorter
+
+    # -- which servers -------------------------------------------------------------------------
+
+    @cached_property
+    def target(self) -> str:
+        """The connect string or CONFIG that the command means."""
+        if self.given is not None:
+            return self.given
+        if self.named is not None and (own := self.named.servers or self.named.config):
+            return str(own)
+        if (service := service_config()) is not None:
+            with suppress(OperatorError, PermissionError):  # unreadable, or its port is taken
+                of_service = replace(self, given=str(service))
+                of_service._own_address()
+                if not _hides_default_port(of_service.config):
+                    return str(service)
+        return "localhost"
+
+    @cached_property
+    def config(self) -> Config | None:
+        """The configuration, if the target is a CONFIG."""
+        path = config_in(self.target)
+        if path is None:
+            return None
+        from zkd import config as configuration
+
+        return configuration.load(path, {})
+
+    @cached_property
+    def profile(self) -> Profile:
+        """The profile that was named, or else the profile beside the CONFIG."""
+        if self.named is not None:
+            return self.named
+        if (config := self.config) is None:
+            return Profile()
+        return profile_beside(Path(self.target), (config.listen_port, config.secure_listen_port))
+
+    @cached_property
+    def hosts(self) -> str:
+        """The connect string of the target, with a port in each address."""
+        if self.config is None:
+            return self.with_ports(self.target)
+        return joined(*self._own_address())
+
+    @property
+    def addresses(self) -> list[str]:
+        """The addresses in `hosts`."""
+        return split(self.hosts)[0]
+
+    def with_ports(self, hosts: str) -> str:
+        """A connect string in which each host without a port has got its default port."""
+        servers, chroot = split(hosts)
+        found = []
+        for server in servers:
+            host, port = address_of(server, -1)
+            found.append(joined(host, self._default_port(host) if port == -1 else port))
+        return ",".join(found) + chroot
+
+    def _default_port(self, host: str) -> int:
+        listed = [one for one in self._listed(-1) if one[1] != -1]
+        for name, port in listed:
+            if name == host.lower():
+                return port
+        if not self.secure:
+            return DEFAULT_PORT
+        if listed:
+            return listed[0][1]
+        # Until 0.3.0 the default was 2181 with TLS, too. Servers that have TLS there stay usable.
+        is_old = _refuses(host, DEFAULT_TLS_PORT) and _refuses(host, DEFAULT_PORT) is False
+        return DEFAULT_PORT if is_old else DEFAULT_TLS_PORT
+
+    def _listed(self, port: int) -> list[tuple[str, int]]:
+        """The addresses in the profile; `port` stands for a missing one."""
+        servers = split(self.profile.servers)[0] if self.profile.servers else []
+        return [address_of(one.lower(), port) for one in servers]
+
+    def _own_address(self) -> tuple[str, int]:
+        """The client port of the server of the CONFIG."""
+        from zkd.local.own_port import require_own
+
+        config = self.config
+        assert config is not None
+        host, port = _tls_port(config) if self.secure else _plain_port(config)
+        if port == -1:
+            mend = "leave --ca and --cert out" if self.secure else "set clientPort"
+            raise OperatorError("the server has no such client port", self.target, mend)
+        host = "localhost" if host in ANY_HOST else host
+        require_own(config, host, port)
+        return host, port
+
+    # -- TLS -----------------------------------------------------------------------------------
+
+    @cached_property
+    def secure(self) -> bool:
+        """Whether connections use TLS."""
+        if self.ca is not None or self.cert is not None:
+            return True
+        wanted = self.profile.ca is not None or self.profile.cert is not None
+        if self.config is None:
+            return wanted
+        return _tls_port(self.config)[1] != -1 and (wanted or self.config.listen_port == -1)
+
+    def context(self) -> Tls | None:
+        """The TLS of all connections; None for plain ones."""
+        return self._tls
+
+    @cached_property
+    def _tls(self) -> Tls | None:
+        if not self.secure:
+            return None
+        profile, config = self.profile, self.config
+        tls = Tls(
+            self.ca or profile.ca,
+            self.cert or profile.cert,
+            verifies_host=self.verifies_host and profile.verifies_host,
+            config=config,
+        )
+        if config is not None and config.my_id is not None and config.my_id in config.servers:
+            tls.expect(*address_of(self.hosts), _names(config.servers[config.my_id]))
+        return tls
+
+    def expect(self, server: str, line: ServerLine) -> None:
+        """Accept the host names of a server line in the certificate at this address."""
+        if self._tls is not None:
+            self._tls.expect(*address_of(server), _names(line))
+
+    # -- sessions ------------------------------------------------------------------------------
+
+    @cached_property
+    def logins(self) -> tuple[Login, ...]:
+        """Scheme and credential of each login. The first use may ask for a password."""
+        if self.auth or self.profile.auth is None:
+            return tuple(credential_of(text, self.password_file) for text in self.auth)
+        return (credential_of(self.profile.auth, self.password_file or self.profile.password_file),)
+
+    def for_session(self, hosts: str) -> tuple[str, tuple[Login, ...]]:
+        """The connect string and the logins of a session with one of these servers.
+
+        The login of a profile goes only to servers that the profile names, or that have a
+        certificate of the profile's CA.
+        """
+        is_verified = self.secure and self.profile.ca is not None and self.ca is None
+        if self.auth or self.profile.auth is None or is_verified:
+            return hosts, self.logins
+        known = self._listed(DEFAULT_PORT) + (self._listed(DEFAULT_TLS_PORT) if self.secure else [])
+        source = self.config.source if self.config is not None else None
+        if source is not None and (
+            self.named is None or (self.named.config and self.named.config.samefile(source))
+        ):
+            known.append(address_of(self.hosts.lower()))
+        servers, chroot = split(hosts)
+        if listed := [one for one in servers if address_of(one.lower()) in known]:
+            return ",".join(listed) + chroot, self.logins
+        text = (
+            f"zkd: warning: the login in {self.profile.path} is not sent to {hosts}: the profile "
+            "does not name that server, and no CA of the profile verifies it"
+        )
+        print(printable(text), file=sys.stderr)
+        return hosts, ()
+
+    def client(self, hosts: str, timeout_s: float, **options: Any) -> Client:
+        """A client that is not started yet. `options`: further arguments of `Client`."""
+        from zkd.client.session import Client
+
+        hosts, logins = self.for_session(hosts)
+        return Client(hosts, timeout_s=timeout_s, auth=logins, tls=self._tls, **options)
+
+    def options(self) -> list[str]:
+        """The options with which another command connects in the same way, without passwords."""
+        named = self.named.path if self.named is not None else None
+        words = []
+        for option, value in (
+            ("--profile", named),
+            ("--ca", self.ca),
+            ("--cert", self.cert),
+            *(("--auth", ":".join(text.split(":")[:2])) for text in self.auth if _has_user(text)),
+            ("--password-file", self.password_file),
+        ):
+            words += [] if value is None else [option, str(value)]
+        return words if self.verifies_host else [*words, NO_CHECK]
+
+
+@contextmanager
+def session(hosts: str, access: Access, timeout_s: float = SESSION_S) -> Iterator[Client]:
+    """A connected client; its session ends with the context. OperatorError without a connection."""
+    from zkd.client.server_status import wait_for
+
+    try:
+        client = access.client(hosts, timeout_s)
+    except ValueError as error:
+        mend = "give HOST:PORT,HOST:PORT, with /CHROOT at the end if there is one"
+        raise OperatorError(f"these are not server addresses: {error}", hosts, mend) from None
+    client.start()
+    try:
+        if why := wait_for(client, access.timeout_s, access.context()):
+            raise OperatorError(f"no connection: {why}", hosts, "see `zkd status` of the servers")
+        yield client
+    finally:
+        client.close()
+
+
+def credential_of(text: str, password_file: Path | None) -> Login:
+    """Scheme and credential of --auth, with the password from where it is."""
+    scheme, colon, credential = text.partition(":")
+    if not colon:
+        raise OperatorError("--auth needs SCHEME:CREDENTIAL", repr(text), "digest:user:password")
+    if _has_user(text) and credential and ":" not in credential:
+        password = _password(credential, password_file, ask=scheme == "sasl" or sys.stdin.isatty())
+        if password is not None:
+            credential = f"{credential}:{password}"
+    return scheme, credential
+
+
+def _has_user(text: str) -> bool:
+    return text.startswith(("digest:", "sasl:"))
+
+
+def _password(user: str, file: Path | None, *, ask: bool) -> str | None:
+    """From the file, the environment or the terminal; None if it may not be asked for."""
+    if file is not None:
+        return password_in(file)
+    if PASSWORD in os.environ:
+        return os.environ[PASSWORD]
+    if not ask:
+        return None
+    return str(click.prompt(f"password of {printable(user)}", hide_input=True, err=True))
+
+
+def _hides_default_port(config: Config | None) -> bool:
+    """Whether another server listens at localhost:2181, which was the default until 0.3.0."""
+    from zkd.local import listeners
+
+    if config is None or DEFAULT_PORT in (config.listen_port, config.secure_listen_port):
+        return False
+    return bool(listeners.users_at(listeners.local_addresses("localhost"), DEFAULT_PORT))
+
+
+def _plain_port(config: Config) -> tuple[str, int]:
+    return config.listen_address, config.listen_port
+
+
+def _tls_port(config: Config) -> tuple[str, int]:
+    if config.secure_listen_port == -1 and config.client_port_unification:
+        return _plain_port(config)
+    return config.secure_listen_address, config.secure_listen_port
+
+
+def _names(line: ServerLine) -> list[str]:
+    return [address.host for address in line.addresses]
+
+
+def _refuses(host: str, port: int) -> bool | None:
+    """Whether a port refuses connections; None if the host does not answer."""
+    try:
+        socket.create_connection((host, port), _PORT_WITHIN_S).close()
+    except ConnectionRefusedError:
+        return True
+    except OSError:
+        return None
+    return False

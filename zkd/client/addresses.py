@@ -1,0 +1,56 @@
+"""Which server a command means: HOST:PORT or CONFIG, for all commands that look at one that runs.
+
+An argument that names a file is a CONFIG. One that only looks like the path of a file is an error
+that says so, rather than the name of a host which does not exist.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+from pathlib import Path
+
+from zkd.base.errors import OperatorError
+
+DEFAULT_PORT = 2181
+DEFAULT_TLS_PORT = 2281
+ANY_HOST = ("", "0.0.0.0", "::")
+_LOOKS_LIKE_A_FILE = re.compile(r"(~|\.{0,2}/).*|[^:,]+\.(cfg|conf|config|properties)")
+
+
+def address_of(server: str, port: int = DEFAULT_PORT) -> tuple[str, int]:
+    """Host and port of "host", "host:port" or "[v6]:port". Raises OperatorError."""
+    match = re.fullmatch(r"(?:\[([^\]]+)\]|([^:]+))(?::(\d+))?", server.strip())
+    if match is None or not 0 <= int(match[3] or 0) <= 65535:
+        raise OperatorError("this is not the address of a server", repr(server), "give HOST:PORT")
+    return match[1] or match[2], int(match[3] or port)
+
+
+def joined(host: str, port: int) -> str:
+    """The text that `address_of` reads."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def split(hosts: str) -> tuple[list[str], str]:
+    """The addresses in a connect string, and its chroot with the slash (empty without one)."""
+    servers, slash, chroot = hosts.partition("/")
+    return [one.strip() for one in servers.split(",")], slash + chroot
+
+
+def config_in(server: str) -> Path | None:
+    """The file that this argument names; None if it is an address. Raises OperatorError."""
+    path = Path(server)
+    if path.is_file():
+        return path
+    if (path.is_dir() and not _is_host(server)) or _LOOKS_LIKE_A_FILE.fullmatch(server):
+        what = "this is a folder" if path.is_dir() else "there is no such file"
+        raise OperatorError(what, server, "give HOST:PORT, or the CONFIG of the server")
+    return None
+
+
+def _is_host(name: str) -> bool:
+    """Whether the name resolves. `zkd ensemble create` names its directories after hosts."""
+    try:
+        return "/" not in name and bool(socket.getaddrinfo(name, None))
+    except (OSError, UnicodeError):
+        return False

@@ -1,0 +1,239 @@
+"""The file of a subtree: a JSON object a line. Pure.
+
+    {"zkd_subtree": 1, "path": "/app", "time": "2026-12-22T19:00:00Z", "zxid": "0x1f"}
+    {"path": "", "data": "some text", "acl": ["world:anyone:cdrwa"], "kind": "persistent"}
+    {"path": "a/b", "data_base64": "AP8=", "acl": ["world:anyone:cdrwa"], "kind": "persistent"}
+    {"znodes": 2}
+
+Paths are relative to that of the first line, and a znode comes after its parent. The last line has
+the number of znodes, so that a file that was cut off is noticed.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import json
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from kazoo.security import ACL, Id
+
+from zkd.base.errors import OperatorError
+from zkd.client.text import ShellError, check_path, parse_acl, permissions
+from zkd.system import textfiles
+
+VERSION = 1
+PERSISTENT, EPHEMERAL, CONTAINER, TTL = "persistent", "ephemeral", "container", "ttl"
+KINDS = (PERSISTENT, EPHEMERAL, CONTAINER, TTL)
+TTL_MAX_MS = (1 << 40) - 1
+_CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
+
+
+class _BadLine(Exception):
+    """Why a line is no znode."""
+
+
+@dataclass(frozen=True, slots=True)
+class Znode:
+    """One znode. `path` is relative to the top of the subtree, which has the path ""."""
+
+    path: str
+    data: bytes | None
+    acl: tuple[Any, ...]
+    kind: str = PERSISTENT
+    ttl_ms: int = 0
+
+    def below(self, top: str) -> str:
+        """Its whole path in a subtree whose top is at this path."""
+        return joined(top, self.path)
+
+
+def joined(top: str, relative: str) -> str:
+    """The path of a znode that has this path relative to `top`."""
+    return f"{'' if top == '/' else top}/{relative}" if relative else top
+
+
+# -- writing -------------------------------------------------------------------------------------
+
+
+def first_line(path: str, time: str, zxid: int) -> str:
+    return _line({"zkd_subtree": VERSION, "path": path, "time": time, "zxid": f"0x{zxid:x}"})
+
+
+def last_line(count: int, left_out: int = 0) -> str:
+    """`left_out`: how many znodes could not be read, with all below them."""
+    return _line({"znodes": count} | ({"left_out": left_out} if left_out else {}))
+
+
+def line_of(znode: Znode) -> str:
+    """The line of a znode, without a line break."""
+    fields: dict[str, Any] = {"path": znode.path} | _data_fields(znode.data)
+    fields["acl"] = [f"{e.id.scheme}:{e.id.id}:{permissions(e.perms)}" for e in znode.acl]
+    fields["kind"] = znode.kind
+    if znode.kind == TTL:
+        fields["ttl_ms"] = znode.ttl_ms
+    return _line(fields)
+
+
+def _data_fields(data: bytes | None) -> dict[str, str | None]:
+    if data is None:
+        return {"data": None}
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        text = "\0"
+    if _CONTROL.search(text):
+        return {"data_base64": base64.b64encode(data).decode()}
+    return {"data": text}
+
+
+def _line(fields: dict[str, Any]) -> str:
+    """JSON in which a terminal finds nothing to obey: what is not printable is an escape."""
+    text = json.dumps(fields, ensure_ascii=False)
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
+
+
+# -- reading -------------------------------------------------------------------------------------
+
+
+def read(
+    file: Iterable[bytes], name: str, last: dict[str, Any] | None = None
+) -> Iterator[tuple[int, Znode]]:
+    """Every znode of a file with the number of its line; `last` gets the fields of the last line.
+
+    Raises OperatorError, which names the line and the cause, where the file is not whole.
+    """
+    count = 0
+    ended = begun = False
+    number = 0
+    for number, fields in _objects(file, name):
+        if not begun:
+            _check_first(fields, f"{name}, line {number}")
+            begun = True
+        elif ended:
+            raise _fault("there is more behind the last line of the subtree", name, number)
+        elif "znodes" in fields:
+            if fields["znodes"] != count:
+                what = f"this line counts {fields['znodes']!r} znodes, but {count} are in the file"
+                raise _fault(what, name, number)
+            ended = True
+            if last is not None:
+                last.update(fields)
+        else:
+            count += 1
+            yield number, _znode(fields, name, number)
+    if not begun:
+        raise _empty(name)
+    if not ended:
+        mend = 'export the subtree again; the last line has to be {"znodes": NUMBER}'
+        raise OperatorError("the file was cut off", f"{name}, after line {number}", mend)
+
+
+def top_of(file: Iterable[bytes], name: str) -> str:
+    """The path that the first line names. Raises OperatorError."""
+    for number, fields in _objects(file, name):
+        _check_first(fields, f"{name}, line {number}")
+        if not isinstance(fields.get("path"), str):
+            raise _fault("the first line has no path", name, number)
+        return str(fields["path"])
+    raise _empty(name)
+
+
+def _empty(name: str) -> OperatorError:
+    return OperatorError("the file is empty", name, "give a file of `zkd subtree export`")
+
+
+def _objects(file: Iterable[bytes], name: str) -> Iterator[tuple[int, dict[str, Any]]]:
+    """The objects of all lines that are not blank."""
+    for number, line in enumerate(textfiles.lines(file, name), 1):
+        if not line.strip():
+            continue
+        try:
+            fields = json.loads(line.decode())
+        except UnicodeDecodeError:
+            raise _fault("this line is not text in UTF-8", name, number) from None
+        except (ValueError, RecursionError) as error:
+            if number == 1 and line.strip() == b"[":
+                what, mend = "the file is a JSON array", "for Consul's keys give --format consul"
+                raise OperatorError(what, f"{name}, line 1", mend) from None
+            raise _fault(f"this line is not a JSON object: {error}", name, number) from None
+        if not isinstance(fields, dict):
+            raise _fault("this line is not a JSON object", name, number)
+        yield number, fields
+
+
+def _check_first(fields: dict[str, Any], where: str) -> None:
+    version = fields.get("zkd_subtree")
+    if version is None:
+        what = "the first line does not say that this is a subtree"
+        mend = "give a file of `zkd subtree export`, or name its format with --format"
+        raise OperatorError(what, where, mend)
+    if version not in (VERSION, str(VERSION)):
+        what = f"the file has the format version {version!r}, this zkd reads {VERSION}"
+        raise OperatorError(what, where, "use the version of zkd that has written it, or a later")
+
+
+def _fault(what: str, name: str, number: int) -> OperatorError:
+    return OperatorError(what, f"{name}, line {number}", "correct the line, or export again")
+
+
+def _znode(fields: dict[str, Any], name: str, number: int) -> Znode:
+    try:
+        return _parsed(fields)
+    except _BadLine as error:
+        raise _fault(str(error), name, number) from None
+
+
+def _parsed(fields: dict[str, Any]) -> Znode:
+    """The znode of a line. Raises _BadLine with the cause."""
+    if unknown := fields.keys() - {"path", "data", "data_base64", "acl", "kind", "ttl_ms"}:
+        raise _BadLine(f"unknown field: {', '.join(sorted(unknown))}")
+    path, kind, ttl_ms = fields.get("path"), fields.get("kind", PERSISTENT), fields.get("ttl_ms", 0)
+    if not isinstance(path, str):
+        raise _BadLine("there is no path")
+    if path:
+        try:
+            check_path(f"/{path}")
+        except ShellError as error:
+            raise _BadLine(error.message) from None
+    if kind not in KINDS:
+        raise _BadLine(f"{kind!r} is none of the kinds {', '.join(KINDS)}")
+    if type(ttl_ms) is not int or (kind == TTL) != (0 < ttl_ms <= TTL_MAX_MS):
+        raise _BadLine(f"ttl_ms has to be between 1 and {TTL_MAX_MS}, and only of kind {TTL}")
+    return Znode(path, _data(fields), _acl(fields.get("acl")), kind, ttl_ms)
+
+
+def _data(fields: dict[str, Any]) -> bytes | None:
+    if ("data" in fields) == ("data_base64" in fields):
+        raise _BadLine("a line needs either data or data_base64")
+    data = fields.get("data", fields.get("data_base64"))
+    if data is None and "data" in fields:
+        return None
+    if not isinstance(data, str):
+        raise _BadLine("the data is not a text")
+    try:
+        return data.encode() if "data" in fields else base64.b64decode(data, validate=True)
+    except (binascii.Error, UnicodeEncodeError) as error:
+        raise _BadLine(f"the data cannot be read: {error}") from None
+
+
+def _acl(entries: Any) -> tuple[Any, ...]:
+    if not isinstance(entries, list) or not entries:
+        raise _BadLine('there is no acl, such as ["world:anyone:cdrwa"]')
+    return tuple(_acl_entry(entry) for entry in entries)
+
+
+def _acl_entry(entry: Any) -> Any:
+    scheme, colon, rest = entry.partition(":") if isinstance(entry, str) else ("", "", "")
+    ident, colon_2, letters = rest.rpartition(":")
+    if not colon or not colon_2:
+        raise _BadLine(f"{entry!r} in acl does not have the form scheme:id:permissions")
+    known, complaints = parse_acl(f"x:x:{letters}")
+    if complaints:
+        raise _BadLine(f"{entry!r} in acl has other permissions than the letters cdrwa")
+    return ACL(known[0].perms, Id(scheme, ident))

@@ -1,0 +1,302 @@
+"""Writing the znodes of a subtree below a path: what is missing, and what differs if that is asked.
+
+A batch is compared with the server before it is written. So a batch whose answer was lost, or that
+another client came between, is compared again and the rest is written.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from kazoo.security import ACL, Id
+
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
+from zkd.client import requests as rq
+from zkd.client.session import HEADER_BYTES, NO_AUTH, NO_NODE, Client, ZkError
+from zkd.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
+from zkd.client.subtree.reading import LOST, TRIES, Found, read, subtree
+from zkd.tree.acl import AclEntry
+from zkd.tree.acl_change import admits_readers_of, between
+
+NODE_EXISTS = -110
+UNIMPLEMENTED = -6
+RUNTIME_INCONSISTENCY = -2
+"""The code of the parts of a multi that would have been done if another had not failed."""
+BATCH = 500
+BATCH_BYTES = 256 * 1024
+"""A longer request would keep the other clients waiting."""
+MAX_REQUEST = 0xFFFFF
+"""The default of jute.maxbuffer."""
+OPERATION_BYTES = 9
+"""The header of each part of a multi."""
+MULTI_BYTES = HEADER_BYTES + OPERATION_BYTES
+"""The header and the end of a multi."""
+_MODES = {CONTAINER: rq.CONTAINER, TTL: rq.TTL}
+
+Tell = Callable[[str, str], None]
+"""Hears what is done ("create", "change the data of", ...), and to which path."""
+
+
+@dataclass(slots=True)
+class Counts:
+    """What was done, or would be done."""
+
+    created: int = 0
+    changed: int = 0
+    left_alone: int = 0
+    deleted: int = 0
+    ephemerals_skipped: int = 0
+
+    def as_object(self) -> dict[str, int]:
+        return asdict(self)
+
+
+def creation(path: str, znode: Znode) -> rq.Request:
+    mode = _MODES.get(znode.kind, rq.PERSISTENT)
+    return rq.create(path, znode.data, znode.acl, mode, znode.ttl_ms)
+
+
+def request_bytes(path: str, znode: Znode) -> int:
+    """The bytes of the longest request that this znode needs: it may get its data separately."""
+    empty = creation(path, dataclasses.replace(znode, data=None))
+    return max(_size(empty), _size(rq.set_data(path, znode.data, -1)))
+
+
+def _size(request: rq.Request) -> int:
+    return HEADER_BYTES + len(request.record)
+
+
+def _entries(acl: Iterable[Any]) -> list[AclEntry]:
+    return [(one.perms, one.id.scheme, one.id.id) for one in acl]
+
+
+class Writer:
+    """Writes znodes below `top`. With `replace` it also changes those that differ; with `plan` it
+    only says and counts what it would do."""
+
+    def __init__(
+        self,
+        client: Client,
+        top: str,
+        *,
+        replace: bool = False,
+        plan: bool = False,
+        ephemerals: bool = False,
+        tell: Tell = lambda what, path: None,
+        keep_acls: bool = False,
+        keep_data: Container[str] = (),
+        max_request: int = MAX_REQUEST,
+    ) -> None:
+        """`ephemerals`: write ephemeral znodes as persistent ones, do not skip them. `replace`
+        changes no ACL with `keep_acls`, and no data at the relative paths in `keep_data`.
+        `max_request`: jute.maxbuffer of the servers."""
+        self.max_request = max_request
+        self._empty: set[str] = set()
+        """Znodes that this writer creates without their data, which do not fit the request."""
+        self._closing: dict[str, list[Any]] = {}
+        """The ACL that a znode needs before it gets data that its present readers may not read."""
+        self.keep_acls = keep_acls
+        self.keep_data = keep_data
+        self.client = client
+        self.top = top
+        self.replace = replace
+        self.plan = plan
+        self.ephemerals = ephemerals
+        self.tell = tell
+        self.counts = Counts()
+
+    def write(self, znodes: Iterable[Znode], progress: Callable[[int], None]) -> None:
+        """Write znodes, each of which comes after its parent. `progress` hears how many of them are
+        done. Raises ZkError."""
+        done = 0
+        for batch in _batches(znodes):
+            wanted = [one for one in batch if self.ephemerals or one.kind != EPHEMERAL]
+            self.counts.ephemerals_skipped += len(batch) - len(wanted)
+            if wanted:
+                self._write({znode.below(self.top): znode for znode in wanted})
+            done += len(batch)
+            progress(done)
+
+    def _write(self, znodes: dict[str, Znode]) -> None:
+        there = self._compared(znodes)
+        missing = [path for path in znodes if path not in there]
+        differ = [path for path, (data, acl) in there.items() if data or acl]
+        self.counts.created += len(missing)
+        self.counts.changed += len(differ)
+        self.counts.left_alone += len(there) - len(differ)
+        for path in missing:
+            self.tell("create", path)
+        for path in differ:
+            what = " and ".join(
+                n for n, new in zip(("data", "ACL"), there[path], strict=True) if new
+            )
+            self.tell(f"change the {what} of", path)
+        if self.plan:
+            return
+        for left in reversed(range(TRIES)):
+            try:
+                self._do(znodes, there)
+                return
+            except ZkError as error:
+                if error.code == UNIMPLEMENTED and any(z.kind == TTL for z in znodes.values()):
+                    mend = "set extendedTypesEnabled=true on all servers, and run this again"
+                    what = "the servers do not allow TTL znodes"
+                    raise OperatorError(what, error.path or self.top, mend) from None
+                lost = error.code in LOST
+                if not left or not (lost or error.code in (NODE_EXISTS, NO_NODE)):
+                    raise
+                if lost and not self.client.wait_connected(self.client.timeout_s):
+                    raise
+            there = self._compared(znodes)
+            there |= {path: (True, there[path][1]) for path in self._empty if path in there}
+
+    def _compared(self, znodes: dict[str, Znode]) -> dict[str, tuple[bool, bool]]:
+        """The znodes that exist, and whether their data and their ACL have to be changed."""
+        there: dict[str, tuple[bool, bool]] = {}
+        for path, found in zip(znodes, read(self.client, list(znodes), acl=False), strict=True):
+            if not isinstance(found, ZkError) or (found.code == NO_AUTH and not self.replace):
+                there[path] = (False, False)
+            elif found.code != NO_NODE:
+                raise found
+        if self.replace and there:
+            paths = list(there)
+            for path, found in zip(paths, read(self.client, paths, acl=True), strict=True):
+                if isinstance(found, Found):
+                    new = znodes[path]
+                    there[path] = (
+                        found.data != new.data and new.path not in self.keep_data,
+                        found.acl != new.acl and not self.keep_acls,
+                    )
+                    if all(there[path]):
+                        self._note_closing(path, _entries(found.acl), _entries(new.acl))
+                elif found.code == NO_NODE:
+                    del there[path]
+                else:
+                    raise found
+        return there
+
+    def _note_closing(self, path: str, old: list[AclEntry], new: list[AclEntry]) -> None:
+        if not admits_readers_of(new, old):
+            self._closing[path] = [ACL(perms, Id(*who)) for perms, *who in between(old, new)]
+
+    def _creation(self, path: str, znode: Znode) -> list[rq.Request]:
+        """One request, or two if the data fit only into a request of their own."""
+        full = self.client.full(path)
+        whole = creation(full, znode)
+        if _size(whole) <= self.max_request or request_bytes(full, znode) > self.max_request:
+            return [whole]
+        self._empty.add(path)
+        empty = creation(full, dataclasses.replace(znode, data=None))
+        return [empty, rq.set_data(full, znode.data, -1)]
+
+    def _do(self, znodes: dict[str, Znode], there: dict[str, tuple[bool, bool]]) -> None:
+        """Create what is missing and change what differs. Raises ZkError."""
+        full = self.client.full
+        while self._closing:
+            path, closed = self._closing.popitem()
+            self.client.call(rq.set_acl(full(path), closed, -1), path)
+        changes: list[tuple[str, rq.Request]] = []
+        for path, znode in znodes.items():
+            if path not in there:
+                changes += [(path, request) for request in self._creation(path, znode)]
+            elif there[path][0]:
+                changes.append((path, rq.set_data(full(path), znode.data, -1)))
+        for some in _in_requests(changes, min(BATCH_BYTES, self.max_request - MULTI_BYTES)):
+            if len(some) == 1:
+                self._call(*some[0])
+                continue
+            codes = self.client.call(rq.multi(change for _, change in some), some[0][0])
+            for (path, _), code in zip(some, codes, strict=True):
+                if code not in (0, RUNTIME_INCONSISTENCY):
+                    raise ZkError(code, path)
+        # A multi cannot set an ACL. The new one may forbid to set the data, so it comes last.
+        answers = [
+            (path, self.client.send(rq.set_acl(full(path), znodes[path].acl, -1)))
+            for path, (_, acl) in there.items()
+            if acl
+        ]
+        for path, answer in answers:
+            self.client.receive(answer, path)
+        self._empty.clear()
+
+    def _call(self, path: str, request: rq.Request) -> None:
+        """A znode that cannot get its data is deleted: the next import would leave it empty."""
+        try:
+            self.client.call(request, path)
+        except ZkError as error:
+            if path in self._empty and error.code not in (*LOST, NODE_EXISTS):
+                with suppress(ZkError):
+                    self.client.call(rq.delete(self.client.full(path), 0), path)
+            raise
+
+    def delete_others(self, known: Callable[[str], bool]) -> None:
+        """Delete all below `top` that is not `known` by its relative path, except ephemerals and
+        what is above them: they belong to clients that are connected. Raises ZkError."""
+        surplus: dict[str, None] = {}
+        kept: set[str] = set()
+        refused: list[str] = []
+        try:
+            for found in subtree(self.client, self.top, refused, acl=False):
+                znode = found.relative_to(self.top)
+                if znode.kind == EPHEMERAL:
+                    kept.update(_above(found.path))
+                elif znode.path and not known(znode.path):
+                    surplus[found.path] = None
+        except ZkError as error:
+            if self.plan and error.code == NO_NODE:
+                return
+            raise
+        if refused:
+            raise ZkError(NO_AUTH, refused[0])
+        paths = [path for path in reversed(surplus) if path not in kept]
+        for path in paths:
+            self.tell("delete", path)
+        self.counts.deleted = len(paths)
+        if not self.plan and not self.client.delete_many(paths, BATCH):
+            raise OperatorError(
+                "not all znodes that the file lacks were deleted",
+                printable(self.top),
+                "another client writes there, or this session may not delete; run this again",
+            )
+
+
+def _above(path: str) -> Iterator[str]:
+    while path := path.rpartition("/")[0]:
+        yield path
+
+
+def _batches(znodes: Iterable[Znode]) -> Iterator[list[Znode]]:
+    """Groups that are compared and written together."""
+    batch: list[Znode] = []
+    size = 0
+    for znode in znodes:
+        own = len(znode.data or b"")
+        if batch and (len(batch) == BATCH or size + own > BATCH_BYTES):
+            yield batch
+            batch, size = [], 0
+        batch.append(znode)
+        size += own
+    if batch:
+        yield batch
+
+
+def _in_requests(
+    changes: Sequence[tuple[str, rq.Request]], room: int
+) -> Iterator[list[tuple[str, rq.Request]]]:
+    """The same changes in groups of at most `room` bytes; what is longer is alone."""
+    group: list[tuple[str, rq.Request]] = []
+    size = 0
+    for change in changes:
+        own = OPERATION_BYTES + len(change[1].record)
+        if group and size + own > room:
+            yield group
+            group, size = [], 0
+        group.append(change)
+        size += own
+    if group:
+        yield group

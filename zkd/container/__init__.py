@@ -1,0 +1,1 @@
+"""A server that is configured by the environment variables of ZooKeeper's images."""

@@ -1,0 +1,1 @@
+"""What a server does and what is wrong with it, for the commands and the console."""

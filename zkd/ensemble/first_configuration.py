@@ -1,0 +1,43 @@
+"""The configuration with which a new server starts before it is a member. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from zkd.client.addresses import ANY_HOST
+from zkd.config import dynamic_files, properties
+from zkd.config.servers import OBSERVER, WILDCARDS, Endpoint, Membership, ServerLine
+from zkd.ensemble.changes import as_listed
+
+_CLIENT_KEYS = ("clientport", "clientportaddress", "secureclientport", "secureclientportaddress")
+
+
+def for_new_server(text: str, membership: Membership, line: ServerLine) -> str:
+    """The text of a member's zoo.cfg with the lines of all members and that of the new server.
+
+    It is an observer there: it finds the leader however many voters there are, gets all data, and
+    waits for its role. Its client port is there twice, as its line is its own only once it has its
+    number.
+    """
+    listed = as_listed(line, membership)
+    secure = line.secure_client or listed.secure_client or _secure_port(text, line)
+    kept = [dynamic_files.without_members(text, _CLIENT_KEYS).rstrip()]
+    for key, endpoint in (("clientPort", line.client), ("secureClientPort", secure)):
+        if endpoint is not None:
+            kept.append(f"{key}={endpoint.port}")
+            if endpoint.host not in ANY_HOST:
+                kept.append(f"{key}Address={endpoint.host}")
+    servers = dict(membership.servers) | {line.id: replace(listed, role=OBSERVER)}
+    members = replace(membership, servers=servers).text().split("\n")[:-1]
+    return "\n".join([*kept, *members]) + "\n"
+
+
+def _secure_port(text: str, line: ServerLine) -> Endpoint | None:
+    """The TLS port of a member's zoo.cfg, for the new server. If the member listens on one address,
+    the new server listens on the host of its line."""
+    values = {entry.key.lower(): entry.value.strip() for entry in properties.parse(text)[0]}
+    port = values.get("secureclientport", "")
+    if not port.isdecimal():
+        return None
+    is_bound = values.get("secureclientportaddress", "0.0.0.0") not in WILDCARDS
+    return Endpoint(line.addresses[0].host if is_bound else "0.0.0.0", int(port))

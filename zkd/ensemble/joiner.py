@@ -1,0 +1,177 @@
+"""A server that is to join an ensemble, or to get another address: whether it is ready for that.
+
+It has to run already, as a learner without a vote, and to have what the leader has. Its quorum port
+opens only when it leads; its election port is open.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+from zkd.client.access import Access
+from zkd.config.servers import PeerAddress, ServerLine
+from zkd.ensemble.member import Ensemble, Member
+from zkd.ensemble.survey import ANSWERS, asked_alone
+
+OPEN, CLOSED, SILENT = "open", "closed", "no answer"
+TAKES_OVER, NO_LEADER = "it takes over the leader's data", "no leader"
+"""How reasons begin that a server of zkd gives (zkd/status/four_letter_words.py)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reached:
+    """What this machine sees of one address of a server. `unknown`: why the name has no address."""
+
+    address: PeerAddress
+    election: str = SILENT
+    quorum: str = SILENT
+    unknown: str = ""
+
+
+@dataclass(slots=True)
+class Joiner:
+    """The line that it shall have, what it answers to clients, and its ports."""
+
+    line: ServerLine
+    member: Member
+    reached: list[Reached] = field(default_factory=list)
+
+    @property
+    def ready(self) -> bool:
+        return not list(faults(self))
+
+    def as_object(self) -> dict[str, Any]:
+        return {
+            "id": self.line.id,
+            "line": str(self.line),
+            "server": self.member.status.server,
+            "mode": self.member.mode or None,
+            "lag": self.member.lag,
+            "ports": [
+                {
+                    "host": one.address.host,
+                    "election_port": one.address.election_port,
+                    "election": one.election,
+                    "quorum_port": one.address.quorum_port,
+                    "quorum": one.quorum,
+                }
+                for one in self.reached
+            ],
+            "faults": list(faults(self)),
+        }
+
+
+def faults(joiner: Joiner) -> Iterator[str]:
+    """What keeps it from joining, each fault a sentence with the way out. Pure."""
+    number, member = joiner.line.id, joiner.member
+    for one in joiner.reached:
+        if one.unknown:
+            yield f"the name {one.address.host} has no address: {one.unknown}"
+        elif one.election != OPEN:
+            yield _no_election_port(number, one)
+        elif one.quorum == OPEN and member.mode != "leader":
+            yield (
+                f"something listens on port {one.address.quorum_port} of {one.address.host}, but a "
+                f"quorum port is closed until its server leads: give the quorum port of server "
+                f"{number}, then the election port"
+            )
+    if any(one.unknown for one in joiner.reached):
+        return
+    if not member.status.serving:
+        yield _does_not_serve(joiner)
+    elif member.lag:
+        yield f"server {number} is {member.lag} transactions behind the leader: try again later"
+
+
+def still_there(old: ServerLine, timeout_s: float) -> Iterator[str]:
+    """That a member whose number another server shall get runs still, as a sentence."""
+    for address in old.addresses:
+        if reach(address, timeout_s).election == OPEN:
+            yield (
+                f"server {old.id} still runs: port {address.election_port} of {address.host} is "
+                "open. Stop it for good first, because two servers with one number disturb each "
+                "other"
+            )
+
+
+def _does_not_serve(joiner: Joiner) -> str:
+    number, member = joiner.line.id, joiner.member
+    place, error = member.status.server, member.status.error or ""
+    if ANSWERS in error:
+        return (
+            f"{error.partition(ANSWERS)[0]} answers at {place}, not server {number}: give the "
+            f"client port of server {number} behind a semicolon, or the number in the file myid "
+            "of this one"
+        )
+    if not member.waits:
+        runs = any(one.election == OPEN for one in joiner.reached)
+        return (
+            f"server {number} does not serve at {place}: {error}. Start it first, with its own "
+            "line and those of all members in its configuration"
+            + ("; if it runs, give its client port behind a semicolon" if runs else "")
+        )
+    head = f"server {number} runs at {place}, but does not serve"
+    reason = error.partition(": ")[2]
+    if reason.startswith(TAKES_OVER):
+        return f"{head} yet: {reason}. Try again later"
+    if reason.startswith(NO_LEADER):
+        return f"{head}: it finds no leader. Its configuration needs the lines of all members"
+    if reason:
+        return f"{head}: {reason}"
+    return (
+        f"{head}, and its log says why. If its accepted epoch is higher than the leader's, it has "
+        "the data of another ensemble: stop it, move version-2 out of its dataDir, start it"
+    )
+
+
+def taken(old: ServerLine, new: ServerLine, timeout_s: float) -> Iterator[str]:
+    """New ports of a member at which something listens already, each as a sentence."""
+    own = {port for one in old.addresses for port in (one.quorum_port, one.election_port)}
+    for address in new.addresses:
+        for port in (address.quorum_port, address.election_port):
+            if port not in own and _state(address.host, port, timeout_s) == OPEN:
+                yield f"something listens on port {port} of {address.host} already"
+
+
+def _no_election_port(number: int, one: Reached) -> str:
+    host, port = one.address.host, one.address.election_port
+    if one.quorum == OPEN:
+        return (
+            f"the quorum port and the election port of server {number} are exchanged: "
+            f"{one.address.quorum_port} is open, {port} is not"
+        )
+    if one.election == CLOSED:
+        return f"nothing listens on the election port {port} of {host}: is server {number} running?"
+    return f"port {port} of {host} does not answer: a firewall, or no such machine"
+
+
+def look_at(line: ServerLine, ensemble: Ensemble, access: Access) -> Joiner:
+    """Ask a server, and try its ports from this machine."""
+    reached = [reach(address, access.timeout_s) for address in line.addresses]
+    return Joiner(line, asked_alone(line, ensemble, access), reached)
+
+
+def reach(address: PeerAddress, timeout_s: float) -> Reached:
+    """Try both ports from this machine."""
+    try:
+        socket.getaddrinfo(address.host, address.election_port, type=socket.SOCK_STREAM)
+    except OSError as error:
+        return Reached(address, unknown=error.strerror or str(error))
+    election, quorum = (
+        _state(address.host, port, timeout_s)
+        for port in (address.election_port, address.quorum_port)
+    )
+    return Reached(address, election, quorum)
+
+
+def _state(host: str, port: int, timeout_s: float) -> str:
+    try:
+        socket.create_connection((host, port), timeout_s).close()
+    except ConnectionRefusedError:
+        return CLOSED
+    except OSError:
+        return SILENT
+    return OPEN

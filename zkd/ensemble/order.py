@@ -1,0 +1,39 @@
+"""In which order the members of an ensemble restart, and what has to be right before each one.
+
+Observers are first: nothing is lost if one does not return. The leader is last, so that there is
+one change of leaders and not several. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from zkd.ensemble.member import Ensemble, Member
+from zkd.ensemble.strength import needed
+
+
+def order(ensemble: Ensemble, done: Collection[int] = ()) -> list[Member]:
+    """The members that are still to restart, the next one first."""
+    rest = [one for one in ensemble.members if one.line is not None and one.line.id not in done]
+    return sorted(rest, key=lambda one: (one.votes, one.mode == "leader"))
+
+
+def hindrances(ensemble: Ensemble) -> Iterator[str]:
+    """Why no member may be stopped now, each reason a sentence that names the server."""
+    if len(ensemble.leaders) > 1:
+        names = " and ".join(one.name for one in ensemble.leaders)
+        yield f"{names} lead at the same time"
+    for one in ensemble.members:
+        if not one.status.usable:
+            yield f"{one.name} does not serve: {one.status.error}"
+        elif one.lag is None:
+            yield f"{one.name} follows no leader that answers"
+        elif one.lag:
+            yield f"{one.name} is {one.lag} transactions behind the leader"
+
+
+def irreplaceable(ensemble: Ensemble, members: Collection[Member]) -> list[Member]:
+    """Those of the members while whose restart clients would have to wait: without one of them the
+    voters that serve are no quorum."""
+    alone = needed(ensemble.membership, ensemble.usable())
+    return [one for one in members if one.line is not None and one.line.id in alone]

@@ -1,0 +1,167 @@
+"""Change the members of an ensemble that runs: find out whether it can bear it, send the one
+`reconfig` request, and wait until all serve in their new roles.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from zkd.base.errors import OperatorError
+from zkd.client.access import Access, session
+from zkd.config.servers import Membership
+from zkd.ensemble import changes
+from zkd.ensemble.changes import Change
+from zkd.ensemble.client_ports import ALLOW_PLAIN, is_tls_only, plain_port, plain_port_of
+from zkd.ensemble.joiner import Joiner, faults, look_at, still_there, taken
+from zkd.ensemble.member import Ensemble
+from zkd.ensemble.order import hindrances
+from zkd.ensemble.strength import strength_of
+from zkd.ensemble.survey import CONFIG_NODE, membership_at, survey
+
+Make = Callable[[Membership, int | None], Change]
+"""The change of a configuration; the number is the members' client port without TLS, if any."""
+
+SERVE_WITHIN_S = 30.0
+"""How long a change waits for the members to take their new roles."""
+_LOOK_AGAIN_S = 0.1
+REFUSED = {
+    -123: (
+        "the servers do not accept changes of the members while they run",
+        "set reconfigEnabled=true in the configuration of all, then `zkd ensemble restart`",
+    ),
+    -14: ("another change of the members is under way", "try again when it is done"),
+    -103: ("the members have changed since this command looked at them", "try again"),
+    -8: ("the leader refuses these members", "see its log; one voter alone needs "
+         "standaloneEnabled=false"),
+    -13: (
+        "a majority of the new voters is not up to date with the leader",
+        "see `zkd ensemble`, and try again when all keep up",
+    ),
+    -102: (
+        "this login may not change the members",
+        f"give --auth with a login that has the WRITE permission on {CONFIG_NODE}, or that of a "
+        "super user",
+    ),
+    -6: (
+        "this server cannot change its members while it runs",
+        "change the server.N lines of all configurations and restart the servers, one at a time",
+    ),
+}  # fmt: skip
+
+
+@dataclass(slots=True)
+class Plan:
+    """A change, what was found out about it, and why it must not be made (`refused`)."""
+
+    ensemble: Ensemble
+    change: Change
+    joiners: list[Joiner] = field(default_factory=list)
+    refused: list[str] = field(default_factory=list)
+
+    def as_object(self) -> dict[str, Any]:
+        before, after = strength_of(self.change.before), strength_of(self.change.after)
+        return {
+            "before": self.change.before.text().split("\n")[:-1],
+            "after": self.change.after.text().split("\n")[:-1],
+            "may_be_lost_before": before.spare,
+            "may_be_lost_after": after.spare,
+            "joiners": [one.as_object() for one in self.joiners],
+            "refused": self.refused,
+            "remarks": list(changes.remarks(self.change)),
+        }
+
+
+def plain_change(make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool) -> Change:
+    """Raises OperatorError for a mistake in the question itself. `allow_plain`: a new line may have
+    a port without TLS although no member has one."""
+    try:
+        change = make(ensemble.membership, plain_port(ensemble, access))
+    except ValueError as error:
+        raise OperatorError(f"nothing was changed: {error}") from None
+    for line in (*change.joining, *(change.successor or ())[:1]):
+        if line.client and not allow_plain and is_tls_only(ensemble, access, line.client.port):
+            raise OperatorError(
+                f"nothing was changed: {_opens(line.id, line.client.port)}",
+                f"{line.id}={line}",
+                f"leave out the client port, write ;;PORT for a TLS port, or give {ALLOW_PLAIN}",
+            )
+    return change
+
+
+def _opens(sid: int, port: int) -> str:
+    return f"the members serve only by TLS, and server {sid} would serve without TLS on port {port}"
+
+
+def plan_of(make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool) -> Plan:
+    """What the change needs, and what speaks against it. OperatorError as `plain_change`."""
+    change = plain_change(make, ensemble, access, allow_plain=allow_plain)
+    plan = Plan(ensemble, change)
+    for line in change.joining:
+        old = ensemble.membership.servers.get(line.id)
+        if old is None:
+            plan.joiners.append(look_at(line, ensemble, access))
+            plan.refused += faults(plan.joiners[-1])
+            port = plain_port_of(plan.joiners[-1].member)
+            if port > 0 and not allow_plain and is_tls_only(ensemble, access, port):
+                mend = f"remove clientPort from its zoo.cfg, or give {ALLOW_PLAIN}"
+                plan.refused.append(f"{_opens(line.id, port)}: {mend}")
+        else:
+            plan.refused += taken(old, line, access.timeout_s)
+    if change.successor is not None:
+        for sid in change.leaving:
+            plan.refused += still_there(change.before.servers[sid], access.timeout_s)
+    running = ensemble.usable() | {one.line.id for one in plan.joiners if one.ready}
+    plan.refused += changes.refusals(change, running)
+    return plan
+
+
+def carry_out(plan: Plan, access: Access) -> int:
+    """Change the members; the version of the new configuration. Raises OperatorError."""
+    from zkd.client.session import CONNECTION_LOSS, ZkError
+
+    hosts = ",".join(one.status.server for one in plan.ensemble.members if one.status.usable)
+    joining, leaving, members = plan.change.request()
+    version = plan.change.before.version
+    try:
+        with session(hosts, access) as client:
+            data, _ = client.reconfig(joining, leaving, members, version)
+    except ZkError as error:
+        if error.code == CONNECTION_LOSS and (found := _version_now(plan, access)) is not None:
+            return found
+        what, mend = REFUSED.get(
+            error.code,
+            (f"the change has failed with error {error.code}", "see `zkd ensemble`"),
+        )
+        raise OperatorError(what, hosts, mend) from None
+    text = (data or b"").decode("utf-8", "replace")
+    return int(text.rpartition("version=")[2] or "0", 16)
+
+
+def _version_now(plan: Plan, access: Access) -> int | None:
+    """The version if the change was made although its answer was lost: a leader that leaves its
+    place closes its connections."""
+    end = time.monotonic() + access.timeout_s
+    wanted = plan.change.after.text().rpartition("\n")[0]
+    while time.monotonic() < end:
+        for one in plan.ensemble.members:
+            found = membership_at(one.status.server, access)
+            if found is not None and found.text().rpartition("\n")[0] == wanted:
+                return found.version
+        time.sleep(_LOOK_AGAIN_S)
+    return None
+
+
+def wait_for_all(plan: Plan, access: Access) -> list[str]:
+    """Until the members serve in their new roles; what hinders them after some time."""
+    known = [*plan.ensemble.members, *(one.member for one in plan.joiners)]
+    staying = [one.status.server for one in known if one.id in plan.change.after.servers]
+    end = time.monotonic() + SERVE_WITHIN_S
+    while True:
+        found = survey(",".join(staying), access)
+        reasons = list(hindrances(found))
+        if not reasons or time.monotonic() >= end:
+            return reasons
+        time.sleep(_LOOK_AGAIN_S)

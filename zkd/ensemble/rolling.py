@@ -1,0 +1,182 @@
+"""Restart the members of an ensemble one at a time: run a command for each, wait until it is back.
+
+The next member is stopped only when all serve, and have what the leader has.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from zkd.base.errors import OperatorError
+from zkd.client.access import Access
+from zkd.ensemble.member import Ensemble, Member
+from zkd.ensemble.operator_command import failure_of
+from zkd.ensemble.order import hindrances, order
+from zkd.ensemble.stop_watch import StopWatch
+from zkd.ensemble.survey import look_again
+from zkd.ensemble.template import filled
+from zkd.local.listeners import local_addresses
+
+HERE = "systemctl restart zkd"
+SSH = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10"
+"""It fails instead of asking for a password, and if the host is silent for 30 seconds."""
+BY_SSH = f"{SSH} {{host}} {HERE}"
+COMMAND_TIMEOUT_S = 900.0
+STOPS_WITHIN_S = 60.0
+"""How long a command that has ended may leave the server running: some only order its restart."""
+_LOOK_AGAIN_S = 0.1
+
+
+class NotBack(Exception):
+    """A member was not restarted, or does not serve as before; the text is a sentence."""
+
+    def __init__(self, member: Member, what: str) -> None:
+        super().__init__(what)
+        self.member = member
+
+
+@dataclass(frozen=True, slots=True)
+class Restarted:
+    """A member that has restarted, and has caught up."""
+
+    member: Member
+    before: str
+    after: str
+    seconds: float
+
+    def as_object(self) -> dict[str, Any]:
+        return {
+            "id": self.member.id,
+            "server": self.member.status.server,
+            "version_before": self.before,
+            "version_after": self.after,
+            "seconds": round(self.seconds, 3),
+        }
+
+
+@dataclass(slots=True)
+class Rolling:
+    """`install` is a command that runs before the restart, if there is one. `run` restarts; without
+    it the systemd service does, by ssh unless the member is `here`. `undo` takes back what the
+    restart was for. `done`: members that are left out, and those that have restarted."""
+
+    access: Access
+    run: str | None
+    install: str | None = None
+    undo: str | None = None
+    here: int | None = None
+    wait_s: float = 300.0
+    tell: Callable[[str], None] = print
+    done: set[int] = field(default_factory=set)
+    restarted: list[Restarted] = field(default_factory=list)
+    command_timeout_s: float = COMMAND_TIMEOUT_S
+
+    def commands(self, member: Member) -> list[str]:
+        """What will run for this member. Raises OperatorError."""
+        run = self.run
+        if run is None:
+            run = HERE if member.id == self.here else BY_SSH
+        return [filled(one, member) for one in (self.install, run) if one is not None]
+
+    def go(self, ensemble: Ensemble, *, only_one: bool = False) -> Ensemble:
+        """Restart all that are left, or the first of them alone. Raises NotBack."""
+        wanted = [one.id for one in order(ensemble, self.done)]
+        for number in range(1, len(wanted) + 1):
+            left = [one for one in order(ensemble, self.done) if one.id in wanted]
+            if not left:
+                break  # the others have left the ensemble
+            member = left[0]
+            self.tell(f"{number} of {len(wanted)}: {member.name}, {member.mode}")
+            began = time.monotonic()
+            try:
+                self._restart(member)
+                ensemble = self._back(ensemble, member)
+            except NotBack as error:
+                if self.undo is not None:
+                    self._undo(ensemble, member, self.undo, error)
+                raise
+            self._note(member, ensemble, time.monotonic() - began)
+            if only_one:
+                break
+        return ensemble
+
+    def _restart(self, member: Member) -> None:
+        """Run the commands, and see the server stop."""
+        *before, restart = self.commands(member)
+        for command in before:
+            self._run(command, member)
+        with StopWatch(member.status, self.access) as watch:
+            self._run(restart, member)
+            if not watch.stops(min(STOPS_WITHIN_S, self.wait_s), self.wait_s):
+                if watch.silent:
+                    raise NotBack(member, f"it does not answer since this command: {restart}")
+                what = f"it has not stopped, although this command has succeeded: {restart}"
+                raise NotBack(member, what)
+        assert member.line is not None
+        self.done.add(member.line.id)
+
+    def _run(self, command: str, member: Member) -> None:
+        if failure := failure_of(command, self.command_timeout_s):
+            raise NotBack(member, failure)
+
+    def _back(self, ensemble: Ensemble, member: Member) -> Ensemble:
+        present = look_again(ensemble, self.access)
+        found, reasons = settled(present, self.access, self.wait_s)
+        if reasons:
+            what = f"not all is well {self.wait_s:g} s after its restart: {'; '.join(reasons)}"
+            raise NotBack(member, what)
+        return found
+
+    def _undo(self, ensemble: Ensemble, member: Member, undo: str, error: NotBack) -> None:
+        """Bring a member back as it was before. Raises NotBack with what has come of it."""
+        self.tell(f"  not well, so the change is undone on {member.name}")
+        self.done -= {member.id}
+        self._run(filled(undo, member), member)
+        self._run(self.commands(member)[-1], member)
+        _, reasons = settled(look_again(ensemble, self.access), self.access, self.wait_s)
+        end = (
+            f"and it is still not well: {'; '.join(reasons)}" if reasons else "and all serve again"
+        )
+        raise NotBack(member, f"{error}\nThe change was undone there, {end}") from None
+
+    def _note(self, member: Member, ensemble: Ensemble, seconds: float) -> None:
+        now = next((one for one in ensemble.members if one.id == member.id), member)
+        self.restarted.append(Restarted(member, member.version, now.version, seconds))
+        versions = "" if self.install is None else f", {_change(member, now)}"
+        self.tell(f"  serves again after {seconds:.1f} s{versions}")
+
+
+def _change(before: Member, after: Member) -> str:
+    if before.status.facts.get("version") == after.status.facts.get("version"):
+        return f"{after.version} as before"
+    if before.version == after.version:
+        return f"another build of {after.version}"
+    return f"{after.version} instead of {before.version}"
+
+
+def settled(ensemble: Ensemble, access: Access, within_s: float) -> tuple[Ensemble, Sequence[str]]:
+    """The members as soon as nothing hinders a restart, or after this time with what does."""
+    end = time.monotonic() + within_s
+    while reasons := list(hindrances(ensemble)):
+        if time.monotonic() >= end:
+            break
+        time.sleep(_LOOK_AGAIN_S)
+        ensemble = look_again(ensemble, access)
+    return ensemble, reasons
+
+
+def on_this_machine(members: Iterable[Member]) -> int | None:
+    """The member that runs on this machine; None if none does, or several: their services have
+    names of their own."""
+    found = [one.id for one in members if _is_here(one.host)]
+    return found[0] if len(found) == 1 else None
+
+
+def _is_here(host: str) -> bool:
+    try:
+        return bool(local_addresses(host))
+    except OperatorError:
+        return False

@@ -1,0 +1,1 @@
+"""The files of an ensemble with TLS and logins, and their installation on a member."""

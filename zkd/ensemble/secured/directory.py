@@ -1,0 +1,106 @@
+"""Reads and writes the directory of `zkd ensemble create`."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from zkd import config as configuration
+from zkd.base.errors import OperatorError
+from zkd.config import Config, ConfigError, properties
+from zkd.ensemble.secured import names, texts
+from zkd.ensemble.secured.contents import Files, Secrets
+from zkd.sasl import users
+from zkd.tls import authority
+
+
+def is_new(directory: Path) -> bool:
+    """Whether a directory is missing or empty. OperatorError if it has other files than an
+    ensemble's."""
+    with reporting(directory):
+        if not directory.exists() or not any(directory.iterdir()):
+            return True
+        if (directory / names.TEMPLATE).exists():
+            return False
+    raise OperatorError(
+        f"this directory is not empty, and has no {names.TEMPLATE}",
+        str(directory),
+        "give a new directory, or one that `zkd ensemble create` has written",
+    )
+
+
+def read_text(path: Path) -> str:
+    """The text of a file that an operator may have edited. Raises OperatorError."""
+    with reporting(path):
+        return properties.decode(path.read_bytes())
+
+
+def read_secrets(directory: Path) -> Secrets:
+    """The secrets of an existing ensemble. Raises OperatorError."""
+    key = directory / names.CA_KEY
+    if not key.exists():
+        raise OperatorError("the CA key is missing", str(key), "put it back for this command")
+    with reporting(directory):
+        try:
+            ca = authority.read_identity(
+                key.read_bytes() + (directory / names.CA_CERTIFICATE).read_bytes()
+            )
+        except (TypeError, ValueError) as error:
+            raise OperatorError(f"the CA cannot be used: {error}", str(key)) from None
+        if ca.key.public_key() != ca.certificate.public_key():
+            raise OperatorError(f"this key does not belong to {names.CA_CERTIFICATE}", str(key))
+        session_key = (directory / names.SESSION_KEY).read_bytes()
+    password = read_text(directory / names.OPERATOR_PASSWORD).strip()
+    users.read(directory / names.USERS_FILE)
+    return Secrets(ca, session_key, password, users.document(directory / names.USERS_FILE))
+
+
+def checked(text: str, my_id: int, where: str) -> Config:
+    """The configuration of a member that is not installed; its dataDir is a temporary one.
+
+    Raises OperatorError for each fault, and for an unknown key."""
+    with tempfile.TemporaryDirectory() as name:
+        scratch = Path(name)
+        (scratch / names.MYID).write_text(f"{my_id}\n")
+        (scratch / names.CONFIG).write_text(text, "utf-8")
+        try:
+            config = configuration.load(scratch / names.CONFIG, {"dataDir": name}, strict=True)
+        except ConfigError as error:
+            faults = "; ".join(error.lines()).replace(str(scratch / names.CONFIG), names.CONFIG)
+            raise OperatorError(f"server {my_id} could not start: {faults}", where) from None
+    for key in ("dataDir", "session.key"):
+        if not Path(texts.values(text).get(key, "")).is_absolute():
+            raise OperatorError(f"{key} has to be an absolute path", where)
+    return config
+
+
+def add(directory: Path, files: Files) -> None:
+    """Write new files with mode 0600. Either all are written or none. Raises OperatorError."""
+    made: list[Path] = []
+    try:
+        with reporting(directory):
+            for name, data in files.items():
+                path = directory / name
+                for missing in reversed([one for one in path.parents if not one.exists()]):
+                    missing.mkdir(0o700)
+                    made.append(missing)
+                descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+                made.append(path)
+                with os.fdopen(descriptor, "wb") as file:
+                    file.write(data)
+    except BaseException:
+        for path in reversed(made):
+            path.rmdir() if path.is_dir() else path.unlink()
+        raise
+
+
+@contextmanager
+def reporting(where: Path) -> Iterator[None]:
+    """Turn an OSError into an OperatorError that names the file."""
+    try:
+        yield
+    except OSError as error:
+        raise OperatorError(error.strerror or str(error), str(error.filename or where)) from None

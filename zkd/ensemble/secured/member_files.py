@@ -1,0 +1,194 @@
+"""The directory of one member, and its files at their places on the member's machine."""
+
+from __future__ import annotations
+
+import datetime
+import itertools
+import os
+import pwd
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.config import dynamic_files, properties
+from zkd.config.servers import Membership
+from zkd.ensemble.secured import names, texts
+from zkd.ensemble.secured.directory import checked, read_text, reporting
+from zkd.sasl import digest, users
+from zkd.system import textfiles
+from zkd.tls.examine import certificates, dates
+
+_FOR_THE_SERVER: Final = (
+    names.CA_CERTIFICATE, names.SERVER_CERTIFICATE, names.USERS_FILE, names.SESSION_KEY,
+)  # fmt: skip
+_FOR_THE_OPERATOR: Final = (names.OPERATOR_PASSWORD, names.PROFILE)
+
+
+@dataclass(frozen=True, slots=True)
+class MemberFiles:
+    """A directory of `zkd ensemble create`. `config_dir`: where its zoo.cfg expects the files."""
+
+    source: Path
+    id: int
+    files: dict[str, bytes]
+    members: Membership
+    config_dir: Path
+    data_dir: Path
+    log_dir: Path
+
+    @property
+    def host(self) -> str:
+        return self.members.servers[self.id].addresses[0].host
+
+    @property
+    def config(self) -> Path:
+        return self.config_dir / names.CONFIG
+
+
+def read(source: Path) -> MemberFiles:
+    """Read and check a member's directory. Raises OperatorError."""
+    needed = (names.CONFIG, names.MYID, *_FOR_THE_SERVER, *_FOR_THE_OPERATOR)
+    with reporting(source):
+        if missing := [name for name in needed if not (source / name).is_file()]:
+            raise OperatorError(
+                f"this is not the directory of a member: it has no {missing[0]}",
+                str(source),
+                "give DIRECTORY/HOST as `zkd ensemble create` has written it",
+            )
+        files = {name: (source / name).read_bytes() for name in needed}
+    number = read_text(source / names.MYID).strip()
+    if not (number.isascii() and number.isdigit() and len(number) <= 3):
+        raise OperatorError("this is not the number of a server", str(source / names.MYID))
+    text = properties.decode(files[names.CONFIG])
+    members = checked(text, int(number), str(source / names.CONFIG)).listed
+    _refuse_stale_password(source)
+    for name in (names.CA_CERTIFICATE, names.SERVER_CERTIFICATE):
+        _refuse_invalid(source / name, files[name])
+    values = texts.values(text)
+    data_dir = Path(values["dataDir"])
+    log_dir = Path(values.get("dataLogDir", data_dir))
+    config_dir = Path(values["session.key"]).parent
+    return MemberFiles(source, int(number), files, members, config_dir, data_dir, log_dir)
+
+
+def _refuse_stale_password(source: Path) -> None:
+    """The installation and the member's profile log in with this password."""
+    known = users.read(source / names.USERS_FILE).groups["clients"].get(names.OPERATOR, ())
+    path = source / names.OPERATOR_PASSWORD
+    if digest.keys(names.OPERATOR, digest.CLIENTS.realm, read_text(path).strip())[0] not in known:
+        raise OperatorError(
+            f"{names.USERS_FILE} has no user {names.OPERATOR} with this password",
+            str(path),
+            f"correct {names.OPERATOR_PASSWORD} or {names.USERS_FILE} in the ensemble's directory, "
+            "run `zkd ensemble create` on it, and install the member's directory again",
+        )
+
+
+def _refuse_invalid(path: Path, data: bytes) -> None:
+    """A running server would load such a certificate, and its clients would then refuse it."""
+    try:
+        chain = certificates(textfiles.pem(data))
+    except ValueError:
+        chain = []
+    if not chain:
+        raise OperatorError("this file has no readable certificate", str(path), "copy it again")
+    now = datetime.datetime.now(datetime.UTC)
+    wrong = [found for found in dates(chain, path, now) if found.wrong]
+    is_ca = path.name == names.CA_CERTIFICATE
+    if wrong and not (is_ca and len(wrong) < len(chain)):  # an old CA may stay beside its successor
+        again = "create the ensemble's directory again" if is_ca else "run `zkd tls renew` there"
+        raise OperatorError(
+            f"{wrong[0].what}, and this machine's clock says {now:%Y-%m-%d %H:%M} UTC",
+            str(path),
+            f"check the clocks of this machine and the workstation; if this one is right, {again}",
+        )
+
+
+def stored_id(member: MemberFiles) -> str | None:
+    """The text of myid in the member's dataDir, if there is such a file."""
+    path = member.data_dir / names.MYID
+    return read_text(path).strip() if path.exists() else None
+
+
+def is_installed(member: MemberFiles) -> bool:
+    """Whether the machine has this member's configuration; its data may be lost."""
+    if stored_id(member) not in (None, str(member.id)):
+        return False
+    key = member.config_dir / names.SESSION_KEY
+    if not (key.exists() and member.config.exists()):
+        return False
+    named = texts.values(read_text(member.config)).get("session.key") == str(key)
+    return named and key.read_bytes() == member.files[names.SESSION_KEY]
+
+
+def put(member: MemberFiles, user: pwd.struct_passwd | None, *, is_update: bool) -> Iterator[str]:
+    """Install the files, zoo.cfg last, and say what was done. `user`: the server's user, if that
+    is not the present one. An update keeps zoo.cfg and the profile. Raises OSError."""
+    if not member.config_dir.exists():
+        make_directory(member.config_dir)
+        if user is not None:
+            os.chown(member.config_dir, -1, user.pw_gid)
+            member.config_dir.chmod(0o750)
+    for name in (*_FOR_THE_SERVER, *_FOR_THE_OPERATOR, names.CONFIG):
+        path, data = member.config_dir / name, member.files[name]
+        group = None if user is None or name in _FOR_THE_OPERATOR else user.pw_gid
+        if path.exists() and path.read_bytes() == data:
+            _restrict(path, group)
+        elif is_update and path.exists() and name in (names.CONFIG, names.PROFILE):
+            if _settings(path.read_bytes()) != _settings(data):
+                yield f"kept {path}, which differs from {member.source / name}"
+        else:
+            yield from _replace(path, data, group)
+
+
+def _settings(data: bytes) -> dict[str, str]:
+    """The values of a file without its members, which the server moves to a dynamic file."""
+    return texts.values(dynamic_files.without_members(properties.decode(data)))
+
+
+def make_directory(path: Path) -> None:
+    """Create a private directory; missing parents let the server's user pass."""
+    for missing in reversed([one for one in path.parents if not one.exists()]):
+        missing.mkdir()
+        missing.chmod(0o755)
+    path.mkdir(0o700, exist_ok=True)
+
+
+def _replace(path: Path, data: bytes, group: int | None) -> Iterator[str]:
+    """Write a file in one step, because a running server may read it, and keep the old one."""
+    new = path.with_name(f".{path.name}.new")
+    new.unlink(missing_ok=True)
+    with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+    _restrict(new, group)
+    if not path.exists():
+        new.replace(path)
+        yield f"wrote {path}"
+        return
+    numbered = (path.with_name(f"{path.name}.old.{number}") for number in itertools.count(1))
+    old = next(one for one in numbered if not os.path.lexists(one))
+    os.link(path, old)
+    new.replace(path)
+    yield f"wrote {path}; the previous file is {old.name}"
+    if path.name == names.USERS_FILE:
+        before, after = _clients(old), _clients(path)
+        for changed, can in ((before - after, "no longer"), (after - before, "now")):
+            if changed:
+                yield f"these users can {can} log in here: {', '.join(sorted(changed))}"
+
+
+def _clients(path: Path) -> set[str]:
+    try:
+        return set(users.read(path).groups["clients"])
+    except OperatorError:
+        return set()
+
+
+def _restrict(path: Path, group: int | None) -> None:
+    if group is not None:
+        os.chown(path, -1, group)
+    path.chmod(0o600 if group is None else 0o640)

@@ -1,0 +1,82 @@
+"""Stops and starts the server of an installed member: by systemd, or as a background process."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any, Final
+
+from zkd.base.errors import OperatorError
+from zkd.cli import install_service
+from zkd.system.ownership import ROOT
+
+SERVICE_USER: Final = "zkd"
+LOG_NAME: Final = "zkd.log"
+
+
+def has_systemd() -> bool:
+    """Whether this process can manage services; the test is that of sd_booted(3)."""
+    return os.geteuid() == ROOT and Path("/run/systemd/system").is_dir()
+
+
+def service_user(*, create: bool) -> pwd.struct_passwd | None:
+    """The user `zkd`, if root runs this command and the user exists or shall be created."""
+    if os.geteuid() != ROOT:
+        return None
+    if create and _user() is None:
+        _run(["systemd-sysusers", str(install_service.shipped() / "zkd.sysusers")])
+    return _user()
+
+
+def _user() -> pwd.struct_passwd | None:
+    try:
+        return pwd.getpwnam(SERVICE_USER)
+    except KeyError:
+        return None
+
+
+def stop_service(config: Path) -> None:
+    """Stop the service of a configuration, if there is one."""
+    name = install_service.Service(config, Path(), ()).name
+    subprocess.run(["systemctl", "stop", name], capture_output=True, check=False)
+
+
+def start_service(config: Path) -> str:
+    """Install, enable and start the units of a configuration; the name of the service."""
+    service = install_service.plan(config, None, Path("/"))
+    service.write(Path("/"))
+    subprocess.run(["systemctl", "reset-failed", service.name], capture_output=True, check=False)
+    for step in service.next_steps():
+        _run(["sh", "-c", step], f"see `journalctl -u {service.name}`, then repeat this command")
+    return service.name
+
+
+def start_process(
+    config: Path, log: Path, user: pwd.struct_passwd | None
+) -> subprocess.Popen[bytes]:
+    """Start a server that outlives this command and its terminal. Raises OSError."""
+    as_user: dict[str, Any] = {}
+    descriptor = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    with os.fdopen(descriptor, "ab") as output:
+        if user is not None:
+            os.fchown(descriptor, user.pw_uid, user.pw_gid)
+            as_user = {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
+        return subprocess.Popen(
+            [sys.executable, "-m", "zkd", "serve", str(config)],
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            cwd="/",
+            start_new_session=True,
+            **as_user,
+        )
+
+
+def _run(words: list[str], mend: str = "") -> None:
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    if done.returncode:
+        said = " ".join(done.stderr.split())
+        raise OperatorError(f"this command failed: {said}", words[-1], mend)

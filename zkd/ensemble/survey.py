@@ -1,0 +1,223 @@
+"""Who the members of an ensemble are, and what each of them says: asked from one address on.
+
+The members are those that a server that serves names by `conf` or, where that word is not allowed,
+in /zookeeper/config. A line need not name a client port: then it is that of the first server,
+unless one of the given addresses is that of this member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
+from zkd.base.errors import OperatorError
+from zkd.client.access import Access, session
+from zkd.client.addresses import ANY_HOST, address_of, joined, split
+from zkd.client.server_status import ServerStatus, ask, inquire, parse_srvr
+from zkd.config.servers import Membership, ServerLine, parse_membership
+from zkd.ensemble.member import Ensemble, Member, behind
+
+CONFIG_NODE = "/zookeeper/config"
+ANSWERS = " answers there"
+"""Behind the name of another server than the one that was asked."""
+_MEMBERSHIP = "membership: \n"
+_LINES = ("server.", "group.", "weight.", "version=")
+
+
+def survey(given: str, access: Access) -> Ensemble:
+    """All members of the ensemble to which the servers of a connect string or of the target belong.
+
+    If neither a server nor a file says who they are, the servers that were given.
+    """
+    asking = _Asking(access)
+    is_target = given == access.target
+    config = access.config if is_target else None
+    listed = config.membership if config is not None else Membership()
+    addresses = split(access.hosts if is_target else access.with_ports(given))[0]
+    own = asking.all(addresses)
+    membership = asking.membership(own)
+    if membership is None and listed.servers:
+        own += asking.all(asking.places(listed, own))
+        membership = asking.membership(own)
+    current = membership is not None
+    if membership is None:
+        membership = listed
+    if not membership.servers:
+        return Ensemble(membership, [Member(None, one) for one in own], current, tuple(addresses))
+    members = asking.members(membership, own)
+    ensemble = Ensemble(membership, members, current, tuple(addresses))
+    _compare_with_leader(ensemble, access)
+    return ensemble
+
+
+def members_of(given: str, access: Access) -> Ensemble:
+    """The same of an ensemble that serves. Raises OperatorError if this is none."""
+    found = survey(given, access)
+    if not found.current:
+        said = "; ".join(f"{one.name}: {one.status.error}" for one in found.members)
+        raise OperatorError(
+            "no server that serves says who the members are",
+            said,
+            "give the address of a member that serves; if a majority is lost for good, see "
+            "`zkd ensemble recover --help`",
+        )
+    if not found.membership.servers:
+        raise OperatorError(
+            "this server belongs to no ensemble", given, "give the address of a member of one"
+        )
+    return found
+
+
+def look_again(ensemble: Ensemble, access: Access) -> Ensemble:
+    """The members as they are now: new ones too. While nobody says who they are, the same ones."""
+    servers = [*(one.status.server for one in ensemble.members), *ensemble.given]
+    found = survey(",".join(dict.fromkeys(servers)), access)
+    if found.current and found.membership.servers:
+        return found
+    statuses = {one.status.server: one.status for one in found.members}
+    members = [
+        replace(one, status=statuses[one.status.server], lag=None) for one in ensemble.members
+    ]
+    return replace(ensemble, members=members)
+
+
+def asked_again(ensemble: Ensemble, access: Access) -> Ensemble:
+    """The state of the same members at the same addresses. It opens no session."""
+    statuses = _Asking(access).all([one.status.server for one in ensemble.members])
+    members = [
+        Member(one.line, status if one.line is None else _checked(one.line, status))
+        for one, status in zip(ensemble.members, statuses, strict=True)
+    ]
+    found = replace(ensemble, members=members)
+    _compare_with_leader(found, access)
+    return found
+
+
+def asked_alone(line: ServerLine, ensemble: Ensemble, access: Access) -> Member:
+    """A server that may not be a member yet, compared with the leader."""
+    port = address_of(ensemble.members[0].status.server)[1]
+    server = _place(line, port, (), secure=access.secure)
+    access.expect(server, line)
+    member = Member(line, _checked(line, inquire(server, access.timeout_s, access.context())))
+    _compare_with_leader(Ensemble(ensemble.membership, [*ensemble.leaders, member]), access)
+    return member
+
+
+class _Asking:
+    """Each address is asked once."""
+
+    def __init__(self, access: Access) -> None:
+        self._access = access
+        self._tls = access.context()
+        self._asked: dict[str, ServerStatus] = {}
+
+    def all(self, addresses: Sequence[str]) -> list[ServerStatus]:
+        """What the servers at these addresses answer, asked at the same time."""
+        new = [one for one in dict.fromkeys(addresses) if one not in self._asked]
+        if new:
+            with ThreadPoolExecutor(len(new)) as threads:
+                timeout_s = self._access.timeout_s
+                answers = threads.map(lambda one: inquire(one, timeout_s, self._tls), new)
+                self._asked.update(zip(new, answers, strict=True))
+        return [self._asked[one] for one in addresses]
+
+    def membership(self, servers: Iterable[ServerStatus]) -> Membership | None:
+        """What the first says that knows it; empty for a server alone."""
+        for one in servers:
+            if one.serving and one.facts.get("mode") != "read-only":
+                found = membership_at(one.server, self._access)
+                if found is not None:
+                    return found
+        return None
+
+    def places(self, membership: Membership, own: Sequence[ServerStatus]) -> list[str]:
+        """The address of each member's client port, in the order of `membership`."""
+        port = address_of(own[0].server)[1]
+        known = {one.facts["server_id"]: one.server for one in own if "server_id" in one.facts}
+        others = [one.server for one in own if "server_id" not in one.facts]
+        found = []
+        for sid, line in membership.servers.items():
+            place = known.get(sid) or _place(line, port, others, secure=self._access.secure)
+            if place in others:
+                others.remove(place)
+            self._access.expect(place, line)
+            found.append(place)
+        return found
+
+    def members(self, membership: Membership, own: Sequence[ServerStatus]) -> list[Member]:
+        lines = membership.servers.values()
+        found = self.all(self.places(membership, own))
+        return [Member(line, _checked(line, one)) for line, one in zip(lines, found, strict=True)]
+
+
+def _place(line: ServerLine, port: int, others: Sequence[str], *, secure: bool) -> str:
+    """Where clients connect to a member: its line says it, or one of the `others` that were given
+    is on its machine, or it has the port of the first."""
+    client = line.secure_client if secure else line.client
+    host = line.addresses[0].host
+    if client is not None:
+        return joined(host if client.host in ANY_HOST else client.host, client.port)
+    return next((one for one in others if address_of(one)[0] == host), joined(host, port))
+
+
+def _checked(line: ServerLine, status: ServerStatus) -> ServerStatus:
+    """The answer, unless it is that of another member."""
+    found = status.facts.get("server_id", line.id)
+    if found == line.id:
+        return status
+    why = f"server {found}{ANSWERS}: give the address of server {line.id}, too"
+    return ServerStatus(status.server, error=why)
+
+
+def membership_at(server: str, access: Access) -> Membership | None:
+    """What a server that serves says of the members; None if it says nothing."""
+    try:
+        conf = ask(*address_of(server), "conf", access.timeout_s, access.context())
+    except OSError:
+        return None
+    _, found, text = conf.partition(_MEMBERSHIP)
+    if found:
+        return _read(text)
+    if "serverId=" in conf:
+        return Membership()
+    return _membership_by_session(server, access)
+
+
+def _read(text: str) -> Membership | None:
+    try:
+        return parse_membership("\n".join(s for s in text.splitlines() if s.startswith(_LINES)))
+    except ValueError:
+        return None
+
+
+def _membership_by_session(server: str, access: Access) -> Membership | None:
+    from zkd.client.session import ZkError
+
+    try:
+        with session(server, access) as client:
+            data, _ = client.get(CONFIG_NODE)
+    except (ZkError, OperatorError):
+        return None
+    return _read((data or b"").decode("utf-8", "replace"))
+
+
+def _compare_with_leader(ensemble: Ensemble, access: Access) -> None:
+    """Whoever keeps up has by now what the leader had applied when it was asked."""
+    leader = ensemble.leader
+    if leader is None or leader.zxid is None:
+        return
+    for one in ensemble.members:
+        if one.mode and one.zxid is not None:
+            one.epoch = leader.zxid >> 32
+            one.lag = behind(leader.zxid, one.zxid)
+            if one.lag:
+                one.lag = behind(leader.zxid, _zxid_at(one.status.server, access) or one.zxid)
+
+
+def _zxid_at(server: str, access: Access) -> int | None:
+    try:
+        srvr = ask(*address_of(server), "srvr", access.timeout_s, access.context())
+        return int(parse_srvr(srvr)["zxid"], 16)
+    except (OSError, KeyError, ValueError):
+        return None

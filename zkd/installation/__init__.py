@@ -1,0 +1,81 @@
+"""How this zkd was installed: its version, whether it is compiled, and how to have it compiled.
+
+The modules that serve requests are compiled when zkd is installed, if that is possible there
+(hatch_build.py). Where it was not, zkd runs as plain Python, and a file beside this module has the
+reason.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from dataclasses import dataclass
+from functools import cache
+from importlib.machinery import EXTENSION_SUFFIXES
+from pathlib import Path
+
+from zkd import __version__
+
+DISTRIBUTION = "zkd-server"
+"""The name of zkd for pip. Another project has the name `zkd` on PyPI."""
+FORMER_DISTRIBUTION = "zkd"
+"""Its name in version 0.1."""
+
+PACKAGE = Path(__file__).parents[1]
+
+
+def manual() -> Path:
+    """The directory that messages call docs/: in the installed package, or in the checkout."""
+    inside = PACKAGE / "docs"
+    return inside if inside.is_dir() else PACKAGE.parent / "docs"
+
+
+@dataclass(frozen=True, slots=True)
+class Plain:
+    """Why zkd is not compiled here, and the command that compiles it."""
+
+    reason: str
+    mend: str
+
+
+@cache
+def plain() -> Plain | None:
+    """None if zkd is compiled."""
+    compiled = PACKAGE / "tree" / "state"  # one of the modules stands for all
+    if any(compiled.with_suffix(suffix).exists() for suffix in EXTENSION_SUFFIXES):
+        return None
+    checkout = PACKAGE.parent
+    if (checkout / "hatch_build.py").exists():
+        mend = f"make -C {shlex.quote(str(checkout))} compile"
+        return Plain("the modules of this checkout are not compiled", mend)
+    try:
+        reason = (PACKAGE / "not_compiled.txt").read_text().strip()
+    except OSError:
+        reason = "it was installed without compiled modules"
+    return Plain(reason, _install_again())
+
+
+def _install_again() -> str:
+    """Without pip's cache, which holds the wheel of plain Python."""
+    python = shlex.quote(sys.executable)
+    return f"{python} -m pip install --no-cache-dir --force-reinstall --no-deps {_sources()}"
+
+
+def _sources() -> str:
+    """Where zkd was installed from, as an argument for pip (the file is that of PEP 610)."""
+    from importlib import metadata  # slow to import, and most commands do not need it
+
+    try:
+        found = metadata.distribution(DISTRIBUTION).read_text("direct_url.json")
+    except metadata.PackageNotFoundError:
+        found = None
+    if found is None:  # from an index
+        return f"--no-binary {DISTRIBUTION} {DISTRIBUTION}=={__version__}"
+    origin = json.loads(found)
+    url = origin["url"]
+    if url.endswith(".whl"):
+        return "SOURCES (a checkout of zkd, its sdist or its git URL)"
+    if "vcs_info" in origin:
+        url = f"{origin['vcs_info']['vcs']}+{url}@{origin['vcs_info']['commit_id']}"
+    return shlex.quote(url)

@@ -1,0 +1,1 @@
+"""The server of this machine, reached through its files and its private sockets."""

@@ -1,0 +1,129 @@
+"""The folders of a server's data when it starts: made, its own, and usable.
+
+A fault is found here before any process starts, so that it is one message.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from zkd.base.errors import OperatorError
+from zkd.config import exposures
+from zkd.storage.files import LOCK_NAME, MARK_NAME
+from zkd.storage.log import LOG_NAME
+from zkd.system import rights
+from zkd.system.ownership import make_folder
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.logs import Log
+
+WRITTEN = (LOCK_NAME, MARK_NAME, LOG_NAME, f"{LOG_NAME}-wal", f"{LOG_NAME}-shm", "tree-*.db")
+"""What a server opens to write: patterns of names in dataDir and dataLogDir."""
+
+
+def prepare(config: Config) -> None:
+    """Make the folders. Raises OperatorError if the server could not use them or their files, or if
+    everybody may read what is in there."""
+    for key, folder in (("dataDir", config.data_dir), ("dataLogDir", config.data_log_dir)):
+        try:
+            _make(key, folder, config.datadir_autocreate)
+            _refuse_unusable(key, folder)
+        except PermissionError as error:
+            what = f"this user has no access to a folder of {key}"
+            where = str(rights.obstacle(folder))
+            raise OperatorError(what, where, rights.how_to_open(folder)) from error
+    _refuse_closed_files(config)
+    exposures.refuse_open_files(config)
+
+
+def _make(key: str, folder: Path, may_be_made: bool) -> None:
+    if folder.is_dir():
+        return
+    if folder.exists() or folder.is_symlink():
+        what = f"{key} is not a folder"
+        raise OperatorError(what, str(folder), "move the file away, or choose another folder")
+    if not may_be_made:
+        raise OperatorError(
+            "the data folder is missing and datadir.autocreate is false",
+            str(folder),
+            "create the folder, or set datadir.autocreate=true",
+        )
+    try:
+        make_folder(folder)
+    except OSError as error:
+        above = next(parent for parent in folder.parents if parent.exists())
+        mend = f"create the folder as root and give it to this user: {rights.how_to_make(folder)}"
+        if isinstance(error, NotADirectoryError):
+            mend = f"{above} is not a folder; choose another one"
+        elif rights.is_read_only(above):
+            mend = f"the file system of {above} is read-only; choose a folder on another one"
+        what = f"the data folder cannot be created: {error.strerror}"
+        raise OperatorError(what, str(folder), mend) from None
+
+
+def _refuse_unusable(key: str, folder: Path) -> None:
+    if rights.is_read_only(folder):
+        what = f"the file system of {key} is read-only"
+        mend = "mount it for writing, or choose a folder on another one"
+        raise OperatorError(what, str(folder), mend)
+    if not os.access(folder, os.R_OK | os.W_OK | os.X_OK):
+        what = f"this user may not read and write in {key}"
+        raise OperatorError(what, str(folder), rights.how_to_open(folder))
+    for path in _written(folder):
+        if not os.access(path, os.R_OK | os.W_OK):
+            what = "this user may not read and write a file of the server"
+            raise OperatorError(what, str(path), rights.how_to_open(path, folder))
+
+
+def _refuse_closed_files(config: Config) -> None:
+    """Files without which no server with these keys starts."""
+    for key, path in (
+        ("session.key", config.session_key),
+        ("sasl.keytab", config.sasl_keytab),
+        ("sasl.users", config.sasl_users),
+        ("java.security.auth.login.config", config.login_config),
+    ):
+        if path is None or key not in config.raw or config.plugins_disabled:
+            continue
+        if not os.access(path, os.R_OK) and (rights.obstacle(path) != path or path.exists()):
+            what = f"this user may not read the file that {key} names"
+            raise OperatorError(what, str(path), rights.how_to_open(path))
+
+
+def warn_root(config: Config, log: Log) -> None:
+    """Root has started the server of another user. The supervisor gives that user the files when
+    all serves and at an orderly stop; those that are made in between are root's after a crash."""
+    for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
+        found = folder.stat()
+        if os.geteuid() == 0 != found.st_uid:
+            name = rights.user_name(found.st_uid)
+            command = rights.how_to_give(folder, found.st_uid, found.st_gid)
+            log.warning(
+                "data.owner", folder=str(folder), owner=name,
+                what="the server runs as root: new files belong to root until the server has "
+                    "stopped normally",
+                mend=f"start it as {name}; after a crash run first: {command}",
+            )  # fmt: skip
+
+
+def foreign(config: Config) -> Iterator[exposures.Exposure]:
+    """Files of the server that belong to another user than their folder, as after a start by
+    root: the server's own user cannot open them."""
+    for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
+        found = folder.stat()
+        for path in _written(folder):
+            if path.stat().st_uid != found.st_uid:
+                name = rights.user_name(found.st_uid)
+                command = rights.how_to_give(folder, found.st_uid, found.st_gid)
+                what = f"it belongs to {rights.user_name(path.stat().st_uid)}, its folder to {name}"
+                yield exposures.Exposure(what, path, command)
+                break
+
+
+def _written(folder: Path) -> Iterator[Path]:
+    for pattern in WRITTEN:
+        yield from folder.glob(pattern)

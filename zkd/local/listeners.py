@@ -1,0 +1,127 @@
+"""Which zkd server of this machine listens on a port, and where its processes have their sockets.
+
+Read from Linux's /proc: the process that has the listening socket also has the Unix sockets by
+which the server's processes talk to each other, and their folder is what `zkd sessions` needs. Only
+the server's own user and root may look into its processes, and only they may ask them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import socket
+import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from zkd.base.errors import OperatorError
+
+PROC = Path("/proc")
+LISTENING = "0A"
+_SOCKET = re.compile(r"socket:\[(\d+)\]")
+_OF_A_SERVER = re.compile(r"frontend-\d+\.\d+")
+
+
+def folder_of(host: str, port: int) -> Path:
+    """The folder of the sockets of the server that listens there. Raises OperatorError."""
+    where = f"{host}:{port}"
+    addresses = local_addresses(host)
+    if not addresses:
+        raise OperatorError(
+            "this command works only on the machine of the server, and the address is on "
+            "another machine",
+            where,
+            "run the command there",
+        )
+    found = folder_at(addresses, port)
+    if found is None:
+        raise OperatorError(
+            "no zkd server on this machine listens there, or this user may not access it",
+            where,
+            "run this as the server's user or as root, or give the CONFIG of the server",
+        )
+    return found
+
+
+def local_addresses(host: str) -> set[bytes]:
+    """Those of the host's addresses that belong to this machine, as 4 or 16 bytes."""
+    try:
+        found = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)
+    except OSError as error:
+        raise OperatorError(f"the name has no address: {error.strerror}", host) from None
+    local = set()
+    for family, kind, _, _, address in found:
+        with contextlib.suppress(OSError), socket.socket(family, kind) as probe:
+            probe.bind(address)  # only an address of this machine can be bound
+            local.add(socket.inet_pton(family, str(address[0]).partition("%")[0]))
+    return local
+
+
+def users_at(addresses: set[bytes], port: int) -> set[int]:
+    """The users whose sockets listen on this port for one of these addresses."""
+    return set(_listening(addresses, port).values())
+
+
+def _listening(addresses: set[bytes], port: int) -> dict[str, int]:
+    """The user of each such socket, by its inode."""
+    found = {}
+    for name in ("tcp", "tcp6"):
+        for fields in _rows(PROC / "net" / name):
+            listens_at, colon, hexadecimal = fields[1].partition(":")
+            if colon and fields[3] == LISTENING and int(hexadecimal, 16) == port:
+                packed = packed_address(listens_at)
+                if not any(packed) or packed in addresses:
+                    found[fields[9]] = int(fields[7])
+    return found
+
+
+def packed_address(text: str) -> bytes:
+    """An address in /proc/net/tcp, which has 32-bit words in the machine's order of bytes."""
+    words = (int(text[at : at + 8], 16) for at in range(0, len(text), 8))
+    packed = b"".join(word.to_bytes(4, sys.byteorder) for word in words)
+    mapped = packed[:12] == bytes(10) + b"\xff\xff"
+    return packed[12:] if mapped else packed
+
+
+def folder_at(addresses: set[bytes], port: int) -> Path | None:
+    """The folder of the sockets of the zkd server that listens there, if this user can see one."""
+    listening = set(_listening(addresses, port))
+    if not listening:
+        return None
+    places = {fields[6]: Path(fields[7]) for fields in _rows(PROC / "net" / "unix", 8)}
+    for process, inodes in _sockets_of_processes():
+        if not listening.isdisjoint(inodes):
+            for inode in inodes & places.keys():
+                if _OF_A_SERVER.fullmatch(places[inode].name):
+                    return _seen_from_here(places[inode].parent, process)
+    return None
+
+
+def _seen_from_here(folder: Path, process: Path) -> Path:
+    """The folder in which a process has bound a socket; a long path is /proc/self/fd/N there
+    (zkd/bus/places.py)."""
+    if folder.parent == PROC / "self" / "fd":
+        return (process / "fd" / folder.name).readlink()
+    return folder
+
+
+def _rows(path: Path, least: int = 10) -> Iterator[list[str]]:
+    with contextlib.suppress(FileNotFoundError):
+        for line in path.read_text(errors="surrogateescape").splitlines()[1:]:
+            fields = line.split(maxsplit=7 if least == 8 else -1)
+            if len(fields) >= least:
+                yield fields
+
+
+def _sockets_of_processes() -> Iterator[tuple[Path, set[str]]]:
+    """The processes that this user may look into, each with the inodes of its sockets."""
+    for process in PROC.glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            yield process, set(_sockets((process / "fd").iterdir()))
+
+
+def _sockets(files: Iterable[Path]) -> Iterator[str]:
+    for file in files:
+        with contextlib.suppress(OSError):
+            if match := _SOCKET.fullmatch(str(file.readlink())):
+                yield match[1]

@@ -1,0 +1,131 @@
+"""Asking a running server's processes over the bus, as its operator on the same machine.
+
+The folder of the server's sockets belongs to its user alone, so whoever may open them may also ask;
+no word needs to be on a whitelist. Works with QUERY and REPLY (zkd/bus/messages.py) only.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from pathlib import Path
+from typing import Any, Final
+
+from zmq import ZMQError
+
+from zkd.archive.callers import Caller
+from zkd.base.errors import OperatorError
+from zkd.bus.bus import Bus
+from zkd.bus.messages import decode
+from zkd.bus.places import place
+from zkd.bus.questions import Questions
+from zkd.config import Config
+from zkd.config.runtime import of_a_running_server
+
+CALLERS_WITHIN_S: Final = 2.0
+_SOCKET = re.compile(r"(frontend-\d+|peer|storage|admin)\.(\d+)")
+
+
+def living(runtime_dir: Path) -> dict[str, int]:
+    """The newest life of every process of which there is a socket."""
+    lives: dict[str, int] = {}
+    for path in runtime_dir.glob("*") if runtime_dir.is_dir() else ():
+        if match := _SOCKET.fullmatch(path.name):
+            name = match[1].replace("-", " ")
+            lives[name] = max(lives.get(name, 0), int(match[2]))
+    return lives
+
+
+def ask(config: Config, kinds: tuple[str, ...], what: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    """The answers of the processes of these kinds, by name. OperatorError unless all answer."""
+    return ask_at(folder_of_server(config), kinds, what)
+
+
+def committed_of(config: Config) -> int | None:
+    """Up to where a member's log is committed; None unless it serves and answers. A server that is
+    known to run alone is not asked."""
+    may_be_member = config.source is None and (config.data_dir / "myid").exists()  # by --data
+    if config.standalone and not may_be_member:
+        return None
+    try:
+        answers = ask(config, ("frontend",), {"parts": []}).values()
+    except (OperatorError, OSError, ZMQError):
+        return None
+    return max((int(one["applied"]) for one in answers if one.get("serving")), default=None)
+
+
+def recent_callers(config: Config) -> list[Caller]:
+    """The callers that the front-ends have reported last, which the history's files may not have
+    yet. Nothing of front-ends that are stopped or do not answer."""
+    try:
+        folder = folder_of_server(config)
+        lives = {name: life for name, life in living(folder).items() if name.startswith("frontend")}
+        answers = _ask(folder, lives, {"parts": ["callers"]}, CALLERS_WITHIN_S)
+    except (OperatorError, OSError, ZMQError):
+        return []
+    return [Caller.of(one) for answer in answers.values() for one in answer.get("callers", ())]
+
+
+def folder_of_server(config: Config) -> Path:
+    """Where the sockets of the running server of this configuration are. Raises OperatorError."""
+    folder = of_a_running_server(config.data_dir, config.runtime_dir)
+    if folder is None:
+        raise _not_running(config.data_dir)
+    return folder
+
+
+def _not_running(where: Path) -> OperatorError:
+    return OperatorError(
+        "no server is running on this data, or this user may not access it",
+        str(where),
+        "give the CONFIG (or --data) with which the server was started, and run this as its user",
+    )
+
+
+def ask_at(folder: Path, kinds: tuple[str, ...], what: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    """The same of the server that has its sockets in this folder."""
+    lives = {name: life for name, life in living(folder).items() if name.split(" ")[0] in kinds}
+    if {name.split(" ")[0] for name in lives} != set(kinds):
+        raise _not_running(folder)
+    answers = _ask(folder, lives, what)
+    if missing := sorted(set(lives) - set(answers)):
+        raise OperatorError(
+            f"no answer from: {', '.join(missing)}",
+            str(folder),
+            "see the server's log; try again if a process has just restarted",
+        )
+    return answers
+
+
+def answers_at(
+    folder: Path, what: dict[str, Any], within_s: float
+) -> tuple[dict[str, dict[str, Any]], list[str]]:
+    """The answers of all processes that answer in time, by name, and the names of the others."""
+    lives = living(folder)
+    if not lives:
+        raise _not_running(folder)
+    answers = _ask(folder, lives, what, within_s)
+    return answers, sorted({*lives, "peer", "storage", "admin"} - answers.keys())
+
+
+def _ask(
+    folder: Path, lives: dict[str, int], what: dict[str, Any], within_s: float = 5.0
+) -> dict[str, dict[str, Any]]:
+    name, life = f"console {os.getpid()}", 1
+    bus = Bus(name, life, folder)
+    bus.lives = lives
+    questions = Questions(bus)
+    if os.getuid() == 0:  # the server's user has to be able to answer
+        owner = folder.stat()
+        os.chown(place(folder, name, life), owner.st_uid, owner.st_gid)
+    try:
+        question = questions.ask(what, lives, lambda _: None)
+        end = time.monotonic() + within_s
+        while question.missing and (left := end - time.monotonic()) > 0:
+            if frame := bus.inbox.recv(left):
+                questions.take_reply(decode(frame))
+    finally:
+        bus.close()
+        Path(place(folder, name, life)).unlink(missing_ok=True)
+    return question.answers

@@ -1,0 +1,146 @@
+"""The tree that `zkd restore` is to bring back: from a history, a backup or a snapshot."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from zkd.archive.history import History, Moment, time_text, timeline_text
+from zkd.archive.lineage import comparable, share_a_znode
+from zkd.archive.names import ManifestFile
+from zkd.archive.replay import write_tree_at
+from zkd.archive.server import ServerTimeline
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
+from zkd.config import Config
+from zkd.config.derived import tree_settings
+from zkd.local.histories import history_store
+from zkd.snapshots.reading import native_file
+from zkd.storage import identity
+from zkd.storage.check import Progress
+from zkd.storage.reader import TreeReader
+from zkd.storage.recovery import explained
+from zkd.storage.renewal import line_of, related
+from zkd.storage.rows import Rows
+from zkd.storage.schema import EMPTY_NODES
+from zkd.storage.snapshot import ensemble_of, opened
+
+
+@dataclass(frozen=True, slots=True)
+class PastTree:
+    """A tree in a temporary file. `where`: what it was made of. `time_ms`: of its last transaction.
+    `timeline`: the name of its timeline. Both are None where they are not known. `passed_over`: a
+    description of each timeline that may end later, by name. `is_own`: it comes from a timeline of
+    the server that is to get it.
+
+    `ensemble`, `highest_zxid` and `given_up` are what a history knows for the identity of restored
+    data: `ensemble.renewed(highest_zxid, given_up)`."""
+
+    reader: TreeReader
+    where: str
+    time_ms: int | None = None
+    timeline: str | None = None
+    ensemble: EnsembleIdentity = field(default_factory=EnsembleIdentity)
+    highest_zxid: int = 0
+    given_up: tuple[EnsembleIdentity, ...] = ()
+    passed_over: Mapping[str, str] = field(default_factory=dict)
+    is_own: bool = False
+
+    def __str__(self) -> str:
+        parts = [f"0x{self.reader.zxid:x}"]
+        if self.time_ms is not None:
+            parts.append(time_text(self.time_ms))
+        if self.timeline is not None:
+            parts.append(f"timeline {self.timeline}")
+        if self.timeline is not None or self.ensemble.known:
+            parts.append(f"ensemble ID {self.ensemble.known or 'unknown'}")
+        return ", ".join(parts)
+
+    def remarks(self) -> list[str]:
+        """The lines that say what else there was to choose from."""
+        return [f"passed over timeline {printable(one)}" for one in self.passed_over.values()]
+
+    def chosen(self) -> dict[str, Any]:
+        """What was chosen, for JSON."""
+        return {
+            "time": None if self.time_ms is None else time_text(self.time_ms),
+            "timeline": self.timeline,
+            "ensemble_id": self.ensemble.known or None,
+            "passed_over": list(self.passed_over),
+        }
+
+
+@contextmanager
+def from_history(
+    history: History,
+    moment: Moment,
+    timeline: str | None,
+    below: str,
+    server: Config,
+    progress: Progress,
+) -> Iterator[PastTree]:
+    """The tree of a moment, of which only the subtree `below` is right, by the settings of the
+    server that is to get it. Raises OperatorError."""
+    point = history.find(moment, timeline)
+    present = history.timelines[-1]
+    is_own = isinstance(present, ServerTimeline) and present.data_dir == server.data_dir
+    ours = identity.if_sound(server.data_dir)
+    is_related = related(point.ensemble, ours)
+    if is_related is False:  # an emptied directory keeps the history of its earlier ensemble
+        is_own = is_own and not line_of(point.ensemble).isdisjoint(ours.copy_of)
+    elif is_related is None:
+        recorded = history_store(server).path
+        own = (
+            one for one in history.timelines if (recorded / ManifestFile(one.name).name).exists()
+        )
+        is_own = is_own or any(comparable(one, point.timeline) for one in own)
+    ensemble = history.identity_at(point)
+    with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
+        place = point.timeline, point.zxid, Path(scratch)
+        path = write_tree_at(*place, tree_settings(server), below=below, progress=progress)
+        with closing(TreeReader(path)) as reader:
+            yield PastTree(
+                reader,
+                history.where,
+                point.time_ms(),
+                point.timeline.name,
+                ensemble,
+                history.highest_zxid(),
+                tuple(history.given_up(point)),
+                {one.name: timeline_text(one) for one in history.passed_over(point)},
+                is_own,
+            )
+
+
+@contextmanager
+def from_snapshot(path: Path, server: Config) -> Iterator[PastTree]:
+    """The tree of a snapshot of zkd or Apache ZooKeeper. Raises OperatorError."""
+    with (
+        tempfile.TemporaryDirectory(prefix="zkd-") as scratch,
+        explained(path, "use another snapshot, of the format zkd or apache"),
+        native_file(path, server.raw, tree_settings(server)) as file,
+        opened(file, Path(scratch), tree_settings(server)) as reader,
+    ):
+        yield PastTree(reader, str(path), ensemble=ensemble_of(path, reader))
+
+
+def require_same_ensemble(past: PastTree, server: Config, present: Rows, nodes: int) -> None:
+    """Raises OperatorError if a tree comes from another ensemble than the server's, whose tree is
+    `present` and has `nodes` znodes. The identities decide; where one is missing, the trees do. A
+    server without znodes of clients takes any tree."""
+    if nodes <= EMPTY_NODES or past.is_own:
+        return
+    own = identity.if_sound(server.data_dir)
+    is_related = related(past.ensemble, own)
+    if is_related or (is_related is None and share_a_znode(past.reader, present)):
+        return
+    what = f"these are the data of another ensemble: their ID is {past.ensemble}, not {own}"
+    if is_related is None:
+        what = "these seem to be the data of another ensemble: the trees have no znode in common"
+    mend = "nothing was changed; check both, and add --other-ensemble if this is intended"
+    raise OperatorError(what, past.where, mend)

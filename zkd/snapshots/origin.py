@@ -1,0 +1,41 @@
+"""The server of a configuration as its archives know it."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import closing, suppress
+from typing import Final
+
+from zkd.archive.manifest import Origin
+from zkd.archive.recording import seal
+from zkd.archive.server import ServerTimeline
+from zkd.base.errors import OperatorError
+from zkd.config.model import Config
+from zkd.storage.database import leaving_no_trace
+
+_LOCAL: Final = ("localhost", "::1", "0.0.0.0", "::")
+
+
+def origin_of(config: Config) -> Origin:
+    """The server of a configuration on this machine. A loopback address of a member is written with
+    the name of this machine: other machines have the same one. So is a wildcard address."""
+    here = socket.gethostname()
+    members = []
+    for line in config.membership.servers.values() if config.distributed else ():
+        for address in line.addresses:
+            is_local = address.host in _LOCAL or address.host.startswith("127.")
+            host = f"{here}/{address.host}" if is_local else address.host
+            members.append(f"{host}:{address.quorum_port}")
+    return Origin(here, str(config.data_dir.resolve()), config.my_id or 0, tuple(sorted(members)))
+
+
+def seal_history(config: Config) -> None:
+    """Put the end of a stopped server's log into its history, before its log or identity is
+    replaced. Missing or damaged files and a full disk are no error: they may be the reason."""
+    if config.history_retain:
+        with (
+            suppress(OperatorError, OSError),
+            leaving_no_trace(),
+            closing(ServerTimeline(config.data_dir, config.data_log_dir)) as timeline,
+        ):
+            seal(timeline, origin_of(config))
