@@ -28,7 +28,7 @@ from zkd.server.peer.wire.login import QuorumLogins, ServerLogin
 from zkd.server.peer.wire.quorum_port import LinkSettings, connect
 from zkd.server.peer.wire.sockets import Exchange
 
-VECTORS = Path(__file__).parents[2] / "vectors" / "quorum-packets.json"
+VECTORS = Path(__file__).parents[4] / "vectors" / "quorum-packets.json"
 FIRST_PACKET = bytes.fromhex("0000000b") + bytes(30)
 REQUIRED = {"quorum.auth.learnerRequireSasl": "true", "quorum.auth.serverRequireSasl": "true"}
 

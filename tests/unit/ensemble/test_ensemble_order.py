@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.cli.test_ensemble_members import THREE, answered, ensemble
+from tests.unit.ensemble.test_ensemble_members import THREE, answered, ensemble
 from zkd.base.errors import OperatorError
 from zkd.client.access import Access
 from zkd.client.server_status import ServerStatus

@@ -29,7 +29,7 @@ def test_the_description_is_sound_and_names_every_command() -> None:
 
 def test_the_page_holds_the_table() -> None:
     """Mend it by: python -m zkd.server.admin.web.document, between the two marks."""
-    text = (Path(__file__).parents[2] / "docs" / "admin.md").read_text()
+    text = (Path(__file__).parents[4] / "docs" / "admin.md").read_text()
     assert text[text.index(BEGIN) + len(BEGIN) : text.index(END)] == markdown()
 
 

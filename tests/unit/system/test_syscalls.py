@@ -13,7 +13,7 @@ import pytest
 from tests.harness.lacking import OPTIONAL
 from zkd.system import syscalls
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 
 
 def optional_names(source: str) -> Iterator[str]:

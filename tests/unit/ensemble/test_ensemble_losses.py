@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.cli.test_ensemble_members import GROUPS, THREE
+from tests.unit.ensemble.test_ensemble_members import GROUPS, THREE
 from zkd.config.servers import parse_membership
 from zkd.ensemble.losses import Held, refusals
 

@@ -28,7 +28,7 @@ from zkd.logs.settings import LogSettings, Output, parse_settings, read_settings
 from zkd.logs.sinks import StreamSink
 from zkd.system import rights
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 
 
 @pytest.fixture(autouse=True)

@@ -15,6 +15,7 @@ import pytest
 import zkd
 
 ROOT = Path(zkd.__path__[0])
+UNIT = Path(__file__).parents[1] / "unit"
 
 LAYERS = (
     {"zkd.testing", "zkd.__main__"},
@@ -27,7 +28,8 @@ LAYERS = (
     {"zkd.local"},
     {"zkd.status", "zkd.traces", "zkd.backup"},
     {"zkd.snapshots"},
-    {"zkd.metrics", "zkd.audit", "zkd.server.child", "zkd.server.stacks"},
+    {"zkd.metrics", "zkd.audit", "zkd.server.child"},
+    {"zkd.server.stacks"},
     {"zkd.logs", "zkd.plugins", "zkd.tls", "zkd.zab", "zkd.http"},
     {"zkd.archive", "zkd.apache"},
     {"zkd.config"},
@@ -55,7 +57,6 @@ EXCEPTIONS: dict[str, set[str]] = {
         "zkd.cli.files",
     },
     "zkd.local.service_files": {"zkd.cli.install_service"},
-    "zkd.server.child": {"zkd.server.stacks"},
     "zkd.sql.limits": {"zkd.cli"},
     "zkd.sql.sources": {"zkd.cli.acknowledged"},
 }
@@ -139,13 +140,18 @@ def test_no_modules_import_each_other(imports: dict[str, set[str]]) -> None:
     assert sorted(map(sorted, circles(imports))) == sorted(map(sorted, CIRCLES))
 
 
+def test_every_module_is_in_a_folder() -> None:
+    assert {path.name for path in ROOT.glob("*.py")} == {"__init__.py", "__main__.py"}
+
+
+def test_unit_tests_have_the_folders_of_zkd() -> None:
+    folders = {path.parent.relative_to(UNIT) for path in UNIT.rglob("test_*.py")}
+    assert {one for one in folders if not (one.parts and (ROOT / one).is_dir())} == set()
+
+
 def test_front_end_and_peer_are_tried_without_processes(imports: dict[str, set[str]]) -> None:
     """Unit tests load every module of both, most of them by its own name."""
-    waiting = {
-        name
-        for path in Path(__file__).parent.rglob("*.py")
-        for name in imported(path.read_text(), imports)
-    }
+    waiting = {name for path in UNIT.rglob("*.py") for name in imported(path.read_text(), imports)}
     reached: set[str] = set()
     while waiting:
         name = waiting.pop()

@@ -22,7 +22,7 @@ from zkd.zab.sessions import (
     password_of,
 )
 
-VECTORS = Path(__file__).parents[2] / "vectors" / "session-passwords.json"
+VECTORS = Path(__file__).parents[3] / "vectors" / "session-passwords.json"
 TICK = 2000
 
 

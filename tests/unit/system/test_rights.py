@@ -1,4 +1,4 @@
-"""The commands that messages about permissions tell root to type are commands that root can type."""
+"""The commands in messages about permissions work as root types them."""
 
 from __future__ import annotations
 
