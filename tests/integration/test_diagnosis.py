@@ -28,7 +28,7 @@ from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import testing
 from zkd.config.keys import TABLE
-from zkd.status.timeline import read_events
+from zkd.status.events import read_events
 from zkd.testing.throwaway import Server
 
 PLANTED = "hunter2"

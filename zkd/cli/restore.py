@@ -65,7 +65,7 @@ from zkd.tree.paths import ROOT
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class RestoreSource:
     """What is restored. `path`: SOURCE; without it the history of the server that is restored, or
     with `from_backup` its backup."""
 
@@ -229,7 +229,7 @@ def restore(
         return
     if snapshot is not None and config is None and data is None and is_configuration(snapshot):
         snapshot, config = None, snapshot
-    source = Source(snapshot, from_backup, next(iter(moments), None), timeline)
+    source = RestoreSource(snapshot, from_backup, next(iter(moments), None), timeline)
     if snapshot is None and not from_backup and not moments:
         raise click.UsageError("name the SNAPSHOT or backup, or a moment of the server's history")
     if source.is_snapshot and moments:

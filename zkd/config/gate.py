@@ -1,8 +1,8 @@
 """What a caller of an HTTP port may see and do. Pure.
 
-Every route declares a `Need`, and `admit` compares it with the `Caller`. A route that shows znodes
-also asks the caller about each ACL. One rule underlies both: `world:anyone` means the clients of
-this server, so it counts only for a caller that the client port would accept.
+Every route declares a `Need`, and `admit` compares it with the `Requester`. A route that shows
+znodes also asks the requester about each ACL. One rule underlies both: `world:anyone` means the
+clients of this server, so it counts only for a requester that the client port would accept.
 (`Commands.handleAuthorization`; CVE-2025-58457 was that nobody looked)
 """
 
@@ -78,7 +78,7 @@ def letters(perms: int) -> str:
     return "".join(letter for letter, bit in LETTERS.items() if perms & bit)
 
 
-class Caller:
+class Requester:
     """The caller of one request. Its methods block if `grants` or `root_acl` blocks."""
 
     def __init__(
@@ -164,7 +164,7 @@ def is_open(config: Config, need: Need | None) -> bool:
     return need is Need.NOTHING
 
 
-def admit(config: Config, need: Need | None, caller: Caller) -> None:
+def admit(config: Config, need: Need | None, caller: Requester) -> None:
     """Raise Denied unless the caller meets the need. No caller meets an undeclared need."""
     if not isinstance(need, Need):
         raise Denied("no_auth", "This route does not declare what it needs, so it is refused.")

@@ -22,7 +22,7 @@ _MEMBERS = "# Members in the environment: "
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class ConfigFile:
     """The configuration file of the server, and the settings that are added to a mounted one."""
 
     file: Path
@@ -30,7 +30,7 @@ class Source:
     overrides: Mapping[str, str]
 
 
-def source_of(environ: Mapping[str, str]) -> Source:
+def source_of(environ: Mapping[str, str]) -> ConfigFile:
     """Which configuration the variables mean. Nothing is written. Raises OperatorError."""
     file = Path(variables.value_of(environ, "ZOO_CONF_DIR") or "/conf") / NAME
     if file.is_dir():
@@ -38,17 +38,17 @@ def source_of(environ: Mapping[str, str]) -> Source:
         raise OperatorError("this is a folder, not a file", str(file), mend)
     if not (file.exists() or file.is_symlink()):
         data_dir = variables.merged(variables.settings(environ))["dataDir"].text
-        return Source(Path(data_dir).absolute() / NAME, False, {})
+        return ConfigFile(Path(data_dir).absolute() / NAME, False, {})
     # As in Apache ZooKeeper, a line of the file wins over a Java flag.
     written = configuration.examine(file).raw
     added = variables.merged([*resources.of_this_container(), *variables.flags(environ)])
-    return Source(
+    return ConfigFile(
         file, True, {name: one.text for name, one in added.items() if name not in written}
     )
 
 
 @rights.private()
-def prepare(environ: Mapping[str, str], hostname: str | None) -> Source:
+def prepare(environ: Mapping[str, str], hostname: str | None) -> ConfigFile:
     """Write zoo.cfg unless it is mounted, and myid if a member lacks it. `hostname` gives the id
     in place of the variables. Raises OperatorError, and leaves both files as they were then."""
     my_id = variables.server_id(environ, hostname)

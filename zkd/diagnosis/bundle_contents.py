@@ -29,14 +29,14 @@ from zkd.config.redaction import Redactor
 from zkd.diagnosis import log_ends
 from zkd.local import data_folders
 from zkd.local.processes import answers_at, folder_of_server
+from zkd.logs.event_file import FILE_NAME
 from zkd.logs.format import stamp
-from zkd.logs.timeline_file import FILE_NAME
 from zkd.metrics.registry import merge
 from zkd.metrics.render import mntr_lines
 from zkd.status import four_letter_words
 from zkd.status.answers import Gathered
 from zkd.status.environment import environment
-from zkd.status.timeline import parse_events
+from zkd.status.events import parse_events
 from zkd.status.top import top_lists
 from zkd.system import textfiles
 from zkd.system.rights import user_name

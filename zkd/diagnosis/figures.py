@@ -14,7 +14,7 @@ from zkd.diagnosis.readings import Reading
 from zkd.ensemble.member import Member
 from zkd.ensemble.survey import ANSWERS
 from zkd.metrics.table import SECONDS
-from zkd.status.timeline import Event
+from zkd.status.events import Event
 from zkd.status.top import TopLists
 
 EVENTS_MAX: Final = 20

@@ -21,10 +21,10 @@ from zkd.client.addresses import address_of
 from zkd.client.server_status import inquire
 from zkd.local.listeners import folder_of
 from zkd.local.processes import answers_at, folder_of_server
-from zkd.logs.timeline_file import FILE_NAME
+from zkd.logs.event_file import FILE_NAME
 from zkd.metrics.registry import merge
 from zkd.metrics.render import monitor
-from zkd.status.timeline import Event, parse_events
+from zkd.status.events import Event, parse_events
 from zkd.status.top import TopLists, top_lists
 
 ANSWER_S: Final = 1.0
@@ -57,7 +57,7 @@ class Reading:
     """The slow requests, which `events` does not have. Both lists have the oldest first."""
 
 
-class Source:
+class ServerReader:
     """Reads the server that HOST:PORT or CONFIG names, and finds it again after a restart."""
 
     def __init__(self, access: Access) -> None:

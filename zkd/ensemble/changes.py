@@ -29,7 +29,7 @@ class Place:
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class MembershipChange:
     """`joining` also has the new lines of members that stay. `successor`: a server on another host
     that shall get the number of the one that leaves, and its place in groups."""
 
@@ -98,7 +98,7 @@ def with_client_port(line: ServerLine, port: int | None) -> ServerLine:
     return replace(line, client=Endpoint("0.0.0.0", port))
 
 
-def add(before: Membership, lines: Sequence[ServerLine], place: Place) -> Change:
+def add(before: Membership, lines: Sequence[ServerLine], place: Place) -> MembershipChange:
     """New members."""
     _once([line.id for line in lines])
     for line in lines:
@@ -110,7 +110,7 @@ def add(before: Membership, lines: Sequence[ServerLine], place: Place) -> Change
     return _change(before, lines, (), place)
 
 
-def remove(before: Membership, sids: Sequence[int]) -> Change:
+def remove(before: Membership, sids: Sequence[int]) -> MembershipChange:
     """Members that leave."""
     _once(sids)
     for sid in sids:
@@ -118,7 +118,7 @@ def remove(before: Membership, sids: Sequence[int]) -> Change:
     return _change(before, (), sids, Place())
 
 
-def substitute(before: Membership, sid: int, line: ServerLine, place: Place) -> Change:
+def substitute(before: Membership, sid: int, line: ServerLine, place: Place) -> MembershipChange:
     """Another server in the place of a member or, with the number of this one, its new ports."""
     old = _known(before, sid)
     if moves(before, sid, line):
@@ -141,7 +141,7 @@ def moves(before: Membership, sid: int, line: ServerLine) -> bool:
     return line.id == sid and _hosts(line) != _hosts(_known(before, sid))
 
 
-def vacate(before: Membership, sid: int, line: ServerLine, place: Place) -> Change:
+def vacate(before: Membership, sid: int, line: ServerLine, place: Place) -> MembershipChange:
     """A member that is lost leaves, so that a server on another host can get its number.
 
     Before that the new one could not start: it would take over the old line from the others. And
@@ -167,7 +167,7 @@ def _hosts(line: ServerLine) -> set[str]:
 
 def give_role(
     before: Membership, sid: int, role: str, client_port: int | None, place: Place = Place()
-) -> Change:
+) -> MembershipChange:
     """A member that gets a vote, or loses it."""
     line = _known(before, sid)
     if line.role == role:
@@ -190,7 +190,7 @@ def _known(before: Membership, sid: int) -> ServerLine:
 
 def _change(
     before: Membership, joining: Sequence[ServerLine], leaving: Sequence[int], place: Place
-) -> Change:
+) -> MembershipChange:
     for line in joining:
         _check_ports(line)
     listed = [as_listed(line, before) for line in joining]
@@ -206,7 +206,7 @@ def _change(
         names = ",".join(f"server.{line.id}={line}" for line in listed)
     gone = ",".join(map(str, leaving))
     after = next_configuration(before, names, gone, lines, 0, standalone_enabled=False)
-    return Change(before, after, tuple(joining), tuple(leaving))
+    return MembershipChange(before, after, tuple(joining), tuple(leaving))
 
 
 def _check_ports(line: ServerLine) -> None:
@@ -243,7 +243,7 @@ def _with_groups(
     )
 
 
-def refusals(change: Change, running: AbstractSet[int]) -> Iterator[str]:
+def refusals(change: MembershipChange, running: AbstractSet[int]) -> Iterator[str]:
     """Why a change would lose the quorum, each reason a sentence with the way out. `running`: the
     servers, new ones too, that serve and are up to date."""
     before, after = verifier_of(change.before), verifier_of(change.after)
@@ -261,7 +261,7 @@ def refusals(change: Change, running: AbstractSet[int]) -> Iterator[str]:
         )
 
 
-def remarks(change: Change) -> Iterator[str]:
+def remarks(change: MembershipChange) -> Iterator[str]:
     """What is allowed, and may not be meant."""
     if change.successor is not None:
         sid = change.successor[0].id

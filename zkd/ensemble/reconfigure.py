@@ -13,7 +13,7 @@ from zkd.base.errors import OperatorError
 from zkd.client.access import Access, session
 from zkd.config.servers import Membership
 from zkd.ensemble import changes
-from zkd.ensemble.changes import Change
+from zkd.ensemble.changes import MembershipChange
 from zkd.ensemble.client_ports import ALLOW_PLAIN, is_tls_only, plain_port, plain_port_of
 from zkd.ensemble.joiner import Joiner, faults, look_at, still_there, taken
 from zkd.ensemble.member import Ensemble
@@ -21,7 +21,7 @@ from zkd.ensemble.order import hindrances
 from zkd.ensemble.strength import strength_of
 from zkd.ensemble.survey import CONFIG_NODE, membership_at, survey
 
-Make = Callable[[Membership, int | None], Change]
+Make = Callable[[Membership, int | None], MembershipChange]
 """The change of a configuration; the number is the members' client port without TLS, if any."""
 
 SERVE_WITHIN_S = 30.0
@@ -57,7 +57,7 @@ class Plan:
     """A change, what was found out about it, and why it must not be made (`refused`)."""
 
     ensemble: Ensemble
-    change: Change
+    change: MembershipChange
     joiners: list[Joiner] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
 
@@ -74,7 +74,9 @@ class Plan:
         }
 
 
-def plain_change(make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool) -> Change:
+def plain_change(
+    make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool
+) -> MembershipChange:
     """Raises OperatorError for a mistake in the question itself. `allow_plain`: a new line may have
     a port without TLS although no member has one."""
     try:

@@ -23,10 +23,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
+from zkd.logs.event_feed import Feed
 from zkd.logs.format import LEVELS, NAMES, Event, trace
 from zkd.logs.settings import LogSettings, open_sink, read_settings
 from zkd.logs.sinks import Sink
-from zkd.logs.timeline_feed import Feed
 
 DEBUG = LEVELS["debug"]
 _WINDOW_S = 1.0

@@ -39,7 +39,7 @@ from zkd.plugins.api import (
     Identity,
     Origin,
 )
-from zkd.plugins.guard import Faults, Late, Limited, Source
+from zkd.plugins.guard import Faults, Late, Limited, Provenance
 from zkd.plugins.loader import Loaded, PluginSet, required_auth
 from zkd.tree.acl import UNDECIDED
 from zkd.tree.errors import Undecided
@@ -92,7 +92,7 @@ class _Slot:
     """One provider behind its fence."""
 
     def __init__(self, loaded: Loaded[AuthProvider], faults: Faults, limit_s: float) -> None:
-        self.source: Source = loaded.source
+        self.source: Provenance = loaded.source
         self.provider = loaded.item
         self.scheme = loaded.item.scheme
         self.late = 0

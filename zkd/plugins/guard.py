@@ -32,7 +32,7 @@ log = logging.getLogger("zkd.plugins")
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class Provenance:
     """Where a plugin comes from. `shipped`: it is part of zkd's own distribution."""
 
     plugin: str
@@ -83,7 +83,7 @@ class Faults:
                 add(plugin, n)
 
     def report(
-        self, source: Source, what: str, text: str, error: BaseException | None = None
+        self, source: Provenance, what: str, text: str, error: BaseException | None = None
     ) -> None:
         with self._lock:
             key = (source.plugin, what)

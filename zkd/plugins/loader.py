@@ -51,7 +51,7 @@ from zkd.plugins.api import (
     TraceExporter,
     flag,
 )
-from zkd.plugins.guard import Faults, Late, Source, described, run_limited
+from zkd.plugins.guard import Faults, Late, Provenance, described, run_limited
 
 Role = Literal["frontend", "peer", "admin", "web", "snapshot", "traces"]
 
@@ -99,7 +99,7 @@ T = TypeVar("T")
 class Loaded(Generic[T]):
     """An object that a plugin gave, and whose it is."""
 
-    source: Source
+    source: Provenance
     item: T
 
 
@@ -107,7 +107,7 @@ class Loaded(Generic[T]):
 class Refusal:
     """A plugin that is not used, and why, in one sentence."""
 
-    source: Source
+    source: Provenance
     reason: str
 
 
@@ -115,7 +115,7 @@ class Refusal:
 class Installed:
     """A plugin as its metadata shows it, not imported. `module`: the entry point's value."""
 
-    source: Source
+    source: Provenance
     kind: str
     module: str
     enabled: bool
@@ -174,7 +174,7 @@ def _found(
     return sorted(found, key=lambda pair: _rank(pair[0].source))
 
 
-def _rank(source: Source) -> tuple[bool, str, str, str]:
+def _rank(source: Provenance) -> tuple[bool, str, str, str]:
     return not source.shipped, source.plugin, source.distribution, source.version
 
 
@@ -263,7 +263,7 @@ def load(
     points = list(entry_points(group=ENTRY_POINT_GROUP) if points is None else points)
     kinds = KINDS_OF_ROLE[role]
     plugins = PluginSet()
-    taken: dict[str, Source] = {}
+    taken: dict[str, Provenance] = {}
     for plugin, point in _found(config, points):
         if not plugin.enabled or (plugin.kind not in kinds and plugin.kind in KINDS):
             continue
@@ -280,7 +280,7 @@ def load(
         plugins.of_kind(plugin.kind).extend(Loaded(source, item) for item in items)
     for name, key in named(config).items():
         if name.partition(".")[0] in kinds and name not in taken:
-            source = Source(name, "not installed", "-")
+            source = Provenance(name, "not installed", "-")
             plugins.refused.append(Refusal(source, f"{key} names it, but it is not installed"))
             plugins.faults.report(source, "import", f"is named by {key}, but it is not installed")
     if "auth" in kinds:
@@ -367,10 +367,10 @@ def _missing(name: str, key: str, why: str) -> OperatorError:
     )
 
 
-def _source(point: EntryPoint) -> Source:
+def _source(point: EntryPoint) -> Provenance:
     name, version = _name_and_version(point.dist)
     shipped = name in (DISTRIBUTION, FORMER_DISTRIBUTION)
-    return Source(point.name, name, version, shipped)
+    return Provenance(point.name, name, version, shipped)
 
 
 def _distribution(point: EntryPoint) -> str:

@@ -33,7 +33,7 @@ from zkd.server import stacks
 if TYPE_CHECKING:
     from zkd.bus.bus import Bus
     from zkd.config import Config
-    from zkd.logs.timeline_file import Queue
+    from zkd.logs.event_file import Queue
 
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3
 """Parameters of mallopt(3)."""

@@ -74,7 +74,7 @@ class EndsTooEarly(FormatError):
     """A file lacks its end."""
 
 
-class Source:
+class SummingReader:
     """Reads from a file, keeping the Adler-32 of all that was taken.
 
     Only `read` of the file is used; it may give less than was asked for, and nothing at its end.
@@ -164,14 +164,14 @@ class Source:
         return FormatError(what, f"{self.name}, byte {self.offset}")
 
 
-def read_sessions(source: Source) -> Iterator[tuple[int, int]]:
+def read_sessions(source: SummingReader) -> Iterator[tuple[int, int]]:
     """(session, timeout in ms)."""
     for _ in range(source.int_()):
         session, timeout = _SESSION.unpack(source.take(_SESSION.size))
         yield session, timeout
 
 
-def read_acls(source: Source) -> dict[int, bytes | None]:
+def read_acls(source: SummingReader) -> dict[int, bytes | None]:
     """The lists by their number."""
     found: dict[int, bytes | None] = {NO_ACL: None}
     start = source.offset
@@ -187,7 +187,7 @@ def read_acls(source: Source) -> dict[int, bytes | None]:
 
 
 def read_nodes(
-    source: Source, lists: Mapping[int, bytes | None], unknown_acl: bytes | None = None
+    source: SummingReader, lists: Mapping[int, bytes | None], unknown_acl: bytes | None = None
 ) -> Iterator[NodeRow]:
     """(path, data, raw stat, acl), parents first; numChildren is 0 in every stat.
 
@@ -229,7 +229,7 @@ class SnapshotReader:
     ) -> None:
         """`unknown_acl`: as in `read_nodes`."""
         self._unknown_acl = unknown_acl
-        self._source = source = Source(file, name)
+        self._source = source = SummingReader(file, name)
         magic, _, self.dbid = _HEADER.unpack(source.take(_HEADER.size))
         if magic != SNAPSHOT_MAGIC:
             raise FormatError("not a snapshot of Apache ZooKeeper", name)
@@ -412,7 +412,7 @@ def read_txn_log(file: BinaryIO, name: str = "log") -> Iterator[LogRecord]:
     Ends silently where Apache ZooKeeper does: at the end, at padding, or at a partial record (the
     next file goes on). FormatError for a wrong header or checksum.
     """
-    source = Source(file, name)
+    source = SummingReader(file, name)
     if not source.has(1):
         return
     magic, _, _ = _HEADER.unpack(source.take(_HEADER.size))

@@ -18,7 +18,7 @@ from zkd.jute.codec import DEFAULT_LIMIT
 from zkd.storage.apache_format import (
     Readable,
     Sink,
-    Source,
+    SummingReader,
     Writable,
     read_acls,
     read_nodes,
@@ -73,7 +73,7 @@ def read_stream(
     `file.read` may give less than it is asked for. FormatError, with the place, for a stream that
     ends too early, makes no sense or has a string or buffer longer than `limit`; OperatorError
     from the writer. The caller abandons the writer then."""
-    source = Source(file, "the snapshot from the leader", limit)
+    source = SummingReader(file, "the snapshot from the leader", limit)
     try:
         writer.sessions(read_sessions(source))
     except apsw.ConstraintError as e:

@@ -9,7 +9,7 @@ import pytest
 from zkd.client.server_status import ServerStatus
 from zkd.config.servers import OBSERVER, PARTICIPANT, parse_membership, parse_server
 from zkd.ensemble import changes
-from zkd.ensemble.changes import Change, Place
+from zkd.ensemble.changes import MembershipChange, Place
 from zkd.ensemble.first_configuration import for_new_server
 from zkd.ensemble.joiner import CLOSED, OPEN, SILENT, Joiner, Reached, faults
 from zkd.ensemble.member import Member
@@ -164,7 +164,7 @@ def test_a_mistake_is_named(make, mistake: str) -> None:
     ],
 )
 def test_what_would_lose_the_quorum_is_refused(
-    made: Change, running: set[int], reason: str
+    made: MembershipChange, running: set[int], reason: str
 ) -> None:
     found = " ".join(changes.refusals(made, running))
     assert reason in found

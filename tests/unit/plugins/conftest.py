@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from zkd.plugins.api import ENTRY_POINT_GROUP, AuthProvider
-from zkd.plugins.guard import Source
+from zkd.plugins.guard import Provenance
 from zkd.plugins.loader import Loaded, PluginSet
 
 MakePlugin = Callable[..., list[EntryPoint]]
@@ -56,7 +56,7 @@ def third_party() -> Callable[..., PluginSet]:
         plugins = PluginSet()
         for n, provider in enumerate(providers):
             dist = "zkd-server" if shipped else f"acme-{n}"
-            source = Source(f"auth.p{n}", dist, "1.2", shipped)
+            source = Provenance(f"auth.p{n}", dist, "1.2", shipped)
             plugins.auth.append(Loaded(source, provider))
         return plugins
 

@@ -19,7 +19,7 @@ import zkd_audit_log as audit
 import zkd_audit_syslog
 from zkd.audit.sinks import AuditDispatcher, acl_text
 from zkd.plugins.api import AuditEvent, AuditSink
-from zkd.plugins.guard import Faults, Source
+from zkd.plugins.guard import Faults, Provenance
 from zkd.plugins.loader import Loaded
 from zkd.system import rights
 
@@ -50,7 +50,7 @@ class Sink(AuditSink):
 
 
 def loaded(sink: AuditSink) -> Loaded[AuditSink]:
-    return Loaded(Source(f"audit.{sink.name}", "acme", "1"), sink)
+    return Loaded(Provenance(f"audit.{sink.name}", "acme", "1"), sink)
 
 
 def await_(condition: Callable[[], bool]) -> None:

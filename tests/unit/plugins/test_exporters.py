@@ -21,7 +21,7 @@ from tests.harness.certificates import Authority
 from zkd.base.errors import OperatorError
 from zkd.metrics.registry import Metrics, families
 from zkd.plugins.api import MetricFamily, MetricsExporter, ReadMetrics
-from zkd.plugins.guard import Faults, Source
+from zkd.plugins.guard import Faults, Provenance
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.exporters import ExporterRunner
 
@@ -48,7 +48,7 @@ class Exporter(MetricsExporter):
 
 
 def loaded(exporter: MetricsExporter) -> Loaded[MetricsExporter]:
-    return Loaded(Source(f"metrics.{exporter.name}", "acme", "1"), exporter)
+    return Loaded(Provenance(f"metrics.{exporter.name}", "acme", "1"), exporter)
 
 
 def await_(condition: Callable[[], bool]) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from zkd.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
-from zkd.plugins.guard import Faults, Source
+from zkd.plugins.guard import Faults, Provenance
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.cursors import Cursor, CursorFile
 from zkd.server.admin.observers import LogPurged, ObserverRunner
@@ -84,7 +84,7 @@ def run(tmp_path: Path) -> Iterator[Run]:
         log: Log, *observers: CommitObserver, upto: int = 0, **options: Any
     ) -> ObserverRunner:
         loaded = [
-            Loaded(Source(f"observer.{observer.name}", "acme", "1"), observer)
+            Loaded(Provenance(f"observer.{observer.name}", "acme", "1"), observer)
             for observer in observers
         ]
         options = {"decode": decode, "back_off_s": 0.001, **options}

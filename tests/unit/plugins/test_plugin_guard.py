@@ -13,7 +13,7 @@ import pytest
 
 from zkd.base.errors import OperatorError
 from zkd.metrics.registry import CounterSet
-from zkd.plugins.guard import Faults, Late, Limited, Source, described, run_limited
+from zkd.plugins.guard import Faults, Late, Limited, Provenance, described, run_limited
 
 
 def test_a_call_gives_its_value_or_its_exception() -> None:
@@ -52,16 +52,16 @@ def test_calls_run_in_one_thread_that_ends_with_close() -> None:
 def test_every_fault_is_counted_by_plugin_and_kind() -> None:
     faults = Faults()
     for _ in range(5):
-        faults.report(Source("auth.a", "acme", "1"), "raised", "raised in matches")
-    faults.report(Source("auth.b", "acme", "1"), "late", "late")
+        faults.report(Provenance("auth.a", "acme", "1"), "raised", "raised in matches")
+    faults.report(Provenance("auth.b", "acme", "1"), "late", "late")
     assert faults.counts == {("auth.a", "raised"): 5, ("auth.b", "late"): 1}
 
 
 def test_faults_feed_a_metric_also_with_those_before_it_was_there() -> None:
     faults, counted = Faults(), CounterSet()
-    faults.report(Source("auth.a", "acme", "1"), "raised", "raised")
+    faults.report(Provenance("auth.a", "acme", "1"), "raised", "raised")
     faults.feed(counted.add)
-    faults.report(Source("auth.a", "acme", "1"), "late", "late")
+    faults.report(Provenance("auth.a", "acme", "1"), "late", "late")
     assert counted.values == {"auth.a": 2}
 
 

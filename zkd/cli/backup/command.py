@@ -25,7 +25,7 @@ from zkd.backup.state import Locked
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import explain
-from zkd.cli.backup.destination import Target, with_target
+from zkd.cli.backup.destination import BackupJob, with_target
 from zkd.cli.files import bar
 from zkd.cli.status_table import size
 from zkd.config.kinds import MINUTE
@@ -50,7 +50,12 @@ _LOOK_S: Final = 0.1
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each round.")
 def backup(
-    target: Target, follow: bool, snapshot: bool, start_over: bool, take_over: bool, as_json: bool
+    target: BackupJob,
+    follow: bool,
+    snapshot: bool,
+    start_over: bool,
+    take_over: bool,
+    as_json: bool,
 ) -> None:
     """Back up a running or stopped server to a folder, or by a command that takes a stream.
 
@@ -84,7 +89,7 @@ def backup(
         )
 
 
-def _make_folder(target: Target, store: FolderStore) -> None:
+def _make_folder(target: BackupJob, store: FolderStore) -> None:
     """Create the folder of --to for the server's user, unless it has had backups before."""
     data_dir = target.config.data_dir
     if target.destination.state.timelines() or not data_dir.is_dir():
@@ -100,7 +105,13 @@ class _Job:
     """Rounds with their status for the metrics. The three options apply until one round is good."""
 
     def __init__(
-        self, target: Target, sender: Sender, *, snapshot: bool, start_over: bool, take_over: bool
+        self,
+        target: BackupJob,
+        sender: Sender,
+        *,
+        snapshot: bool,
+        start_over: bool,
+        take_over: bool,
     ) -> None:
         self._target, self._sender = target, sender
         self._snapshot, self._start_over, self._take_over = snapshot, start_over, take_over
@@ -168,7 +179,7 @@ def _with_remedy_for_units(error: OperatorError, file: Path | None) -> OperatorE
 class _Follower:
     """Repeats rounds until SIGTERM, and then does a last one. Each new error is printed once."""
 
-    def __init__(self, target: Target, job: _Job, as_json: bool) -> None:
+    def __init__(self, target: BackupJob, job: _Job, as_json: bool) -> None:
         self._target, self._job, self._as_json = target, job, as_json
         config = target.config
         is_chosen = target.destination.can_remove or "backup.follow.interval" in config.raw
@@ -223,7 +234,7 @@ class _Follower:
             time.sleep(min(left, _LOOK_S))
 
 
-def _as_json(target: Target, done: Round) -> str:
+def _as_json(target: BackupJob, done: Round) -> str:
     return json.dumps(
         {
             "destination": target.destination.store.where,
@@ -241,7 +252,7 @@ def _as_json(target: Target, done: Round) -> str:
     )
 
 
-def _as_text(target: Target, done: Round) -> str:
+def _as_text(target: BackupJob, done: Round) -> str:
     tree = "" if done.tree is None else f"a snapshot at 0x{done.tree.zxid:x} and "
     removed = f"; removed {done.removed} old files" if done.removed else ""
     lines = [

@@ -40,7 +40,7 @@ def configured_store(config: Config) -> Store:
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class BackupJob:
     """A server and a destination. `is_monitored`: the server's metrics are about this destination,
     because the server's configuration names no other one. `is_assumed`: the command line names a
     destination but no server, so the destination may belong to another server."""
@@ -67,7 +67,7 @@ class Target:
 
 
 def with_target(command: Command) -> Command:
-    """Add the options that name a server and a destination. The command gets a `Target` in their
+    """Add the options that name a server and a destination. The command gets a `BackupJob` in their
     place, and runs with a umask that keeps its files private."""
 
     @functools.wraps(command)
@@ -102,7 +102,7 @@ def _target(
     to: Path | None,
     commands: dict[str, str | None],
     settings: Sequence[str],
-) -> Target:
+) -> BackupJob:
     if file is not None and data is not None:
         raise click.UsageError("give CONFIG or --data, not both")
     if to is not None and any(commands.values()):
@@ -134,4 +134,4 @@ def _target(
         own = status.configured_name(config.data_dir)
     reads_elsewhere = configured.backup_get and config.backup_get not in ("", configured.backup_get)
     is_monitored = own in (None, destination.state.name) and not reads_elsewhere
-    return Target(config, destination, is_monitored, is_assumed)
+    return BackupJob(config, destination, is_monitored, is_assumed)

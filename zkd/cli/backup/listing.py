@@ -14,7 +14,7 @@ from zkd.archive.names import SegmentFile, TreeFile
 from zkd.archive.packing import Damaged
 from zkd.archive.timeline import Span, Timeline
 from zkd.cli import tables
-from zkd.cli.backup.destination import Target, with_target
+from zkd.cli.backup.destination import BackupJob, with_target
 from zkd.cli.status_table import size
 
 _TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots", "files", "size")
@@ -23,7 +23,7 @@ _TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots",
 @click.command("list", context_settings={"help_option_names": ["-h", "--help"]})
 @with_target
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-def listing(target: Target, as_json: bool) -> None:
+def listing(target: BackupJob, as_json: bool) -> None:
     """Show from when to when a backup can restore, and where it has gaps.
 
     A timeline is one unbroken life of one server's log; a restore or another member begins another

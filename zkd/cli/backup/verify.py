@@ -24,7 +24,7 @@ from zkd.backup.verification import Trial, agrees_with, read_all, restore_newest
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli.backup.command import NICENESS
-from zkd.cli.backup.destination import Target, with_target
+from zkd.cli.backup.destination import BackupJob, with_target
 from zkd.cli.files import bar
 from zkd.cli.status_table import duration
 from zkd.config.derived import storage_settings
@@ -62,7 +62,7 @@ class _Result:
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @unwound_on_sigterm()
-def verify(target: Target, scratch: Path | None, as_json: bool) -> None:
+def verify(target: BackupJob, scratch: Path | None, as_json: bool) -> None:
     """Check a backup: read all its files, and restore its newest state into a scratch folder.
 
     The restored tree must have the digest that the server had at that zxid. It works on any machine
@@ -88,7 +88,7 @@ def verify(target: Target, scratch: Path | None, as_json: bool) -> None:
     click.get_current_context().exit(1 if result.faults else 0)
 
 
-def _verify(target: Target, scratch: Path, progress: Progress) -> _Result:
+def _verify(target: BackupJob, scratch: Path, progress: Progress) -> _Result:
     begun = time.monotonic()
     reading = read_all(target.timelines(), progress)
     faults, trial, agrees, complete_ms = reading.faults, None, None, 0
@@ -103,7 +103,7 @@ def _verify(target: Target, scratch: Path, progress: Progress) -> _Result:
     return _Result(reading.files, faults, trial, agrees, complete_ms, time.monotonic() - begun)
 
 
-def _restore(target: Target, scratch: Path, progress: Progress) -> tuple[Trial, int]:
+def _restore(target: BackupJob, scratch: Path, progress: Progress) -> tuple[Trial, int]:
     """Restore the newest timeline; also until when its last state lasted, in ms since 1970."""
     settings = storage_settings(target.config)
     attempts = ATTEMPTS
@@ -124,7 +124,7 @@ def _restore(target: Target, scratch: Path, progress: Progress) -> tuple[Trial, 
                 raise
 
 
-def _newest(target: Target) -> Timeline:
+def _newest(target: BackupJob) -> Timeline:
     """The last timeline, of this server if it has one there. Of several that cannot be ordered it
     is the one that was written last: the backup itself warns of those."""
     found = [one for one in target.timelines() if one.pieces()]
@@ -133,7 +133,7 @@ def _newest(target: Target) -> Timeline:
     return max([*last, *doubtful], key=lambda one: one.spans()[-1].last_ms)
 
 
-def _agrees_with_server(target: Target, trial: Trial) -> bool | None:
+def _agrees_with_server(target: BackupJob, trial: Trial) -> bool | None:
     """As `agrees_with`; None also if the server's data are not on this machine."""
     config = target.config
     try:

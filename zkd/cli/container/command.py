@@ -76,7 +76,7 @@ def health(context: click.Context, live: bool, as_json: bool) -> None:
     context.exit(1 if reason else 0)
 
 
-def _prepared(id_from_hostname: bool) -> files.Source:
+def _prepared(id_from_hostname: bool) -> files.ConfigFile:
     source = files.prepare(os.environ, socket.gethostname() if id_from_hostname else None)
     if names := dropped.names(os.environ, mounted=source.mounted):
         why = f"because {source.file} exists" if source.mounted else "in zkd"

@@ -13,7 +13,7 @@ from zkd.cli.status_table import duration, size
 from zkd.cli.tables import plain
 from zkd.diagnosis.figures import Figures, Timing
 from zkd.logs.format import stamp
-from zkd.status.timeline import Event
+from zkd.status.events import Event
 from zkd.status.top import Row, TopLists
 
 PROBLEMS_MAX: Final = 3

@@ -21,10 +21,10 @@ from zkd.cli import terminal
 from zkd.cli.default_server import profile_option
 from zkd.cli.files import is_configuration, server_of
 from zkd.cli.history.arguments import MomentType
+from zkd.logs.event_feed import KINDS
+from zkd.logs.event_file import FILE_BYTES_MAX, FILE_NAME
 from zkd.logs.format import stamp
-from zkd.logs.timeline_feed import KINDS
-from zkd.logs.timeline_file import FILE_BYTES_MAX, FILE_NAME
-from zkd.status.timeline import Event, parse_events
+from zkd.status.events import Event, parse_events
 
 BYTES_MAX: Final = 16 * FILE_BYTES_MAX
 _TIME: Final = MomentType(zxids=False)

@@ -25,7 +25,7 @@ from zkd.cli.diagnosis.screen import screen
 from zkd.client.access import Access
 from zkd.diagnosis.figures import Figures, figures_of
 from zkd.diagnosis.members import Members
-from zkd.diagnosis.readings import ANSWER_S, Reading, Source
+from zkd.diagnosis.readings import ANSWER_S, Reading, ServerReader
 
 WINDOW_S: Final = 3.0
 """Rates and percentiles are those of about this time, or of one interval if that is longer."""
@@ -37,7 +37,7 @@ class Watcher:
     """Reads one server again and again, and computes the figures of the last seconds."""
 
     def __init__(self, access: Access) -> None:
-        self._source = Source(access)
+        self._source = ServerReader(access)
         self._readings: deque[Reading] = deque()
         self.members = Members(access)
         self.figures: Figures | None = None

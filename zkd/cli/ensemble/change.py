@@ -20,7 +20,7 @@ from zkd.client.addresses import config_in
 from zkd.config import properties
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, ServerLine
 from zkd.ensemble import changes
-from zkd.ensemble.changes import Change, Place
+from zkd.ensemble.changes import MembershipChange, Place
 from zkd.ensemble.client_ports import ALLOW_PLAIN
 from zkd.ensemble.first_configuration import for_new_server
 from zkd.ensemble.member import Member
@@ -92,7 +92,7 @@ def add(
     """
     place = Place(options.pop("group"), options.pop("weight"))
 
-    def make(before: Membership, port: int | None) -> Change:
+    def make(before: Membership, port: int | None) -> MembershipChange:
         return changes.add(before, [changes.read_line(one, port) for one in lines], place)
 
     if file is not None:
@@ -140,7 +140,7 @@ def replace(
     """
     place = Place(options.pop("group"), options.pop("weight"))
 
-    def make(before: Membership, port: int | None) -> Change:
+    def make(before: Membership, port: int | None) -> MembershipChange:
         new = changes.read_line(line, port, number)
         if file is not None and changes.moves(before, number, new):
             return changes.vacate(before, number, new, place)
@@ -285,7 +285,7 @@ def _state(member: Member) -> str:
     return "open, but it does not serve" if member.waits else member.status.error or ""
 
 
-def _afterwards(change: Change) -> list[str]:
+def _afterwards(change: MembershipChange) -> list[str]:
     """What is left to do for the operator."""
     gone = ", ".join(map(str, change.leaving))
     new = [line.id for line in change.joining if line.id not in change.before.servers]

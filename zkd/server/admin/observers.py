@@ -23,7 +23,7 @@ from typing import Final
 
 from zkd.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily, Page
-from zkd.plugins.guard import Faults, Late, Source, run_limited
+from zkd.plugins.guard import Faults, Late, Provenance, run_limited
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.commits import decode as decode_commit
 from zkd.server.admin.cursors import Cursor, CursorFile
@@ -167,7 +167,7 @@ class _Task:
 
     def __init__(self, loaded: Loaded[CommitObserver], shared: _Shared, file: CursorFile) -> None:
         self._observer = loaded.item
-        self._source: Source = loaded.source
+        self._source: Provenance = loaded.source
         self.name = loaded.item.name
         self._shared = shared
         self._file = file

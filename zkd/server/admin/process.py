@@ -29,6 +29,7 @@ from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
 from zkd.server.admin.certificates import Certificates
 from zkd.server.admin.counter_totals import CounterTotals
+from zkd.server.admin.event_recorder import TimelineThread
 from zkd.server.admin.exporters import ExporterRunner, access_settings, exporter_settings
 from zkd.server.admin.history import Recorder
 from zkd.server.admin.metrics import AdminMetrics, as_families, lag
@@ -36,7 +37,6 @@ from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import ObserverRunner, pages_of
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
-from zkd.server.admin.timeline import TimelineThread
 from zkd.server.admin.traces import TraceRunner
 
 if TYPE_CHECKING:

@@ -32,9 +32,9 @@ from zkd.base.errors import OperatorError
 from zkd.config import memory
 from zkd.config.derived import fixed_at_start, own_line
 from zkd.local import data_folders
-from zkd.logs import timeline_file
+from zkd.logs import event_file
+from zkd.logs.event_feed import Feed
 from zkd.logs.format import conceal
-from zkd.logs.timeline_feed import Feed
 from zkd.metrics import descriptors
 from zkd.server import stacks
 from zkd.server.child import (
@@ -99,7 +99,7 @@ class Supervisor:
         self._wake_r, self._wake_w = socket.socketpair()
         self._signals: list[int] = []
         self._silent_stacks = stacks.SilentStacks()
-        self._timeline = timeline_file.Queue()
+        self._timeline = event_file.Queue()
 
     # -- starting ------------------------------------------------------------------------------
 
@@ -142,9 +142,7 @@ class Supervisor:
         logs.tick_timeline(ending=True)
         logs.keep_timeline(None)
         config = self.config
-        writer = timeline_file.Writer(
-            config.data_dir, sync=config.force_sync, started=self.announced
-        )
+        writer = event_file.Writer(config.data_dir, sync=config.force_sync, started=self.announced)
         writer.add([line for line in self._timeline.take() if line])
         self._timeline.close()
 

@@ -14,7 +14,7 @@ from tornado.web import Application
 
 from tests.harness.admin import ask
 from zkd.config import load
-from zkd.config.gate import UNKNOWN, Caller, Denied, Need, admit
+from zkd.config.gate import UNKNOWN, Denied, Need, Requester, admit
 from zkd.plugins.api import SUPER, Origin
 from zkd.server.admin.web import logins
 from zkd.server.admin.web.answers import IndexHandler
@@ -51,7 +51,7 @@ def caller(config, *signed, root=None):
     def grants(acl, perm, identities):
         return acls.check(acl, perm, identities, Literally())
 
-    return Caller(config, grants, lambda: root, signed, (("ip", "a"),))
+    return Requester(config, grants, lambda: root, signed, (("ip", "a"),))
 
 
 def verdict(config, need, *signed, root=None):

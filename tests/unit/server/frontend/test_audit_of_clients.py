@@ -11,7 +11,7 @@ from tests.harness import wire
 from zkd.config import load
 from zkd.plugins import loader
 from zkd.plugins.api import AuditEvent, AuditSink
-from zkd.plugins.guard import Source
+from zkd.plugins.guard import Provenance
 from zkd.server.frontend import audit
 from zkd.server.frontend.audit import Audit
 
@@ -38,7 +38,7 @@ def _sink(monkeypatch: pytest.MonkeyPatch) -> Memory:
 
     def with_sink(*arguments: object) -> loader.PluginSet:
         plugins = load(*arguments)  # type: ignore[arg-type]
-        plugins.sinks = [loader.Loaded(Source("audit.memory", "acme", "1"), sink)]
+        plugins.sinks = [loader.Loaded(Provenance("audit.memory", "acme", "1"), sink)]
         return plugins
 
     monkeypatch.setattr(loader, "load", with_sink)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.config.gate import Caller
+from zkd.config.gate import Requester
 from zkd.jute.codec import wrap_long
 from zkd.jute.protocol import Perm
 from zkd.plugins.api import Identity, Origin
@@ -33,7 +33,7 @@ class Call:
     or PUT, and `port` is the caller's. The methods raise ApiError and Denied."""
 
     console: Console
-    caller: Caller
+    caller: Requester
     origin: Origin
     port: int
     arguments: Mapping[str, str]

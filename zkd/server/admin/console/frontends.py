@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from zkd.config.gate import UNKNOWN, Caller
+from zkd.config.gate import UNKNOWN, Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.questions import ThreadQuestions
@@ -85,7 +85,9 @@ class FrontEnds:
                 raise
             return root[2]
 
-    def visible(self, caller: Caller, paths: Iterable[str], *, readable: bool = False) -> set[str]:
+    def visible(
+        self, caller: Requester, paths: Iterable[str], *, readable: bool = False
+    ) -> set[str]:
         """Those of the paths that the caller could find by listing from the root; with `readable`,
         only if the caller may also read them. The ACL of a missing znode is not known."""
         if caller.may_read(UNKNOWN):

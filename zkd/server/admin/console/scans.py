@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.config.gate import Caller
+from zkd.config.gate import Requester
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.reader import TreeReader, open_tree
 from zkd.tree.errors import ClientRefusal
@@ -66,7 +66,7 @@ class Size(NamedTuple):
     by_acls: Counter[frozenset[bytes]]
     is_complete: bool
 
-    def fields(self, caller: Caller) -> dict[str, Any]:
+    def fields(self, caller: Requester) -> dict[str, Any]:
         """The size for a caller that may read the top. As in `getAllChildrenNumber`, all znodes are
         counted; the data count only where the caller could list and read them."""
         size = sum(count for every, count in self.by_acls.items() if caller.may_read(*every))

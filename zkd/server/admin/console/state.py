@@ -14,7 +14,7 @@ from zkd.server.admin.console.cursors import Cursors
 from zkd.server.admin.console.members import Members
 from zkd.server.admin.console.monitor import Monitor
 from zkd.server.admin.web.handlers import Site
-from zkd.status.timeline import Event, read_events
+from zkd.status.events import Event, read_events
 from zkd.storage.schema import join
 from zkd.tree.paths import ROOT
 

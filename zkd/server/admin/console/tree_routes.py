@@ -6,7 +6,7 @@ import time
 from typing import Final
 
 from zkd.audit.sinks import PERMISSIONS
-from zkd.config.gate import Caller, letters
+from zkd.config.gate import Requester, letters
 from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
 from zkd.server.admin.console import scans, values
@@ -88,7 +88,7 @@ def search(call: Call) -> Json:
     return {"matches": matches, "next": None}
 
 
-def _may_list(caller: Caller, reader: TreeReader, path: str, known: dict[str, bool]) -> bool:
+def _may_list(caller: Requester, reader: TreeReader, path: str, known: dict[str, bool]) -> bool:
     """Whether the caller may list a znode and all above it, up to one that is in `known`. The
     results are added to `known`."""
     unknown = []

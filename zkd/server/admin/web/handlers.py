@@ -19,7 +19,7 @@ from tornado.web import HTTPError, RequestHandler, stream_request_body
 
 from zkd.bus.questions import ANSWER_LIMIT_S
 from zkd.config import gate
-from zkd.config.gate import Caller, Denied, Need
+from zkd.config.gate import Denied, Need, Requester
 from zkd.http.guard import Refusal
 from zkd.plugins.api import Origin, Page
 from zkd.server.admin.console.errors import ApiError
@@ -117,7 +117,7 @@ class Handler(RequestHandler):
     shown: Credentials | None = None
     """The credentials of the Authorization header or of a sign-in form."""
     login: Login | None = None
-    caller: Caller | None = None
+    caller: Requester | None = None
     """The admitted caller; None if the route is open and has not asked who calls."""
     needs_caller = False
     """Whether the answer depends on the caller even where the route is open."""
@@ -168,13 +168,13 @@ class Handler(RequestHandler):
             return await logins.log_in(self.shown, self.origin)
         return self.login if await logins.holds(self.login, self.shown) else None
 
-    async def admit(self, need: Need | None) -> Caller:
+    async def admit(self, need: Need | None) -> Requester:
         """Identify the caller, who must meet `need`. Raises Denied."""
         site, origin = self.site, self.origin
         self.login = await self.identify()
         signed = self.login.identities if self.login is not None else ()
 
-        def decide() -> Caller:
+        def decide() -> Requester:
             caller = site.schemes.caller(origin, signed, site.frontends.root_acl)
             gate.admit(site.config, need, caller)
             return caller

@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from zkd.audit.events import Described
-from zkd.config.gate import LATE, Caller, Denied, Identities
+from zkd.config.gate import LATE, Denied, Identities, Requester
 from zkd.plugins import loader
 from zkd.plugins.api import AuthFailed, Disconnect, Identity, Origin
 from zkd.plugins.auth import SASL, AuthRegistry, Undecided
@@ -134,7 +134,7 @@ class Schemes:
 
     def caller(
         self, origin: Origin, signed: Identities, root_acl: Callable[[], bytes | None]
-    ) -> Caller:
+    ) -> Requester:
         """The caller from this origin, with the identities of its login. The caller's methods
         raise Denied if a plugin is late."""
 
@@ -144,7 +144,7 @@ class Schemes:
 
         with self._deciding() as registry:
             connection = registry.on_connect(origin)
-        return Caller(self._config, grants, root_acl, signed, connection)
+        return Requester(self._config, grants, root_acl, signed, connection)
 
     @contextmanager
     def _deciding(self) -> Iterator[AuthRegistry]:

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 from tornado.iostream import StreamClosedError
 from tornado.web import HTTPError
 
-from zkd.config.gate import Caller, Denied, Need
+from zkd.config.gate import Denied, Need, Requester
 from zkd.plugins.api import Page, PageAnswer, PageRequest
 from zkd.server.admin.web.handlers import Handler, Route
 
@@ -84,7 +84,7 @@ class PageHandler(Handler):
             await asyncio.sleep(TURN_S)
         return {}
 
-    def _question(self, caller: Caller) -> PageRequest:
+    def _question(self, caller: Requester) -> PageRequest:
         return PageRequest(
             {name: self.get_query_argument(name) for name in self.request.query_arguments},
             {name.lower(): value for name, value in self.request.headers.get_all()},
@@ -92,7 +92,7 @@ class PageHandler(Handler):
             caller.may_read,
         )
 
-    async def _is_still(self, first: Caller) -> bool:
+    async def _is_still(self, first: Requester) -> bool:
         """Whether the gate still admits the caller, with the identities that the page was given."""
         try:
             now = await self.admit(self.route.need)
@@ -107,7 +107,7 @@ class PageHandler(Handler):
     async def _in_thread(self, call: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self.threads, call)
 
-    async def _send(self, answer: PageAnswer, caller: Caller) -> None:
+    async def _send(self, answer: PageAnswer, caller: Requester) -> None:
         self.set_status(answer.status)
         self.set_header("Content-Type", answer.content_type)
         body = answer.body
@@ -136,7 +136,7 @@ class PageHandler(Handler):
         await self._in_thread(partial(_close, body))
 
 
-def _alike(one: Caller, other: Caller) -> bool:
+def _alike(one: Requester, other: Requester) -> bool:
     """Whether `world:anyone` counts for both callers or for neither."""
     return one.may_read(None) == other.may_read(None)
 

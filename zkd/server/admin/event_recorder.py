@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from threading import Thread
 
-from zkd.logs.timeline_file import Writer
+from zkd.logs.event_file import Writer
 from zkd.server.child import Child
 
 

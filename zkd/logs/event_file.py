@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from zkd.logs.timeline_feed import KINDS
+from zkd.logs.event_feed import KINDS
 from zkd.system.ownership import adopt
 
 FILE_NAME: Final = "timeline.jsonl"

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from zkd.cli.diagnosis.timeline import as_markdown, merged
-from zkd.logs import timeline_file
-from zkd.logs.timeline_feed import KINDS, Feed
-from zkd.logs.timeline_file import FILE_NAME, Queue, Writer
-from zkd.status import timeline
-from zkd.status.timeline import parse_events, read_events
+from zkd.logs import event_file
+from zkd.logs.event_feed import KINDS, Feed
+from zkd.logs.event_file import FILE_NAME, Queue, Writer
+from zkd.status import events as timeline
+from zkd.status.events import parse_events, read_events
 
 INFO = 20
 

@@ -1,6 +1,6 @@
 """Reads the timeline of a server: its notable events, each with one line of plain English.
 
-zkd/logs/timeline_feed.py chooses the events, and zkd/logs/timeline_file.py writes the file.
+zkd/logs/event_feed.py chooses the events, and zkd/logs/event_file.py writes the file.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd.base.escape import printable
-from zkd.logs.timeline_feed import COUNTED, KINDS
-from zkd.logs.timeline_file import FILE_NAME
+from zkd.logs.event_feed import COUNTED, KINDS
+from zkd.logs.event_file import FILE_NAME
 
 STORM_GAP_MS: Final = 5000
 """Repetitions of an event that are at most this far apart become one counted event."""
