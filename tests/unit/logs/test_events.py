@@ -64,7 +64,7 @@ def test_a_storm_names_its_slowest_event() -> None:
 def test_a_flood_does_not_push_out_elections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(timeline_file, "FILE_BYTES_MAX", 20_000)
+    monkeypatch.setattr(event_file, "FILE_BYTES_MAX", 20_000)
     writer = Writer(tmp_path, sync=False, started=True)
     writer.add(lines_of((1, "member.serving", {"role": "leading", "epoch": 1})))
     for n in range(1, 1000):
