@@ -45,8 +45,6 @@ LAYERS = (
 EXCEPTIONS: dict[str, set[str]] = {
     "zkd.client.access": {"zkd.cli.default_server"},
     "zkd.diagnosis.bundle_contents": {"zkd.cli.files", "zkd.cli.requests"},
-    "zkd.diagnosis.figures": {"zkd.cli.status_table"},
-    "zkd.diagnosis.problems": {"zkd.server.admin.web.health"},
     "zkd.diagnosis.transactions": {"zkd.server.frontend.replies"},
     "zkd.ensemble.secured.contents": {"zkd.cli.tls"},
     "zkd.ensemble.secured.old_data": {"zkd.cli.init"},

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from zkd.base.escape import printable
+from zkd.base.units import duration, size
 from zkd.cli import terminal
 
 if TYPE_CHECKING:
@@ -15,28 +16,6 @@ COLUMN_MIN = 14
 """Below this width the columns of the table are hard to read."""
 TITLE_WIDTH = 22
 GAP = "  "
-
-
-def size(value: float) -> str:
-    """Bytes with a unit of 1024."""
-    for unit in ("B", "KiB", "MiB", "GiB"):
-        if abs(value) < 1024:
-            return f"{value:.0f} {unit}" if unit == "B" else f"{value:.1f} {unit}"
-        value /= 1024
-    return f"{value:.1f} TiB"
-
-
-def duration(ms: float) -> str:
-    """Days, hours, minutes, seconds; the two greatest that are not zero."""
-    seconds = int(ms // 1000)
-    parts = [
-        (seconds // 86400, "d"),
-        (seconds // 3600 % 24, "h"),
-        (seconds // 60 % 60, "m"),
-        (seconds % 60, "s"),
-    ]
-    first = next((i for i, (count, _) in enumerate(parts) if count), 3)
-    return " ".join(f"{count} {unit}" for count, unit in parts[first : first + 2])
 
 
 def _number(value: float) -> str:

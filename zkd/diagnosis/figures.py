@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
-from zkd.cli.status_table import duration, size
+from zkd.base.units import duration, size
 from zkd.diagnosis.readings import Reading
 from zkd.ensemble.member import Member
 from zkd.ensemble.survey import ANSWERS

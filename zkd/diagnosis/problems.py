@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from zkd.server.admin.web.health import LAG_MAX
 from zkd.status.answers import Gathered
+from zkd.status.health import LAG_MAX
 
 CRITICAL: Final = "critical"
 WARNING: Final = "warning"

@@ -14,8 +14,9 @@ from tests.harness.ports import free_port
 from tests.harness.terminal import on_terminal
 from zkd import cli
 from zkd.base.errors import OperatorError
+from zkd.base.units import duration
 from zkd.cli import status
-from zkd.cli.status_table import duration, rows
+from zkd.cli.status_table import rows
 from zkd.client import server_status
 from zkd.client.addresses import address_of
 from zkd.client.server_status import REASON, WRITES_WAIT

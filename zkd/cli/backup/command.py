@@ -24,10 +24,10 @@ from zkd.backup.sending import Round, Sender
 from zkd.backup.state import Locked
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.units import size
 from zkd.cli import explain
 from zkd.cli.backup.destination import BackupJob, with_target
 from zkd.cli.files import bar
-from zkd.cli.status_table import size
 from zkd.config.kinds import MINUTE
 from zkd.local.processes import recent_callers
 from zkd.system import ownership

@@ -13,9 +13,9 @@ from zkd.archive.history import time_text
 from zkd.archive.names import SegmentFile, TreeFile
 from zkd.archive.packing import Damaged
 from zkd.archive.timeline import Span, Timeline
+from zkd.base.units import size
 from zkd.cli import tables
 from zkd.cli.backup.destination import BackupJob, with_target
-from zkd.cli.status_table import size
 
 _TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots", "files", "size")
 

@@ -23,10 +23,10 @@ from zkd.backup.retention import covered
 from zkd.backup.verification import Trial, agrees_with, read_all, restore_newest
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.units import duration
 from zkd.cli.backup.command import NICENESS
 from zkd.cli.backup.destination import BackupJob, with_target
 from zkd.cli.files import bar
-from zkd.cli.status_table import duration
 from zkd.config.derived import storage_settings
 from zkd.storage.check import Progress
 from zkd.system.termination import unwound_on_sigterm

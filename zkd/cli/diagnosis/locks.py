@@ -10,7 +10,7 @@ from typing import Any, Final
 import click
 
 from zkd.base.escape import printable
-from zkd.cli.status_table import duration
+from zkd.base.units import duration
 from zkd.cli.subtree.access import as_a_client, checked, connected
 from zkd.cli.tables import show
 from zkd.client.access import Access

@@ -9,7 +9,7 @@ from typing import Final
 from rich.cells import cell_len
 from rich.text import Text
 
-from zkd.cli.status_table import duration, size
+from zkd.base.units import duration, size
 from zkd.cli.tables import plain
 from zkd.diagnosis.figures import Figures, Timing
 from zkd.logs.format import stamp

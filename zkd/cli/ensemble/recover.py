@@ -17,9 +17,9 @@ import click
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.units import duration
 from zkd.cli.connecting import asking
 from zkd.cli.files import require_folders
-from zkd.cli.status_table import duration
 from zkd.client.access import Access
 from zkd.config import Config, dynamic_files, properties, remembered, wildcards
 from zkd.config.derived import storage_settings

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from zkd.server.admin.web.commands import COMMANDS, Command
-from zkd.server.admin.web.health import CHECKS
 from zkd.status.environment import zkd_version
+from zkd.status.health import CHECKS
 
 Part = dict[str, Any]
 

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from zkd.status.answers import Gathered
 
 LAG_MAX: Final = 10_000
-"""A front-end that has so many committed transactions to apply shows its clients an old tree."""
+"""The most committed transactions that a front-end or a member may have left to apply. Beyond
+this limit, its clients see an old tree."""
 COUNTER: Final = 0xFFFF_FFFF
 
 Answer = tuple[int, dict[str, Any]]

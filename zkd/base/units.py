@@ -1,0 +1,25 @@
+"""Formats sizes and durations for people."""
+
+from __future__ import annotations
+
+
+def size(value: float) -> str:
+    """Format a number of bytes with a binary unit: "1.5 MiB"."""
+    for unit in ("B", "KiB", "MiB", "GiB"):
+        if abs(value) < 1024:
+            return f"{value:.0f} {unit}" if unit == "B" else f"{value:.1f} {unit}"
+        value /= 1024
+    return f"{value:.1f} TiB"
+
+
+def duration(ms: float) -> str:
+    """Format milliseconds with the two largest units that apply: "3 h 20 m"."""
+    seconds = int(ms // 1000)
+    parts = [
+        (seconds // 86400, "d"),
+        (seconds // 3600 % 24, "h"),
+        (seconds // 60 % 60, "m"),
+        (seconds % 60, "s"),
+    ]
+    first = next((i for i, (count, _) in enumerate(parts) if count), 3)
+    return " ".join(f"{count} {unit}" for count, unit in parts[first : first + 2])
