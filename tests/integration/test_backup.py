@@ -186,7 +186,7 @@ def test_old_transactions_are_removed_and_not_sent_again(backups: Backups) -> No
     keys = ["--set=backup.keep.transactions=0", "--set=backup.keep.daily=0"]
     assert backups.grow(*keys, "--set=backup.keep.weekly=0")["removed"] == 3
     assert backups.json(*keys)["transactions"] == 0
-    assert (len(backups.timeline().trees), len(backups.timeline().files)) == (1, 1)
+    assert (len(backups.timeline().snapshots), len(backups.timeline().files)) == (1, 1)
     assert backups.json("verify")["good"]
 
 
@@ -216,7 +216,7 @@ def test_verify_finds_a_missing_or_cut_file_and_a_backup_replaces_it(
 def test_verify_reads_snapshots_that_the_newest_state_does_not_need(backups: Backups) -> None:
     backups.grow()
     backups.grow("--snapshot")
-    path = backups.to / backups.timeline().trees[0].name
+    path = backups.to / backups.timeline().snapshots[0].name
     path.write_bytes(path.read_bytes()[:100])
     status, printed = backups.run("verify")
     assert (status, f"{path}: this file is incomplete" in printed) == (1, True), printed
@@ -335,12 +335,12 @@ def test_an_edited_command_is_reported_and_continued_under_a_name(
 
     assert "warning" not in run(1)
     name = re.findall(r"set (backup\.name=\w+)", run(2))
-    assert (len(name), len(backups.timeline().trees)) == (1, 2)
+    assert (len(name), len(backups.timeline().snapshots)) == (1, 2)
     assert "warning" not in run(2, "--set", *name)
-    assert len(backups.timeline().trees) == 1
+    assert len(backups.timeline().snapshots) == 1
     assert "a snapshot" not in run(2, "--set", *name)
     assert "a snapshot" in run(3, "--set", *name)  # without a list it may be another place
-    assert len(backups.timeline().trees) == 1
+    assert len(backups.timeline().snapshots) == 1
 
 
 def test_only_the_configured_destination_has_a_status(run_zkd: RunZkd, tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from tests.harness import small_disk
 from tests.harness.moments import OTHER, Load, content, served
 from tests.harness.waiting import until
 from zkd.archive.history import time_text
-from zkd.archive.names import SegmentFile, TreeFile, parse
+from zkd.archive.names import SegmentFile, SnapshotFile, parse
 from zkd.testing import Server
 
 OFTEN = {"log.retain": 300, "flush.interval": 100}
@@ -78,7 +78,7 @@ def test_random_zxids_under_load_equal_the_model(rounds: int, tmp_path: Path, ru
             known = [one for one in list(load.done) if max(old, default=0) < one <= seen[-1][1]]
             restored_equals_model(server, load, dice.choice(known), tmp_path / f"{number}", run_zkd)
         assert files(server, SegmentFile)
-        assert rounds == 3 or files(server, TreeFile)
+        assert rounds == 3 or files(server, SnapshotFile)
 
 
 @pytest.mark.parametrize("rounds", [4, pytest.param(100, marks=pytest.mark.slow)])

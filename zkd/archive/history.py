@@ -51,7 +51,7 @@ class Point:
         return self.timeline.ensemble
 
     def time_ms(self) -> int | None:
-        """The time of its transaction; None if only its tree is known. Raises OperatorError."""
+        """The time of its transaction; None if only its snapshot is known. Raises OperatorError."""
         body = self.timeline.transaction(self.zxid)
         return None if body is None else time_of(body)
 
@@ -227,7 +227,7 @@ class History:
         found = [point for one in timelines if (point := _point(one, _before(one, zxid)))]
         if not found:
             raise self._not_covered(Moment(zxid), timelines)
-        # A timeline that has the transaction comes before one that only begins with its tree.
+        # A timeline that has the transaction comes before one that only begins with its snapshot.
         chosen = max(reversed(found), key=lambda point: point.time_ms() is not None)
         others = [one for one in timelines if _may_differ(chosen, one, zxid)]
         if others:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-_TREE: Final = re.compile(r"([0-9a-f]{8})-tree-([0-9a-f]{16})-(-?\d{1,19})\.zst")
+_SNAPSHOT: Final = re.compile(r"([0-9a-f]{8})-tree-([0-9a-f]{16})-(-?\d{1,19})\.zst")
 _SEGMENT: Final = re.compile(
     r"([0-9a-f]{8})-txns-([0-9a-f]{16})-([0-9a-f]{16})-(-?\d{1,19})-(-?\d{1,19})\.zst"
 )
@@ -20,8 +20,8 @@ _MANIFEST: Final = re.compile(r"([0-9a-f]{8})\.json")
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class TreeFile:
-    """The whole tree at `zxid`, copied at `time_ms`."""
+class SnapshotFile:
+    """A snapshot of the whole tree at `zxid`, copied at `time_ms`."""
 
     timeline: str
     zxid: int
@@ -60,13 +60,13 @@ class ManifestFile:
 
 
 @lru_cache(maxsize=1 << 14)  # a server lists its history each time that it adds to it
-def parse(name: str) -> TreeFile | SegmentFile | ManifestFile | None:
+def parse(name: str) -> SnapshotFile | SegmentFile | ManifestFile | None:
     """The file that has this name; None for a name that belongs to no archive."""
     if match := _SEGMENT.fullmatch(name):
         zxids = int(match[2], 16), int(match[3], 16)
         return SegmentFile(match[1], *zxids, int(match[4]), int(match[5]))
-    if match := _TREE.fullmatch(name):
-        return TreeFile(match[1], int(match[2], 16), int(match[3]))
+    if match := _SNAPSHOT.fullmatch(name):
+        return SnapshotFile(match[1], int(match[2], 16), int(match[3]))
     if match := _MANIFEST.fullmatch(name):
         return ManifestFile(match[1])
     return None

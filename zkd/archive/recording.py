@@ -1,4 +1,4 @@
-"""Writes a server's history: segments of its log, a tree now and then, and removes old files."""
+"""Writes a server's history (segments of its log, and snapshots), and removes old files."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from zkd.archive.manifest import Manifest, Origin
-from zkd.archive.names import SegmentFile, TreeFile, parse
-from zkd.archive.retention import Limits, superfluous, tree_is_due
+from zkd.archive.names import SegmentFile, SnapshotFile, parse
+from zkd.archive.retention import Limits, snapshot_is_due, superfluous
 from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import Timeline, put_manifest, put_segment
@@ -24,8 +24,8 @@ PACKED_AT_BEST: Final = 10
 """A tree's file is not expected to get smaller than by this factor."""
 
 
-class TreeTooLarge(OperatorError):
-    """The history has no room for a tree."""
+class SnapshotTooLarge(OperatorError):
+    """The history has no room for a snapshot."""
 
     def __init__(self, limits: Limits, where: str) -> None:
         super().__init__(
@@ -89,37 +89,37 @@ def seal(timeline: ServerTimeline, origin: Origin) -> None:
     put_manifest(timeline.store, timeline.name, manifest)
 
 
-def base_of(timeline: Timeline) -> TreeFile | None:
-    """The history's newest tree from which the present can be reached, which may be the empty one
-    of zxid 0 that has no file; None if there is none."""
+def base_of(timeline: Timeline) -> SnapshotFile | None:
+    """Return the history's newest snapshot from which the present can be reached, or None. It may
+    be the empty snapshot of zxid 0, which has no file."""
     span = timeline.spans()[-1]
-    if timeline.trees and timeline.trees[-1].zxid >= span.first:
-        return timeline.trees[-1]
-    return TreeFile(timeline.name, 0, span.first_ms) if span.first == 0 else None
+    if timeline.snapshots and timeline.snapshots[-1].zxid >= span.first:
+        return timeline.snapshots[-1]
+    return SnapshotFile(timeline.name, 0, span.first_ms) if span.first == 0 else None
 
 
-def needs_tree(timeline: ServerTimeline, base: TreeFile, limits: Limits) -> bool:
-    """Whether a tree is due although there is this one. Raises OperatorError."""
+def needs_snapshot(timeline: ServerTimeline, base: SnapshotFile, limits: Limits) -> bool:
+    """Whether a snapshot is due, given the newest one. Raises OperatorError."""
     above = [file for file in timeline.files if file.last > base.zxid]
     sizes = timeline.store.sizes()
-    return tree_is_due(base, above, sizes, timeline.node_count, limits, _now_ms())
+    return snapshot_is_due(base, above, sizes, timeline.node_count, limits, _now_ms())
 
 
-def add_tree(timeline: ServerTimeline, limits: Limits) -> TreeFile:
-    """Copy the server's tree into its history. Raises OperatorError, TreeTooLarge, OSError."""
-    with suppress(FileNotFoundError):  # `put_tree` reports it
+def add_snapshot(timeline: ServerTimeline, limits: Limits) -> SnapshotFile:
+    """Copy the server's tree into its history. Raises OperatorError, SnapshotTooLarge, OSError."""
+    with suppress(FileNotFoundError):  # `put_snapshot` reports it
         plain = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
-        if plain > min(limits.tree_bytes * PACKED_AT_BEST, _free_bytes(timeline.data_dir) / 2):
-            raise TreeTooLarge(limits, timeline.store.where)
+        if plain > min(limits.snapshot_bytes * PACKED_AT_BEST, _free_bytes(timeline.data_dir) / 2):
+            raise SnapshotTooLarge(limits, timeline.store.where)
     written = 0
 
     def watch(size: int) -> None:
         nonlocal written
         written += size
-        if written > limits.tree_bytes:
-            raise TreeTooLarge(limits, timeline.store.where)
+        if written > limits.snapshot_bytes:
+            raise SnapshotTooLarge(limits, timeline.store.where)
 
-    return timeline.put_tree(timeline.store, watch=watch)
+    return timeline.put_snapshot(timeline.store, watch=watch)
 
 
 def trim(store: FolderStore, present: str, limits: Limits) -> None:

@@ -1,4 +1,4 @@
-"""Makes the tree of any zxid of a timeline out of an earlier tree and the transactions between."""
+"""Makes the tree of any zxid of a timeline from a snapshot and the transactions above it."""
 
 from __future__ import annotations
 
@@ -71,8 +71,8 @@ def write_tree_at(
 
 
 def _write_base(timeline: Timeline, zxid: int, path: Path) -> tuple[int, bool]:
-    """Write the newest sound tree at or below `zxid`. Its zxid, and whether it certainly belongs to
-    the timeline."""
+    """Write the newest sound snapshot at or below `zxid`. Return its zxid, and whether it
+    certainly belongs to the timeline."""
     span = next((one for one in timeline.spans() if one.first <= zxid <= one.last), None)
     bases = {base for base, _ in timeline.bases() if span and span.first <= base <= zxid}
     refusal: OperatorError = Damaged(
@@ -80,7 +80,7 @@ def _write_base(timeline: Timeline, zxid: int, path: Path) -> tuple[int, bool]:
     )
     for base in sorted(bases, reverse=True):
         try:
-            return base, timeline.unpack_tree(base, path)
+            return base, timeline.unpack_snapshot(base, path)
         except Damaged as error:
             refusal = error
             path.unlink(missing_ok=True)

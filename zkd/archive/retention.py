@@ -1,4 +1,4 @@
-"""What a server's history keeps, and when it needs another tree. Times are ms, sizes bytes."""
+"""What a server's history keeps, and when it needs another snapshot. Times are ms, sizes bytes."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from zkd.archive.names import ManifestFile, SegmentFile, TreeFile, parse
+from zkd.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
 from zkd.storage.log import count_between
 
 DISK_SHARE: Final = 0.1
 """The history takes at most this share of the disk space that would be free without it."""
-TREE_SHARE: Final = 4
-"""A packed tree may take one part in so many of the history's room."""
+SNAPSHOT_SHARE: Final = 4
+"""The history's room, divided by this number, is the limit of one compressed snapshot."""
 PERIODS: Final = 7
-"""So many trees are taken in the time that is kept, if they are small, and as many in the room."""
+"""The number of small snapshots that are taken in the retained time, and in the room."""
 REPLAY_TXNS: Final = 1_000_000
 REPLAY_TXNS_A_NODE: Final = 20
-"""A tree is taken after the larger of these numbers of transactions: that bounds a replay."""
+"""A snapshot is taken after the larger of these numbers of transactions: that bounds a replay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,25 +33,25 @@ class Limits:
         return cls(time_ms, min(size, int((free + used) * DISK_SHARE)))
 
     @property
-    def tree_bytes(self) -> int:
-        """The largest packed tree that is kept."""
-        return self.room // TREE_SHARE
+    def snapshot_bytes(self) -> int:
+        """The largest packed snapshot that is kept."""
+        return self.room // SNAPSHOT_SHARE
 
 
-def tree_is_due(
-    base: TreeFile,
+def snapshot_is_due(
+    base: SnapshotFile,
     above: Sequence[SegmentFile],
     sizes: Mapping[str, int],
     nodes: int,
     limits: Limits,
     now_ms: int,
 ) -> bool:
-    """Whether the segments above the newest tree are so many, large or old that another tree is
-    needed. `sizes`: of the files by their names. `nodes`: how many znodes the tree has."""
+    """Whether the segments above the newest snapshot call for another snapshot by their number,
+    size or age. `sizes` maps file names to bytes. `nodes` is the number of znodes."""
     if not above:
         return False
     own = sizes.get(base.name, 0)
-    share = min(1.0, max(own / max(1, limits.tree_bytes), 1 / PERIODS))
+    share = min(1.0, max(own / max(1, limits.snapshot_bytes), 1 / PERIODS))
     txns = sum(count_between(one.after, one.last) for one in above)
     return (
         now_ms - base.time_ms >= limits.time_ms * share
@@ -64,12 +64,12 @@ def superfluous(sizes: Mapping[str, int], present: str, limits: Limits, now_ms: 
     """The names of the files to remove, the oldest first. `sizes`: of all files by their names.
     The last segment of the timeline `present` always stays: it shows where to continue."""
     found = [file for name in sizes if (file := parse(name)) is not None]
-    timelines: dict[str, list[TreeFile | SegmentFile]] = {one.timeline: [] for one in found}
+    timelines: dict[str, list[SnapshotFile | SegmentFile]] = {one.timeline: [] for one in found}
     for file in found:
         if not isinstance(file, ManifestFile):
             timelines[file.timeline].append(file)
-    gone: list[TreeFile | SegmentFile] = []
-    kept: list[TreeFile | SegmentFile] = []
+    gone: list[SnapshotFile | SegmentFile] = []
+    kept: list[SnapshotFile | SegmentFile] = []
     for name in sorted(timelines, key=lambda name: (name == present, _ended_ms(timelines[name]))):
         files = sorted(timelines[name], key=_place)
         count = _expired(files, name == present, limits.time_ms, now_ms)
@@ -92,29 +92,31 @@ def superfluous(sizes: Mapping[str, int], present: str, limits: Limits, now_ms: 
     ]
 
 
-def _expired(files: Sequence[TreeFile | SegmentFile], is_present: bool, age: int, now: int) -> int:
+def _expired(
+    files: Sequence[SnapshotFile | SegmentFile], is_present: bool, age: int, now: int
+) -> int:
     """How many of a timeline's first files no moment needs that is at most `age` old."""
     if not is_present and _ended_ms(files) < now - age:
         return len(files)
-    trees = [at for at, file in enumerate(files) if isinstance(file, TreeFile)]
-    old_trees = [at for at in trees if _time_ms(files[at]) <= now - age]
-    if old_trees:
-        return old_trees[-1]
+    snapshots = [at for at, file in enumerate(files) if isinstance(file, SnapshotFile)]
+    old_snapshots = [at for at in snapshots if _time_ms(files[at]) <= now - age]
+    if old_snapshots:
+        return old_snapshots[-1]
     begins_empty = any(isinstance(file, SegmentFile) and file.after == 0 for file in files[:1])
-    oldest = now - (2 * age if begins_empty else age)  # these need no tree below them
-    before_trees = files[: min(trees, default=len(files))]
-    young = (at for at, file in enumerate(before_trees) if _time_ms(file) >= oldest)
-    return next(young, len(before_trees))
+    oldest = now - (2 * age if begins_empty else age)  # these need no snapshot below them
+    before_snapshots = files[: min(snapshots, default=len(files))]
+    young = (at for at, file in enumerate(before_snapshots) if _time_ms(file) >= oldest)
+    return next(young, len(before_snapshots))
 
 
-def _place(file: TreeFile | SegmentFile) -> tuple[int, int]:
-    """The order within a timeline: a tree stands behind the segments that it includes."""
-    return (file.zxid, 1) if isinstance(file, TreeFile) else (file.last, 0)
+def _place(file: SnapshotFile | SegmentFile) -> tuple[int, int]:
+    """The order within a timeline: a snapshot stands behind the segments that it includes."""
+    return (file.zxid, 1) if isinstance(file, SnapshotFile) else (file.last, 0)
 
 
-def _time_ms(file: TreeFile | SegmentFile) -> int:
-    return file.time_ms if isinstance(file, TreeFile) else file.last_ms
+def _time_ms(file: SnapshotFile | SegmentFile) -> int:
+    return file.time_ms if isinstance(file, SnapshotFile) else file.last_ms
 
 
-def _ended_ms(files: Sequence[TreeFile | SegmentFile]) -> int:
+def _ended_ms(files: Sequence[SnapshotFile | SegmentFile]) -> int:
     return max(map(_time_ms, files), default=0)

@@ -18,7 +18,7 @@ from typing import Final
 import apsw
 
 from zkd.archive.callers import Callers, read_journal
-from zkd.archive.names import SegmentFile, TreeFile
+from zkd.archive.names import SegmentFile, SnapshotFile
 from zkd.archive.packing import PIECE_BYTES, packed
 from zkd.archive.segment import SEGMENT_BYTES, Segment, time_of
 from zkd.archive.store import FolderStore, Store
@@ -41,7 +41,7 @@ FEW_CALLERS: Final = 32
 look which have written."""
 
 
-class TreeUnavailable(OperatorError):
+class SnapshotUnavailable(OperatorError):
     """The server's tree cannot be copied at this moment, but probably at a later one."""
 
 
@@ -92,7 +92,7 @@ class ServerTimeline(Timeline):
 
     def _agrees_with_log(self) -> bool:
         """Whether the log continues the files. It does not if an older copy has replaced it."""
-        if max((one.zxid for one in self.trees), default=0) > self.log.last():
+        if max((one.zxid for one in self.snapshots), default=0) > self.log.last():
             return False
         if not self.files:
             return True
@@ -187,56 +187,56 @@ class ServerTimeline(Timeline):
         segment.callers = self.callers.within(sessions, begin, segment.last)
         return segment
 
-    # -- trees ---------------------------------------------------------------------------------
+    # -- snapshots -----------------------------------------------------------------------------
 
     def bases(self) -> list[tuple[int, int]]:
-        """With the snapshots in dataDir that are older than all trees of the history: a large tree
-        does not fit into that. With the server's own tree if there is no other one."""
-        oldest = min((one.zxid for one in self.trees), default=MAX_ZXID)
-        snapshots = [
+        """Return the history's snapshots, and older ones in dataDir/snapshots, because a large
+        snapshot does not fit into the history. Without any, the server's own tree is the base."""
+        oldest = min((one.zxid for one in self.snapshots), default=MAX_ZXID)
+        older = [
             (one.zxid, int(one.taken_s * 1000))
             for one in list_snapshots(self.data_dir / SNAPSHOTS_NAME)
             if one.zxid < oldest and not one.packed
         ]
-        found = sorted(snapshots) + super().bases()
+        found = sorted(older) + super().bases()
         begins = self.spans()[-1].first
         if begins > 0 and all(zxid < begins for zxid, _ in found):
             found.append((self._tree_zxid, self.opened_ms))
         return found
 
-    def unpack_tree(self, zxid: int, path: Path) -> bool:
-        if any(one.zxid == zxid for one in self.trees):
-            return super().unpack_tree(zxid, path)
+    def unpack_snapshot(self, zxid: int, path: Path) -> bool:
+        if any(one.zxid == zxid for one in self.snapshots):
+            return super().unpack_snapshot(zxid, path)
         snapshot = self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd"
         if snapshot.exists():
             shutil.copyfile(snapshot, path)
             return False
         if self._copy_tree(path, self.name).zxid != zxid:
-            raise TreeUnavailable(
+            raise SnapshotUnavailable(
                 "the history has no tree yet, and the server's has changed meanwhile",
                 self.store.where,
                 "try again, or take a snapshot first",
             )
         return True
 
-    def put_tree(
+    def put_snapshot(
         self,
         store: Store,
         scratch: Path | None = None,
         watch: Callable[[int], None] | None = None,
         *,
         timeline: str | None = None,
-    ) -> TreeFile:
+    ) -> SnapshotFile:
         """Copy the server's tree into a store, at the zxid that its file has. `timeline`: the name
         of the timeline there, if it is not the server's.
 
         It needs room for an unpacked copy at the path `scratch`, by default in the history folder.
         `watch` is called with the bytes of each packed piece, and may raise to end the copy. Raises
-        OperatorError, TreeUnavailable if the server is being synchronised."""
+        OperatorError, SnapshotUnavailable if the server is being synchronised."""
         if scratch is None:
             make_folder(self.store.path)
             with self.store.partial("tree") as partial:
-                return self.put_tree(store, partial, watch, timeline=timeline)
+                return self.put_snapshot(store, partial, watch, timeline=timeline)
         copy = scratch
         try:
             file = self._copy_tree(copy, timeline or self.name)
@@ -247,7 +247,7 @@ class ServerTimeline(Timeline):
             remove_tree(copy)
         return file
 
-    def _copy_tree(self, copy: Path, timeline: str) -> TreeFile:
+    def _copy_tree(self, copy: Path, timeline: str) -> SnapshotFile:
         source = tree_path(self.data_dir, self.meta.generation)
         try:
             copy.parent.mkdir(mode=0o700, exist_ok=True)
@@ -264,16 +264,16 @@ class ServerTimeline(Timeline):
                 meta = TreeMeta.read(db, copy)
         except (apsw.Error, OSError) as error:
             if not source.exists():
-                raise TreeUnavailable("the server has got another tree", str(source)) from error
+                raise SnapshotUnavailable("the server has got another tree", str(source)) from error
             mend = "it needs free space of the tree's size there" if database.is_full(error) else ""
             raise OperatorError(f"the tree cannot be copied: {error}", str(copy), mend) from error
         if meta.id != self.meta.id or meta.fuzzy_upto > meta.zxid:
-            raise TreeUnavailable("the server is being synchronised", str(source), "try again")
-        # A clock that is behind must not date the tree before a transaction that it already lacked.
+            raise SnapshotUnavailable("the server is being synchronised", str(source), "try again")
+        # A slow clock must not date the snapshot before a transaction that it already lacked.
         following = self.from_log(meta.zxid, self.committed)
         if following is not None:
             time_ms = max(time_ms, following.first_ms)
-        return TreeFile(timeline, meta.zxid, time_ms)
+        return SnapshotFile(timeline, meta.zxid, time_ms)
 
 
 def _name(meta: LogMeta, attempt: int, ensemble: EnsembleIdentity) -> str:

@@ -1,7 +1,7 @@
-"""A timeline: the trees and segments of an archive that come from one unbroken life of one log.
+"""A timeline: the snapshots and segments of an archive that come from one unbroken life of one log.
 
 Within a timeline a zxid always means the same transaction. Segments may overlap, and may have gaps
-between them. A moment can be restored if a tree lies at or below it, with no gap between the two.
+between them. A moment can be restored if a snapshot lies at or below it, with no gap in between.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from zkd.archive.manifest import Manifest
-from zkd.archive.names import ManifestFile, SegmentFile, TreeFile, parse
+from zkd.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
 from zkd.archive.packing import Damaged, packed, unpacked
 from zkd.archive.segment import Segment
 from zkd.archive.store import Missing, Store
@@ -44,7 +44,7 @@ class Timeline:
         """`names`: of the files in the store; those of other timelines are left out."""
         self.store = store
         self.name = name
-        self.trees: list[TreeFile] = []
+        self.snapshots: list[SnapshotFile] = []
         self.files: list[SegmentFile] = []
         """The segments, by their beginnings."""
         self.has_manifest = False
@@ -53,7 +53,7 @@ class Timeline:
     def list_again(self, names: Iterable[str]) -> None:
         """Take the present names of the files in the store."""
         found = [parse(name) for name in sorted(names) if name.startswith(self.name)]  # by zxids
-        self.trees = [one for one in found if isinstance(one, TreeFile)]
+        self.snapshots = [one for one in found if isinstance(one, SnapshotFile)]
         self.files = [one for one in found if isinstance(one, SegmentFile)]
         self.has_manifest = any(isinstance(one, ManifestFile) for one in found)
 
@@ -84,8 +84,8 @@ class Timeline:
 
     def pieces(self) -> list[Span]:
         """What each file covers."""
-        trees = [Span(one.zxid, one.zxid, one.time_ms, one.time_ms) for one in self.trees]
-        return Timeline.runs(self) + trees
+        snapshots = [Span(one.zxid, one.zxid, one.time_ms, one.time_ms) for one in self.snapshots]
+        return Timeline.runs(self) + snapshots
 
     def runs(self) -> list[Span]:
         """The ranges of transactions within which the times do not go back, by their beginnings."""
@@ -101,7 +101,7 @@ class Timeline:
         return max(self.quiet_until()[0], *(piece.last for piece in self.pieces()), 0)
 
     def spans(self) -> list[Span]:
-        """The ranges in which all transactions are known, the oldest first. The time of a tree does
+        """The ranges in which all transactions are known, the oldest first. A snapshot's time does
         not extend a range: the server may have been stopped, or its tree behind its log."""
         found: list[Span] = []
         for piece in sorted(self.pieces(), key=lambda one: (one.first, one.first_ms)):
@@ -116,8 +116,8 @@ class Timeline:
         ]
 
     def bases(self) -> list[tuple[int, int]]:
-        """The zxid and the time of each tree from which a replay can begin, the oldest first."""
-        return [(one.zxid, one.time_ms) for one in self.trees]
+        """The zxid and the time of each snapshot that a replay can begin with, the oldest first."""
+        return [(one.zxid, one.time_ms) for one in self.snapshots]
 
     def restorable(self) -> list[Span]:
         """The ranges in which the tree of every zxid can be made, the oldest first."""
@@ -176,10 +176,10 @@ class Timeline:
             raise Damaged("this file holds other transactions than its name says", where)
         return segment
 
-    def unpack_tree(self, zxid: int, path: Path) -> bool:
-        """Write the tree of one of `bases` to a new file. False if it is not certain that it
+    def unpack_snapshot(self, zxid: int, path: Path) -> bool:
+        """Write the snapshot of one of `bases` to a new file. False if it is not certain that it
         belongs to this timeline. Raises OSError, too."""
-        name = next(one.name for one in reversed(self.trees) if one.zxid == zxid)
+        name = next(one.name for one in reversed(self.snapshots) if one.zxid == zxid)
         with self.store.open(name) as stream, path.open("xb") as file:
             file.writelines(unpacked(stream, self.store.place(name)))
         return True

@@ -72,7 +72,9 @@ def _state_in(timeline: Timeline, span: Span, runs: Sequence[Span], time_ms: flo
     if (upto >> 32) - (zxid >> 32) < EPOCH_JUMP:
         return State(timeline, zxid, zxid, since_ms, until_ms)
     # A restore or a recovery has come between. Before it, the ensemble may have been ahead.
-    restored_ms = min((one.time_ms for one in timeline.trees if one.zxid == zxid), default=math.inf)
+    restored_ms = min(
+        (one.time_ms for one in timeline.snapshots if one.zxid == zxid), default=math.inf
+    )
     if zxid == span.first:
         restored_ms = span.first_ms
     if zxid < floor <= upto and restored_ms <= time_ms:
@@ -119,8 +121,8 @@ def _marks(timeline: Timeline, state: State) -> Iterator[tuple[int, Mark, bool]]
             yield run.first + 1, Mark(timeline, run.first + 1, run.first_ms), True
             yield run.last, Mark(timeline, run.last, run.last_ms), True
     floor = floor_of(timeline)
-    for tree in timeline.trees:
-        yield max(tree.zxid, floor), Mark(timeline, tree.zxid, tree.time_ms), False
+    for snapshot in timeline.snapshots:
+        yield max(snapshot.zxid, floor), Mark(timeline, snapshot.zxid, snapshot.time_ms), False
     zxid, time_ms = timeline.quiet_until()
     if time_ms:
         was_replaced = max(zxid, floor) < floor_of(state.timeline) <= state.place

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from zkd.archive.manifest import Manifest, Origin
-from zkd.archive.names import ManifestFile, SegmentFile, TreeFile
+from zkd.archive.names import ManifestFile, SegmentFile, SnapshotFile
 from zkd.archive.timeline import Timeline
 from zkd.backup.catalog import Catalog
 from zkd.backup.retention import Rule, covered, expired
@@ -39,7 +39,7 @@ def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: in
             heard_ms = max(last_ms, catalog.others[name].time_ms)
             if heard_ms < min(rule.horizon_ms, now_ms - SILENT_MS):
                 ended.append(timeline)
-    files: list[SegmentFile | TreeFile] = [
+    files: list[SegmentFile | SnapshotFile] = [
         file for one in living for file in covered(one.files, now_ms - MERGED_STAY_MS)
     ]
     files += expired(living, ended, rule)
@@ -61,5 +61,5 @@ def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: in
 
 
 def _begun_ms(timeline: Timeline) -> int:
-    """The time of the oldest tree of a timeline in ms since 1970; 0 if it has none."""
-    return min((tree.time_ms for tree in timeline.trees), default=0)
+    """The time of the oldest snapshot of a timeline in ms since 1970; 0 if it has none."""
+    return min((snapshot.time_ms for snapshot in timeline.snapshots), default=0)

@@ -7,15 +7,15 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from zkd.archive.names import SegmentFile, TreeFile
+from zkd.archive.names import SegmentFile, SnapshotFile
 from zkd.archive.timeline import Timeline
-from zkd.storage import retention as snapshots
+from zkd.storage import retention
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """Every moment from `horizon_ms` (since 1970) on stays. So does the last tree of each of so
-    many hours, days and weeks."""
+    """Every moment from `horizon_ms` (since 1970) on stays. The other fields count the hours, days
+    and weeks whose last snapshot stays."""
 
     horizon_ms: float
     hourly: int
@@ -23,43 +23,43 @@ class Rule:
     weekly: int
 
 
-def base_of(timeline: Timeline, horizon_ms: float) -> TreeFile | None:
-    """The tree from which the moment `horizon_ms` is restored: the last one that is not younger."""
-    return next((tree for tree in reversed(timeline.trees) if tree.time_ms <= horizon_ms), None)
+def base_of(timeline: Timeline, horizon_ms: float) -> SnapshotFile | None:
+    """The snapshot that restores the moment `horizon_ms`: the last one that is not younger."""
+    return next((one for one in reversed(timeline.snapshots) if one.time_ms <= horizon_ms), None)
 
 
 def expired(
     present: Iterable[Timeline], ended: Iterable[Timeline], rule: Rule
-) -> list[SegmentFile | TreeFile]:
+) -> list[SegmentFile | SnapshotFile]:
     """The files that no kept moment needs. The `ended` timelines have no moment after the horizon.
 
     Segments come first, the newest first. So a removal that is interrupted leaves no transactions
-    without their tree."""
+    without their snapshot."""
     segments: list[SegmentFile] = []
-    old: list[TreeFile] = []
-    needed: list[TreeFile] = []
+    old: list[SnapshotFile] = []
+    needed: list[SnapshotFile] = []
     for timeline in present:
         base = base_of(timeline, rule.horizon_ms)
         segments += [file for file in timeline.files if base and file.last <= base.zxid]
-        for tree in timeline.trees:
-            (old if base and tree < base else needed).append(tree)
+        for snapshot in timeline.snapshots:
+            (old if base and snapshot < base else needed).append(snapshot)
     for timeline in ended:
         segments += timeline.files
-        old += timeline.trees
+        old += timeline.snapshots
     periodic = _periodic([*old, *needed], rule)
-    return [*sorted(segments, reverse=True), *(tree for tree in old if tree not in periodic)]
+    return [*sorted(segments, reverse=True), *(one for one in old if one not in periodic)]
 
 
-def _periodic(trees: Sequence[TreeFile], rule: Rule) -> set[TreeFile]:
-    """The newest tree, and the last one of each period. They are ordered by time, because the zxids
-    of different timelines cannot be compared."""
-    ordered = sorted(trees, key=lambda tree: (tree.time_ms, tree))
+def _periodic(snapshots: Sequence[SnapshotFile], rule: Rule) -> set[SnapshotFile]:
+    """The newest snapshot, and the last one of each period. They are ordered by time, because the
+    zxids of different timelines cannot be compared."""
+    ordered = sorted(snapshots, key=lambda snapshot: (snapshot.time_ms, snapshot))
     found = [
-        snapshots.KeptSnapshot(Path(tree.name), number, tree.time_ms / 1000, 0)
-        for number, tree in enumerate(ordered)
+        retention.KeptSnapshot(Path(snapshot.name), number, snapshot.time_ms / 1000, 0)
+        for number, snapshot in enumerate(ordered)
     ]
-    counts = snapshots.RetentionRule(1, rule.hourly, rule.daily, rule.weekly, 0, math.inf)
-    return set(ordered) - {ordered[one.zxid] for one in snapshots.superfluous(found, counts)}
+    counts = retention.RetentionRule(1, rule.hourly, rule.daily, rule.weekly, 0, math.inf)
+    return set(ordered) - {ordered[one.zxid] for one in retention.superfluous(found, counts)}
 
 
 def covered(files: Iterable[SegmentFile], before_ms: float = math.inf) -> list[SegmentFile]:

@@ -16,7 +16,7 @@ from typing import Final
 
 from zkd.archive.callers import Caller
 from zkd.archive.lineage import share_a_znode
-from zkd.archive.names import ManifestFile, TreeFile
+from zkd.archive.names import ManifestFile, SnapshotFile
 from zkd.archive.packing import Damaged
 from zkd.archive.reach import shortfall_ms
 from zkd.archive.replay import write_tree_at
@@ -65,7 +65,7 @@ class Round:
     timeline: str = ""
     zxid: int = 0
     complete_ms: int | None = None
-    tree: TreeFile | None = None
+    snapshot: SnapshotFile | None = None
     gap: bool = False
     transactions: int = 0
     size: int = 0
@@ -101,10 +101,10 @@ class Sender:
         self._manifest = (0, -math.inf)
         """The zxid in the last manifest, and the monotonic time at which that was written."""
 
-    def send(self, *, last: bool = True, tree: bool = False, take_over: bool = False) -> Round:
+    def send(self, *, last: bool = True, snapshot: bool = False, take_over: bool = False) -> Round:
         """Do one round. Raises OperatorError and OSError; a later round continues.
 
-        `last`: no round follows soon, so nothing is left for later. `tree`: send a tree in any
+        `last`: no round follows soon, so nothing is left for later. `snapshot`: send one in any
         case. `take_over`: replace the timelines of other ensembles and of copies."""
         begun = time.monotonic()
         catalog, self._catalog = self._catalog, None  # after an error it is listed again
@@ -114,14 +114,14 @@ class Sender:
         catalog.bytes_put = 0
         done = Round()
         try:
-            if self._send_from_server(catalog, done, last, tree, take_over):
-                # what lies above the new tree
+            if self._send_from_server(catalog, done, last, snapshot, take_over):
+                # what lies above the new snapshot
                 self._send_from_server(catalog, done, last, False, take_over)
         except OperatorError:
             # A destination that is full gets room for the next round in this way only.
             if self._destination.can_remove and done.timeline:
                 with suppress(OperatorError):
-                    if catalog.timeline(done.timeline).trees:
+                    if catalog.timeline(done.timeline).snapshots:
                         self._purge(catalog, done, math.inf)
             raise
         if self._destination.can_remove:
@@ -133,9 +133,9 @@ class Sender:
         return done
 
     def _send_from_server(
-        self, catalog: Catalog, done: Round, last: bool, tree: bool, take_over: bool
+        self, catalog: Catalog, done: Round, last: bool, snapshot: bool, take_over: bool
     ) -> bool:
-        """Send transactions, and then a tree or the manifest; True if it was a tree."""
+        """Send transactions, and then a snapshot or the manifest; True if it was a snapshot."""
         config = self._config
         now_ms = _now_ms()
         with closing(
@@ -154,9 +154,9 @@ class Sender:
             stored = catalog.timeline(name)
             done.zxid = max((piece.last for piece in stored.pieces()), default=0)
             is_reached = _reaches(stored, server.committed)
-            if done.tree is None and (tree or not is_reached or self._is_tree_due(stored)):
-                done.gap = bool(stored.trees) and not is_reached
-                done.tree = self._put_tree(server, catalog, name)
+            if not done.snapshot and (snapshot or not is_reached or self._is_snapshot_due(stored)):
+                done.gap = bool(stored.snapshots) and not is_reached
+                done.snapshot = self._put_snapshot(server, catalog, name)
                 return True
             if not is_reached:
                 what = "the server has changed its data during the backup"
@@ -255,11 +255,11 @@ class Sender:
                     for _ in self._send_missing(source, stored, done):
                         continue
 
-    # -- trees ---------------------------------------------------------------------------------
+    # -- snapshots -----------------------------------------------------------------------------
 
-    def _is_tree_due(self, stored: Timeline) -> bool:
-        """Whether the newest tree is old or far behind, and the server's file has a newer one."""
-        config, newest = self._config, stored.trees[-1]
+    def _is_snapshot_due(self, stored: Timeline) -> bool:
+        """Whether the newest snapshot is old or far behind, and the server's tree is newer."""
+        config, newest = self._config, stored.snapshots[-1]
         replayed, reached = 0, newest.zxid
         for file in stored.files:
             if file.last > reached:
@@ -273,7 +273,7 @@ class Sender:
         ) as tree:
             return tree.zxid > newest.zxid
 
-    def _put_tree(self, server: ServerTimeline, catalog: Catalog, name: str) -> TreeFile:
+    def _put_snapshot(self, server: ServerTimeline, catalog: Catalog, name: str) -> SnapshotFile:
         scratch = self._destination.state.scratch
         size = tree_path(server.data_dir, server.meta.generation).stat().st_size
         needed = size * (2 if self._destination.spools else 1) + SPARE_BYTES
@@ -291,7 +291,7 @@ class Sender:
             self._progress("snapshot", sent, max(sent, size))
 
         self._progress("snapshot", 0, size)
-        file = server.put_tree(catalog, scratch / "tree", watch, timeline=name)
+        file = server.put_snapshot(catalog, scratch / "tree", watch, timeline=name)
         self._progress("snapshot", size, size)
         return file
 
@@ -342,8 +342,8 @@ def _now_ms() -> int:
 
 
 def _reaches(stored: Timeline, zxid: int) -> bool:
-    """Whether the last span of a timeline has a tree, and ends at `zxid` or later."""
-    if not stored.trees:
+    """Whether the last span of a timeline has a snapshot, and ends at `zxid` or later."""
+    if not stored.snapshots:
         return False
     span = stored.spans()[-1]
-    return span.first <= stored.trees[-1].zxid and span.last >= zxid
+    return span.first <= stored.snapshots[-1].zxid and span.last >= zxid

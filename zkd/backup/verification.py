@@ -8,7 +8,7 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from zkd.archive.names import ManifestFile, SegmentFile, TreeFile
+from zkd.archive.names import ManifestFile, SegmentFile, SnapshotFile
 from zkd.archive.packing import Damaged, unpacked
 from zkd.archive.replay import write_tree_at
 from zkd.archive.segment import time_of
@@ -26,7 +26,7 @@ from zkd.storage.settings import StorageSettings
 @dataclass(frozen=True, slots=True)
 class Trial:
     """A restore of the state at `zxid` that took `seconds`. `transaction`: the one with that zxid;
-    None if the backup has only the tree."""
+    None if the backup has only the snapshot."""
 
     timeline: str
     zxid: int
@@ -53,13 +53,13 @@ def read_all(found: list[Timeline], progress: Progress) -> Reading:
     """Read the files of these timelines, and look for missing ones. Segments that were merged into
     a larger one are left out, as a restore leaves them out."""
     reading = Reading()
-    files: list[tuple[Timeline, SegmentFile | TreeFile]] = []
+    files: list[tuple[Timeline, SegmentFile | SnapshotFile]] = []
     for timeline in found:
         reading.faults += _missing(timeline)
         reading.files += timeline.has_manifest
         segments = sorted(set(timeline.files).difference(covered(timeline.files)), reverse=True)
         files += [(timeline, file) for file in segments]
-        files += [(timeline, tree) for tree in timeline.trees]
+        files += [(timeline, snapshot) for snapshot in timeline.snapshots]
     for done, (timeline, file) in enumerate(files, 1):
         try:
             _read(timeline, file)
@@ -73,7 +73,7 @@ def read_all(found: list[Timeline], progress: Progress) -> Reading:
     return reading
 
 
-def _read(timeline: Timeline, file: SegmentFile | TreeFile) -> None:
+def _read(timeline: Timeline, file: SegmentFile | SnapshotFile) -> None:
     if isinstance(file, SegmentFile):
         timeline.read(file)
         return
@@ -83,13 +83,15 @@ def _read(timeline: Timeline, file: SegmentFile | TreeFile) -> None:
 
 
 def _missing(timeline: Timeline) -> Iterator[OperatorError]:
-    """A backup begins each span with a tree, and writes the manifest last. So transactions without
-    a tree, or fewer than the manifest names, mean that files were lost."""
+    """A backup begins each span with a snapshot, and writes the manifest last. So transactions
+    without a snapshot, or fewer than the manifest names, mean that files were lost."""
     place, name = timeline.store.place, timeline.name
     before = None
     for span in timeline.spans():
         first = max((one.last for one in timeline.files if one.after == span.first), default=None)
-        if first is not None and not any(span.first <= one.zxid <= first for one in timeline.trees):
+        if first is not None and not any(
+            span.first <= one.zxid <= first for one in timeline.snapshots
+        ):
             if before is None:
                 what = f"the snapshot below the transactions above 0x{span.first:x} is missing"
                 yield Damaged(what, place(f"{name}-tree-*"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from zkd.archive.names import TreeFile
+from zkd.archive.names import SnapshotFile
 from zkd.archive.segment import Segment
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import put_segment
@@ -30,7 +30,7 @@ def archive(folder: Path, *files: tuple[int, int] | int, name: str = NAME) -> Fo
     store = FolderStore(folder)
     for file in files:
         if isinstance(file, int):
-            store.put(TreeFile(name, file, 1000 * file).name, [])
+            store.put(SnapshotFile(name, file, 1000 * file).name, [])
         else:
             put_segment(store, name, segment(*file))
     return store

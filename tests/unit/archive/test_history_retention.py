@@ -1,11 +1,11 @@
-"""Which files of a history stay, when a tree is due, and how history.retain is read."""
+"""Which files of a history stay, when a snapshot is due, and how history.retain is read."""
 
 from __future__ import annotations
 
 import pytest
 
-from zkd.archive.names import SegmentFile, TreeFile
-from zkd.archive.retention import Limits, superfluous, tree_is_due
+from zkd.archive.names import SegmentFile, SnapshotFile
+from zkd.archive.retention import Limits, snapshot_is_due, superfluous
 from zkd.base.errors import OperatorError
 from zkd.config import load
 from zkd.config.kinds import DAY, GIB, HOUR, MIB, Retention
@@ -22,8 +22,8 @@ def days(first: int, last: int, timeline: str = NOW) -> list[SegmentFile]:
     ]
 
 
-def tree(day: int, timeline: str = NOW) -> TreeFile:
-    return TreeFile(timeline, day, day * DAY)
+def snapshot(day: int, timeline: str = NOW) -> SnapshotFile:
+    return SnapshotFile(timeline, day, day * DAY)
 
 
 def gone(files: list, today: int, size: int = 1) -> list[str]:
@@ -34,12 +34,14 @@ def named(*files) -> list[str]:
     return [file.name for file in files]
 
 
-def test_the_tree_that_the_oldest_moment_needs_stays_with_all_above_it() -> None:
-    assert gone([tree(1), tree(3), tree(6), *days(1, 12)], 12) == named(tree(1), *days(1, 3))
+def test_the_snapshot_that_the_oldest_moment_needs_stays_with_all_above_it() -> None:
+    assert gone([snapshot(1), snapshot(3), snapshot(6), *days(1, 12)], 12) == named(
+        snapshot(1), *days(1, 3)
+    )
 
 
-def test_a_server_that_was_idle_for_months_keeps_its_last_tree() -> None:
-    assert gone([tree(1), *days(1, 2), tree(2)], 200) == named(tree(1))
+def test_a_server_that_was_idle_for_months_keeps_its_last_snapshot() -> None:
+    assert gone([snapshot(1), *days(1, 2), snapshot(2)], 200) == named(snapshot(1))
 
 
 def test_segments_without_a_tree_go_by_their_age() -> None:
@@ -48,13 +50,15 @@ def test_segments_without_a_tree_go_by_their_age() -> None:
 
 
 def test_the_oldest_files_go_when_the_room_is_full_but_never_the_last_segment() -> None:
-    files = [*days(4, 5, OLD), tree(5), *days(5, 8)]
+    files = [*days(4, 5, OLD), snapshot(5), *days(5, 8)]
     assert gone(files, 8, size=300) == named(*files[:2])
     assert gone(files, 8, size=5000) == named(*files[:-1])
 
 
 def test_an_ended_timeline_goes_as_a_whole_with_its_manifest() -> None:
-    sizes = dict.fromkeys([*named(tree(1, OLD), *days(1, 2, OLD)), f"{OLD}.json", "notes.txt"], 1)
+    sizes = dict.fromkeys(
+        [*named(snapshot(1, OLD), *days(1, 2, OLD)), f"{OLD}.json", "notes.txt"], 1
+    )
     assert superfluous(sizes, NOW, WEEK, 9 * DAY) == []
     assert superfluous(sizes, NOW, WEEK, 10 * DAY) == list(sizes)[:3]
 
@@ -64,7 +68,7 @@ def test_a_tenth_of_the_disk_is_the_most() -> None:
 
 
 @pytest.mark.parametrize(
-    ("tree_bytes", "segment_bytes", "txns", "hours", "due"),
+    ("snapshot_bytes", "segment_bytes", "txns", "hours", "due"),
     [
         (1, 1, 1, 23, False),
         (1, 1, 1, 24, True),
@@ -74,11 +78,11 @@ def test_a_tenth_of_the_disk_is_the_most() -> None:
         (1, 1, 1_000_000, 0, True),
     ],
 )
-def test_when_a_tree_is_due(tree_bytes, segment_bytes, txns, hours, due) -> None:
+def test_when_a_snapshot_is_due(snapshot_bytes, segment_bytes, txns, hours, due) -> None:
     above = SegmentFile(NOW, 0, txns, 0, 0)
-    sizes = {tree(0).name: tree_bytes, above.name: segment_bytes}
-    assert tree_is_due(tree(0), [above], sizes, 10, WEEK, hours * HOUR) == due
-    assert not tree_is_due(tree(0), [], sizes, 10, WEEK, hours * HOUR)
+    sizes = {snapshot(0).name: snapshot_bytes, above.name: segment_bytes}
+    assert snapshot_is_due(snapshot(0), [above], sizes, 10, WEEK, hours * HOUR) == due
+    assert not snapshot_is_due(snapshot(0), [], sizes, 10, WEEK, hours * HOUR)
 
 
 @pytest.mark.parametrize(

@@ -229,7 +229,7 @@ def test_a_plain_copy_gets_its_own_timeline_and_both_are_warned(site: Site, firs
         for machine in both:
             machine.write(site.clock)
         rounds = [machine.backup() for machine in both]
-    assert all(done.contenders and done.tree is None for done in rounds)
+    assert all(done.contenders and done.snapshot is None for done in rounds)
     for moment in ({}, {"zxid": 5}, {"time_ms": both[0].version.time_ms}):
         with pytest.raises(OperatorError, match="--timeline"):
             restored(site.to, **moment)
@@ -340,7 +340,7 @@ def test_an_upgraded_server_continues_and_a_new_machine_restores(site: Site) -> 
     machine.rename(named(1))
     machine.write(site.clock)
     done = machine.backup()
-    assert (done.timeline, done.tree, done.contenders) == (timeline.name, None, ())
+    assert (done.timeline, done.snapshot, done.contenders) == (timeline.name, None, ())
     assert history_of(site.to).find(Moment()).ensemble == named(1)
     site.as_of_release_0_2()
     new = site.machine(named(2, NAMELESS.renewed(4)), machine.version.all()[0])

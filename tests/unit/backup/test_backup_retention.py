@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from zkd.archive.manifest import Manifest, Origin
-from zkd.archive.names import SegmentFile, TreeFile
+from zkd.archive.names import SegmentFile, SnapshotFile
 from zkd.archive.segment import SEGMENT_BYTES, Segment
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import Timeline, put_manifest, timelines
@@ -24,11 +24,11 @@ from zkd.config.kinds import DAY, HOUR
 A, B, C = "aaaaaaaa", "bbbbbbbb", "cccccccc"
 
 
-def life(name: str, hours: range, tree_hours: list[int]) -> list[str]:
+def life(name: str, hours: range, snapshot_hours: list[int]) -> list[str]:
     """The files of a timeline with a transaction each hour, whose zxid is that hour."""
     segments = [SegmentFile(name, hour - 1, hour, hour * HOUR, hour * HOUR) for hour in hours]
-    trees = [TreeFile(name, hour, hour * HOUR) for hour in tree_hours]
-    return [file.name for file in segments] + [tree.name for tree in trees]
+    snapshots = [SnapshotFile(name, hour, hour * HOUR) for hour in snapshot_hours]
+    return [file.name for file in segments] + [snapshot.name for snapshot in snapshots]
 
 
 def timeline(names: list[str]) -> Timeline:
@@ -74,8 +74,8 @@ def test_ended_timelines_are_thinned_and_a_living_members_is_left(
         catalog = Catalog(Destination(store, state))
         list(purge(catalog, C, me, Rule(93 * DAY, 0, 2, 0), 100 * DAY))
     left = {one.name: one for one in timelines(store)}
-    assert (len(left[C].trees), len(left[C].files)) == (1, 26)
-    assert (len(left[B].trees), len(left[B].files)) == ((1, 0) if removed else (2, 59))
+    assert (len(left[C].snapshots), len(left[C].files)) == (1, 26)
+    assert (len(left[B].snapshots), len(left[B].files)) == ((1, 0) if removed else (2, 59))
     assert (A not in left) == removed
     assert left[B if removed else A].quiet_until() == (0, 0)
 

@@ -144,8 +144,8 @@ class _Job:
         if self._start_over:
             self._target.destination.state.forget()
             self._start_over = False
-        tree = self._snapshot or self._edited.needs_snapshot()
-        done = self._sender.send(last=last, tree=tree, take_over=self._take_over)
+        snapshot = self._snapshot or self._edited.needs_snapshot()
+        done = self._sender.send(last=last, snapshot=snapshot, take_over=self._take_over)
         self._edited.record_good_round()
         self._snapshot = self._take_over = False
         if self._target.is_monitored and done.complete_ms is not None:
@@ -215,7 +215,10 @@ class _Follower:
             if self._as_json and done.size:
                 click.echo(_as_json(self._target, done))
             elif not self._as_json and (
-                self._error != "" or done.tree is not None or last or warned != len(_warnings(done))
+                self._error != ""
+                or done.snapshot is not None
+                or last
+                or warned != len(_warnings(done))
             ):
                 click.echo(_as_text(self._target, done))
             warned = len(_warnings(done))
@@ -241,7 +244,7 @@ def _as_json(target: BackupJob, done: Round) -> str:
             "timeline": done.timeline,
             "zxid": f"0x{done.zxid:x}",
             "complete": done.complete_ms is not None,
-            "snapshot": None if done.tree is None else done.tree.name,
+            "snapshot": None if done.snapshot is None else done.snapshot.name,
             "gap": done.gap,
             "transactions": done.transactions,
             "bytes": done.size,
@@ -253,11 +256,11 @@ def _as_json(target: BackupJob, done: Round) -> str:
 
 
 def _as_text(target: BackupJob, done: Round) -> str:
-    tree = "" if done.tree is None else f"a snapshot at 0x{done.tree.zxid:x} and "
+    snapshot = "" if done.snapshot is None else f"a snapshot at 0x{done.snapshot.zxid:x} and "
     removed = f"; removed {done.removed} old files" if done.removed else ""
     lines = [
         f"backed up to 0x{done.zxid:x} in {printable(target.destination.store.where)}",
-        f"sent {tree}{done.transactions} transactions, {size(done.size)}, "
+        f"sent {snapshot}{done.transactions} transactions, {size(done.size)}, "
         f"{done.seconds:.2f} s{removed}",
     ]
     if done.gap:

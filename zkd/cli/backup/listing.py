@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from zkd.archive.history import time_text
-from zkd.archive.names import SegmentFile, TreeFile
+from zkd.archive.names import SegmentFile, SnapshotFile
 from zkd.archive.packing import Damaged
 from zkd.archive.timeline import Span, Timeline
 from zkd.base.units import size
@@ -46,7 +46,7 @@ def _rows(timeline: Timeline, sizes: Mapping[str, int]) -> Iterator[dict[str, An
     with suppress(Damaged):
         server = timeline.manifest and str(timeline.manifest.origin)
 
-    def row(kind: str, span: Span, files: list[TreeFile | SegmentFile]) -> dict[str, Any]:
+    def row(kind: str, span: Span, files: list[SnapshotFile | SegmentFile]) -> dict[str, Any]:
         known = all(file.name in sizes for file in files)
         return {
             "timeline": timeline.name,
@@ -56,7 +56,7 @@ def _rows(timeline: Timeline, sizes: Mapping[str, int]) -> Iterator[dict[str, An
             "to": time_text(span.last_ms),
             "first_zxid": f"0x{span.first:x}",
             "last_zxid": f"0x{span.last:x}",
-            "snapshots": sum(isinstance(file, TreeFile) for file in files),
+            "snapshots": sum(isinstance(file, SnapshotFile) for file in files),
             "files": len(files),
             "bytes": sum(sizes[file.name] for file in files) if known else None,
         }
@@ -65,8 +65,8 @@ def _rows(timeline: Timeline, sizes: Mapping[str, int]) -> Iterator[dict[str, An
     for span in timeline.restorable():
         if before is not None:
             yield row("nothing", Span(before.last, span.first, before.last_ms, span.first_ms), [])
-        files: list[TreeFile | SegmentFile] = [
-            *(tree for tree in timeline.trees if span.first <= tree.zxid <= span.last),
+        files: list[SnapshotFile | SegmentFile] = [
+            *(one for one in timeline.snapshots if span.first <= one.zxid <= span.last),
             *(file for file in timeline.files if span.first < file.last <= span.last),
         ]
         yield row("one moment" if span.first == span.last else "every moment", span, files)

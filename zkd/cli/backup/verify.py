@@ -119,7 +119,7 @@ def _restore(target: BackupJob, scratch: Path, progress: Progress) -> tuple[Tria
         except OperatorError:
             attempts -= 1
             segments = set(timeline.files).difference(covered(timeline.files))
-            used = {file.name for file in segments} | {tree.name for tree in timeline.trees}
+            used = {file.name for file in segments} | {one.name for one in timeline.snapshots}
             if not attempts or used <= set(timeline.store.names()):
                 raise
 

@@ -21,7 +21,7 @@ from zkd.archive.names import SegmentFile, parse
 from zkd.archive.reach import first_restorable, shortfall_ms
 from zkd.archive.retention import PERIODS, Limits
 from zkd.archive.segment import SEGMENT_BYTES, time_of
-from zkd.archive.server import ServerTimeline, TreeUnavailable
+from zkd.archive.server import ServerTimeline, SnapshotUnavailable
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import timelines
 from zkd.base.errors import OperatorError
@@ -47,10 +47,10 @@ UPKEEP_SHARE: Final = 32
 """The files are compared with their limits after this time, or when this part of the room has been
 written."""
 RETRY_S: Final = 5.0
-TREE_PAUSE: Final = 50
-"""Between two trees lies at least so many times the time that the first one took."""
+SNAPSHOT_PAUSE: Final = 50
+"""The shortest pause after a snapshot, as a multiple of the time that the snapshot took."""
 SLOT_S: Final = 10.0
-"""The length of each member's slot for trees (zkd/storage/stagger.py)."""
+"""The length of each member's slot for snapshots (zkd/storage/stagger.py)."""
 
 
 class Recorder:
@@ -83,7 +83,7 @@ class Recorder:
         self._recorded = 0
         self._allowance = sys.maxsize
         """The bytes that may be written before the next upkeep."""
-        self._segment_at = self._upkeep_at = self._tree_at = 0.0
+        self._segment_at = self._upkeep_at = self._snapshot_at = 0.0
         """When these are due, by the monotonic clock. The first segment is due at once: a member
         that has been away may lose its log to a snapshot of the leader."""
 
@@ -135,7 +135,7 @@ class Recorder:
         return rows > self._config.log_retain // 2 or size >= SEGMENT_BYTES // 2
 
     def _work(self, settled: int) -> None:
-        """Record what is due. Now and then take a tree if one is needed, and remove old files."""
+        """Record what is due. At intervals take a snapshot if needed, and remove old files."""
         config, lives = self._config, self.lives
         with suppress(OperatorError, OSError):  # on a full disk the upkeep makes room
             self.callers.repair()
@@ -175,15 +175,15 @@ class Recorder:
         self.callers.forget(self._recorded)
 
     def _upkeep(self, timeline: ServerTimeline) -> None:
-        """Do what takes longer with the number of files: trees, limits and metrics."""
+        """Do what takes longer with the number of files: snapshots, limits and metrics."""
         retain = self._config.history_retain
         limits = recording.limits_of(self._store, retain.time_ms, retain.size)
         self._upkeep_at = time.monotonic() + min(UPKEEP_S, self._period_s())
         self._allowance = limits.room // UPKEEP_SHARE
-        if time.monotonic() >= self._tree_at:
-            has_begun = self._take_tree(timeline, limits)
+        if time.monotonic() >= self._snapshot_at:
+            has_begun = self._take_snapshot(timeline, limits)
         else:
-            self._upkeep_at = min(self._upkeep_at, self._tree_at)
+            self._upkeep_at = min(self._upkeep_at, self._snapshot_at)
             has_begun = timeline.described is not None and timeline.described.first is not None
         timeline.list_again(self._store.names())
         if has_begun:
@@ -195,12 +195,12 @@ class Recorder:
         self._measure(timeline)
         self._measure_shortfall(timeline, limits)
 
-    def _take_tree(self, timeline: ServerTimeline, limits: Limits) -> bool:
-        """Take a tree at once if there is none, otherwise in this member's slot when one is due.
+    def _take_snapshot(self, timeline: ServerTimeline, limits: Limits) -> bool:
+        """Take a snapshot at once if there is none, otherwise in this member's slot when due.
         False if the server's tree cannot be copied yet."""
         base = recording.base_of(timeline)
         if base is not None:
-            if not recording.needs_tree(timeline, base, limits):
+            if not recording.needs_snapshot(timeline, base, limits):
                 return True
             if wait_s := wait_for_slot(*rank_among_members(self._config), SLOT_S, time.time()):
                 self._upkeep_at = min(self._upkeep_at, time.monotonic() + wait_s)
@@ -208,17 +208,17 @@ class Recorder:
         began = time.monotonic()
         try:
             recording.begin(timeline, origin_of(self._config))
-            tree = recording.add_tree(timeline, limits)
-        except TreeUnavailable:
+            snapshot = recording.add_snapshot(timeline, limits)
+        except SnapshotUnavailable:
             self._upkeep_at = began + RETRY_S
             return False
         except OperatorError as error:
-            self._tree_at = began + min(self._period_s(), 3600)
+            self._snapshot_at = began + min(self._period_s(), 3600)
             self._log.warning("history.no_tree", what=error.what, mend=error.mend)
             return True
         took_s = time.monotonic() - began
-        self._tree_at = began + took_s * TREE_PAUSE
-        self._log.info("history.tree", zxid=hex(tree.zxid), seconds=round(took_s, 3))
+        self._snapshot_at = began + took_s * SNAPSHOT_PAUSE
+        self._log.info("history.tree", zxid=hex(snapshot.zxid), seconds=round(took_s, 3))
         return True
 
     def _reach_s(self) -> float:

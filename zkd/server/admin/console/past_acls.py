@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from zkd.archive.changes import Change, ChangeFinder
-from zkd.archive.names import TreeFile
+from zkd.archive.names import SnapshotFile
 from zkd.archive.packing import unpacked
 from zkd.archive.server import ServerTimeline
 from zkd.config.gate import UNKNOWN
@@ -61,8 +61,8 @@ def at(timeline: ServerTimeline, path: str, zxid: int) -> bytes:
                 return set_by(change)
         if searched and time.monotonic() > deadline:
             break
-    trees = [tree for tree in timeline.trees if searched <= tree.zxid <= zxid]
-    return _in_tree(timeline, trees[-1], path) if trees else UNKNOWN
+    snapshots = [snapshot for snapshot in timeline.snapshots if searched <= snapshot.zxid <= zxid]
+    return _in_snapshot(timeline, snapshots[-1], path) if snapshots else UNKNOWN
 
 
 def _last_set(timeline: ServerTimeline, path: str, zxid: int) -> tuple[bytes | None, bool]:
@@ -83,12 +83,12 @@ def _last_set(timeline: ServerTimeline, path: str, zxid: int) -> tuple[bytes | N
     return last, zxid >= timeline.committed
 
 
-def _in_tree(timeline: ServerTimeline, tree: TreeFile, path: str) -> bytes:
+def _in_snapshot(timeline: ServerTimeline, snapshot: SnapshotFile, path: str) -> bytes:
     store = timeline.store
     with tempfile.TemporaryDirectory(prefix="zkd-console-") as folder:
         copy = Path(folder, "tree")
-        with store.open(tree.name) as stream, copy.open("xb") as file:
-            for piece in unpacked(stream, store.place(tree.name)):
+        with store.open(snapshot.name) as stream, copy.open("xb") as file:
+            for piece in unpacked(stream, store.place(snapshot.name)):
                 if file.tell() + len(piece) > TREE_BYTES_MAX:
                     return UNKNOWN
                 file.write(piece)
