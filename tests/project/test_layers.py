@@ -50,7 +50,6 @@ EXCEPTIONS: dict[str, set[str]] = {
     "zkd.ensemble.secured.old_data": {"zkd.cli.init"},
     "zkd.ensemble.secured.starting": {"zkd.cli.install_service"},
     "zkd.local.histories": {
-        "zkd.cli.backup.destination",
         "zkd.cli.default_server",
         "zkd.cli.files",
     },

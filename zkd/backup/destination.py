@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zkd.archive.store import FolderStore
+from zkd.archive.store import FolderStore, Store
 from zkd.backup.command_store import Commands, CommandStore
 from zkd.backup.shell_command import NAME, ShellCommand
 from zkd.backup.state import State, name_for
@@ -92,6 +92,14 @@ def destination_of(config: Config) -> Destination:
         raise OperatorError("backup.to and backup.name are both set", where, "remove backup.name")
     require_absolute(config.backup_to)
     return Destination(FolderStore(Path(os.path.normpath(config.backup_to))), state)
+
+
+def configured_store(config: Config) -> Store:
+    """The store of the keys backup.*, for reading. OperatorError if none is configured."""
+    store = destination_of(config).store
+    if isinstance(store, CommandStore):
+        store.require_get()
+    return store
 
 
 def require_absolute(folder: Path) -> None:

@@ -27,11 +27,10 @@ from zkd.archive import names
 from zkd.archive.given_up import with_archive
 from zkd.archive.history import History, Moment
 from zkd.archive.store import Store
-from zkd.backup.destination import is_configured
+from zkd.backup.destination import configured_store, is_configured
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.cli.backup.destination import configured_store
 from zkd.cli.files import (
     arguments_for,
     bar,

@@ -11,8 +11,8 @@ from zkd.archive.history import History
 from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import timelines
+from zkd.backup.destination import configured_store
 from zkd.base.errors import OperatorError
-from zkd.cli.backup.destination import configured_store
 from zkd.cli.default_server import default_config
 from zkd.cli.files import folders_of
 from zkd.config import Config

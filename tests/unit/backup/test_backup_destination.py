@@ -10,9 +10,8 @@ from click.testing import CliRunner
 
 from zkd.backup import status
 from zkd.backup.command_store import CommandStore
-from zkd.backup.destination import destination_of
+from zkd.backup.destination import configured_store, destination_of
 from zkd.base.errors import OperatorError
-from zkd.cli.backup.destination import configured_store
 from zkd.cli.backup.verify import verify
 from zkd.config import Config, load
 

@@ -11,7 +11,6 @@ from typing import Any, Final
 import click
 
 from zkd import config as configuration
-from zkd.archive.store import Store
 from zkd.archive.timeline import Timeline, timelines
 from zkd.backup import status
 from zkd.backup.command_store import CommandStore
@@ -29,14 +28,6 @@ _COMMANDS: Final = {
     "list": "Shell command that prints the names of all files.",
     "delete": "Shell command that removes the file {name}.",
 }
-
-
-def configured_store(config: Config) -> Store:
-    """The store of the keys backup.*, for reading. OperatorError if none is configured."""
-    store = destination_of(config).store
-    if isinstance(store, CommandStore):
-        store.require_get()
-    return store
 
 
 @dataclass(frozen=True, slots=True)
