@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+import tempfile
 from collections.abc import Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -12,6 +13,7 @@ from typing import Final
 import apsw
 
 from zkd.archive.changes import needles_of_subtree
+from zkd.archive.history import Point
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import Segment
 from zkd.archive.timeline import Timeline
@@ -30,7 +32,26 @@ from zkd.tree.state import TreeState
 
 FLUSH_TXNS: Final = 50_000
 FLUSH_BYTES: Final = 32 << 20
-"""The changes in memory are written after so many transactions, or when they take so many bytes."""
+"""The changes in memory are written when they reach either number of transactions or of bytes."""
+
+
+@contextmanager
+def tree_at(
+    point: Point, settings: TreeSettings, below: str, progress: Progress
+) -> Iterator[TreeReader]:
+    """Open the tree of a point in a temporary file, in which only the subtree `below` is right.
+    Raises OperatorError."""
+    with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
+        place = point.timeline, point.zxid, Path(scratch)
+        path = write_tree_at(*place, settings, below=below, progress=progress)
+        with closing(TreeReader(path)) as reader:
+            yield reader
+
+
+def no_such_znode(path: str, zxid: int) -> OperatorError:
+    """The error for a znode that did not exist at a moment."""
+    mend = f"`zkd history {path}` shows when it was created and deleted"
+    return OperatorError(f"this znode did not exist at 0x{zxid:x}", path, mend)
 
 
 def write_tree_at(

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,7 @@ from typing import Any
 from zkd.archive.history import History, Moment, time_text, timeline_text
 from zkd.archive.lineage import comparable, share_a_znode
 from zkd.archive.names import ManifestFile
-from zkd.archive.replay import write_tree_at
+from zkd.archive.replay import tree_at
 from zkd.archive.server import ServerTimeline
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
@@ -20,7 +19,7 @@ from zkd.base.escape import printable
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.local.histories import history_store
-from zkd.snapshots.reading import native_file
+from zkd.snapshots.reading import opened_snapshot
 from zkd.storage import identity
 from zkd.storage.check import Progress
 from zkd.storage.reader import TreeReader
@@ -28,7 +27,7 @@ from zkd.storage.recovery import explained
 from zkd.storage.renewal import line_of, related
 from zkd.storage.rows import Rows
 from zkd.storage.schema import EMPTY_NODES
-from zkd.storage.snapshot import ensemble_of, opened
+from zkd.storage.snapshot import ensemble_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,31 +99,26 @@ def from_history(
         )
         is_own = is_own or any(comparable(one, point.timeline) for one in own)
     ensemble = history.identity_at(point)
-    with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
-        place = point.timeline, point.zxid, Path(scratch)
-        path = write_tree_at(*place, tree_settings(server), below=below, progress=progress)
-        with closing(TreeReader(path)) as reader:
-            yield PastTree(
-                reader,
-                history.where,
-                point.time_ms(),
-                point.timeline.name,
-                ensemble,
-                history.highest_zxid(),
-                tuple(history.given_up(point)),
-                {one.name: timeline_text(one) for one in history.passed_over(point)},
-                is_own,
-            )
+    with tree_at(point, tree_settings(server), below, progress) as reader:
+        yield PastTree(
+            reader,
+            history.where,
+            point.time_ms(),
+            point.timeline.name,
+            ensemble,
+            history.highest_zxid(),
+            tuple(history.given_up(point)),
+            {one.name: timeline_text(one) for one in history.passed_over(point)},
+            is_own,
+        )
 
 
 @contextmanager
 def from_snapshot(path: Path, server: Config) -> Iterator[PastTree]:
     """The tree of a snapshot of zkd or Apache ZooKeeper. Raises OperatorError."""
     with (
-        tempfile.TemporaryDirectory(prefix="zkd-") as scratch,
         explained(path, "use another snapshot, of the format zkd or apache"),
-        native_file(path, server.raw, tree_settings(server)) as file,
-        opened(file, Path(scratch), tree_settings(server)) as reader,
+        opened_snapshot(path, server) as reader,
     ):
         yield PastTree(reader, str(path), ensemble=ensemble_of(path, reader))
 

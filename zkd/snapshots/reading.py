@@ -12,16 +12,33 @@ from typing import Final
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.config import Config
+from zkd.config.derived import tree_settings
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat, SnapshotSource
 from zkd.storage import database, recognition
 from zkd.storage.generation import GenerationWriter
 from zkd.storage.identity import META_KEY
+from zkd.storage.reader import TreeReader
 from zkd.storage.schema import put_meta
+from zkd.storage.snapshot import opened
 from zkd.tree.settings import TreeSettings
 
 NATIVE: Final = ("zkd", "apache")
 """The formats that zkd/storage/snapshot.py reads."""
+
+
+@contextmanager
+def opened_snapshot(path: Path, server: Config | None = None) -> Iterator[TreeReader]:
+    """Open a snapshot of any installed format, with the plugins and settings of `server`. Raises
+    OperatorError and apsw errors."""
+    raw, settings = (server.raw, tree_settings(server)) if server else ({}, TreeSettings())
+    with (
+        tempfile.TemporaryDirectory(prefix="zkd-") as scratch,
+        native_file(path, raw, settings) as file,
+        opened(file, Path(scratch), settings) as reader,
+    ):
+        yield reader
 
 
 @contextmanager

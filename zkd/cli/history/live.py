@@ -12,11 +12,11 @@ from typing import Any
 import click
 
 from zkd.archive.recording import base_of
+from zkd.archive.replay import no_such_znode
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import terminal
 from zkd.cli.files import arguments_for, bar
-from zkd.cli.history.trees import no_such_znode
 from zkd.config import Config
 from zkd.local.histories import server_history
 from zkd.local.processes import committed_of, folder_of_server
