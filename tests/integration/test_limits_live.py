@@ -19,6 +19,7 @@ from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.words import last_zxid, metric
 from zkd import testing
+from zkd.bus.queries import Statistics
 from zkd.config import load
 from zkd.jute.protocol import Err
 from zkd.local.processes import ask
@@ -343,7 +344,7 @@ def test_watches_beyond_the_limits_are_refused_and_counted_and_events_are_timed(
             client.call(wire.PING)
             assert client.events == [(3, "/c0")]
         config = load(None, {"dataDir": str(server.data_dir), "runtime.dir": str(run)})
-        [answer] = ask(config, ("frontend",), {"parts": ["metrics"]}).values()
+        [answer] = ask(config, ("frontend",), Statistics(["metrics"])).values()
         families = as_families([answer["metrics"]], 0, [])
         values: Any = {one.name: one.samples.get("") for one in families}
         assert values["zkd_watches_refused_total"] == 2

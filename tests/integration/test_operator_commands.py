@@ -13,6 +13,7 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
+from zkd.bus.queries import Statistics
 from zkd.config import load
 from zkd.local.processes import ask
 from zkd.server.storage.warnings import EarlyWarnings, low_water
@@ -164,7 +165,7 @@ def test_a_counter_near_its_end_is_told_with_its_path_and_then_wraps(tmp_path: P
         line = next(x for x in server.log.read_text().splitlines() if "sequence.ceiling" in x)
         assert "path=/queue" in line
         assert "left=2" in line
-        metrics = ask(load(configuration(server, tmp_path)), ("storage",), {"parts": ["metrics"]})
+        metrics = ask(load(configuration(server, tmp_path)), ("storage",), Statistics(["metrics"]))
         assert "/queue" in repr(metrics["storage"]["metrics"])
         made = [client.retry(client.create, "/queue/n-", sequence=True) for _ in range(4)]
         assert [path.removeprefix("/queue/n-") for path in made] == [

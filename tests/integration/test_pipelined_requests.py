@@ -27,6 +27,7 @@ from tests.integration.pipelines import (
     prepare,
 )
 from zkd import testing
+from zkd.bus.queries import Statistics
 from zkd.config import load
 from zkd.local.processes import ask
 
@@ -119,7 +120,7 @@ def front_end_of(server: testing.Server, run: Path, client: wire.Wire) -> str:
     """The name of the process that has this client."""
     config = load(None, {"dataDir": str(server.data_dir), "runtime.dir": str(run)})
     port = client.socket.getsockname()[1]
-    for name, told in ask(config, ("frontend",), {"parts": ["connections"]}).items():
+    for name, told in ask(config, ("frontend",), Statistics(["connections"])).items():
         if port in {one["port"] for one in told["connections"]}:
             return name
     raise AssertionError("no front-end has this client")

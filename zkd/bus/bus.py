@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -10,6 +11,7 @@ import zmq
 
 from zkd.bus.messages import QUERY, REPLY
 from zkd.bus.places import UNIX, ZEROMQ
+from zkd.bus.queries import Query, Reply, unpack
 from zkd.bus.sockets import Inbox, Outbox, QueueOutbox, StreamOutbox
 
 if TYPE_CHECKING:
@@ -56,14 +58,14 @@ class Bus:
         outbox.send(message)
         outbox.close(LINGER_MS)
 
-    def ask(self, name: str, life: int, ident: int, what: dict[str, Any]) -> None:
+    def ask(self, name: str, life: int, ident: int, form: dict[str, Any]) -> None:
         """Send a QUERY; the REPLY has the same `ident`."""
-        self.send(name, life, (QUERY, ident, what, (self.name, self.life)))
+        self.send(name, life, (QUERY, ident, form, (self.name, self.life)))
 
-    def answer(self, query: tuple[Any, ...], answer: dict[str, Any]) -> None:
-        """Send the REPLY to a QUERY."""
-        _, ident, _, (name, life) = query
-        self.send(name, life, (REPLY, ident, self.name, answer))
+    def answer(self, message: tuple[Any, ...], reply: Callable[[Query], Reply]) -> None:
+        """Answer a QUERY with what `reply` returns for its query."""
+        _, ident, form, (name, life) = message
+        self.send(name, life, (REPLY, ident, self.name, reply(unpack(form))))
 
     def stay_reachable(self, runtime_dir: Path) -> None:
         """Listen again, in this folder, if the sockets of the inbox have been removed."""

@@ -20,7 +20,7 @@ Who sends what to whom:
     admin     -> storage   JOIN, KEEP
     storage   -> admin     DURABLE with what is committed, ten times a second at most
     front-end -> front-end COUNTS, TENANTS
-    anyone    -> anyone    QUERY, REPLY (statistics for four-letter words, metrics, the console)
+    anyone    -> anyone    QUERY, REPLY (questions and orders: zkd/bus/queries.py)
 
 Lives: every start of a process has a number from the supervisor, and its inbox is named after it,
 so nothing that was meant for an earlier life reaches a later one. Incarnations: see
@@ -91,7 +91,7 @@ log as it is then."""
 FAILED: Final = 14
 """(FAILED, peer_life, incarnation, durable, reason): this incarnation accepts nothing more."""
 QUERY: Final = 15
-"""(QUERY, ident, what, reply_to): reply_to = (name, life)."""
+"""(QUERY, ident, form, reply_to): form = queries.pack(query), reply_to = (name, life)."""
 REPLY: Final = 16
 """(REPLY, ident, name, payload)."""
 

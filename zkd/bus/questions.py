@@ -1,4 +1,4 @@
-"""Questions to several processes of a server at once: for statistics, or to give them orders."""
+"""Sending one query (zkd/bus/queries.py) to several processes, and collecting their replies."""
 
 from __future__ import annotations
 
@@ -7,14 +7,13 @@ import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.bus.queries import Query, pack
+
 if TYPE_CHECKING:
     from zkd.bus.bus import Bus
 
 ANSWER_LIMIT_S: Final = 1.0
 """How long the processes have time to answer."""
-
-What = dict[str, Any]
-"""What is asked: {"parts": [...], ...}, as the `statistics` of each process reads it."""
 
 
 class Question:
@@ -40,13 +39,14 @@ class Questions:
         self._open: dict[int, Question] = {}
         self._idents = itertools.count(1)
 
-    def ask(self, what: What, names: Iterable[str], then: Callable[[Question], None]) -> Question:
+    def ask(self, query: Query, names: Iterable[str], then: Callable[[Question], None]) -> Question:
         """Ask the processes with these names. `then` is called once: when all have answered, or by
         `end`."""
         question = Question(next(self._idents), names, then)
         self._open[question.ident] = question
+        form = pack(query)
         for name in question.missing:
-            self._bus.ask(name, self._bus.lives[name], question.ident, what)
+            self._bus.ask(name, self._bus.lives[name], question.ident, form)
         if not question.missing:
             self.end(question)
         return question

@@ -10,6 +10,7 @@ from typing import Any, Final
 import click
 
 from zkd.base.errors import OperatorError
+from zkd.bus.queries import MoveLeader, Query, Statistics
 from zkd.cli.files import server_of, which_server
 from zkd.config import Config
 from zkd.local.processes import ask
@@ -55,7 +56,7 @@ def move(
     began = time.monotonic()
     before = _serving(server, began + timeout).get("leader_id")
     if before != to:
-        _peer(server, move_leader=to)
+        _peer(server, MoveLeader(to))
         _wait(server, to, began + timeout)
     took_s = time.monotonic() - began
     if as_json:
@@ -66,13 +67,13 @@ def move(
         click.echo(f"server {to} is the leader instead of {before}, after {took_s:.2f} s")
 
 
-def _peer(server: Config, **wish: int) -> dict[str, Any]:
-    return ask(server, ("peer",), {"parts": [], **wish})["peer"]
+def _peer(server: Config, query: Query) -> dict[str, Any]:
+    return ask(server, ("peer",), query)["peer"]
 
 
 def _serving(server: Config, until: float) -> dict[str, Any]:
     """What this member says; while it serves nobody (another one has just begun to lead), later."""
-    while not (answer := _peer(server))["serving"] and time.monotonic() < until:
+    while not (answer := _peer(server, Statistics()))["serving"] and time.monotonic() < until:
         time.sleep(LOOK_S)
     return answer
 
@@ -85,12 +86,12 @@ def _wait(server: Config, to: int, until: float) -> None:
     again_s = 2 * max(server.tick_time / 1000, 1.0)
     ask_at = time.monotonic() + again_s
     while True:
-        answer = _peer(server)
+        answer = _peer(server, Statistics())
         if answer.get("leader_id") == to and answer["serving"]:
             return
         if answer["serving"] and time.monotonic() > ask_at:
             ask_at = time.monotonic() + again_s
-            answer = _peer(server, move_leader=to)
+            answer = _peer(server, MoveLeader(to))
         if answer.get("move_refused"):
             raise OperatorError(
                 answer["move_refused"], f"server.{to}", "see `zkd status` of that server"

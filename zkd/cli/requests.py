@@ -17,6 +17,7 @@ from typing import Any
 import apsw
 import click
 
+from zkd.bus.queries import Statistics
 from zkd.cli.logged import session_id
 from zkd.cli.servers import sockets_of, which_running_server
 from zkd.client.text import code_name
@@ -102,7 +103,7 @@ def requests(
     the time until it was sent on. Its whole duration is in the log if it was slow.
     """
     folder = sockets_of(server, data, log_dir)
-    answers = ask_at(folder, ("frontend",), {"parts": ["requests"]})
+    answers = ask_at(folder, ("frontend",), Statistics(["requests"]))
     found = [_found(seen) for answer in answers.values() for seen in answer["requests"]]
     found = _with_log(found, next(iter(answers.values())), session, below, count)
     found = [one for one in found if _wanted(one.row, session, below)]
@@ -245,8 +246,8 @@ def _with_clients(folder: Path, found: list[SortedRow]) -> list[RequestRow]:
     unknown = {one.session for one in found if not one.row.client and one.session}
     known: dict[int, tuple[str, int]] = {}
     if unknown:
-        what = {"parts": [], "clients": sorted(unknown)}
-        for answer in ask_at(folder, ("frontend",), what).values():
+        query = Statistics(clients=sorted(unknown))
+        for answer in ask_at(folder, ("frontend",), query).values():
             known |= answer.get("clients", {})
     rows = []
     for one in found:

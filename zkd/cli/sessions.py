@@ -11,6 +11,7 @@ import click
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.bus.queries import Statistics
 from zkd.cli.servers import sockets_of, which_running_server
 from zkd.local.processes import ask_at
 
@@ -72,8 +73,8 @@ def rows(directory: Path, only: int | None = None) -> list[SessionRow]:
 
     With `only`: that session, also if it belongs to a client of another member.
     """
-    what = {"parts": ["sessions", "ephemerals", "connections"]}
-    answers = ask_at(directory, ("frontend", "peer"), what)
+    query = Statistics(["sessions", "ephemerals", "connections"])
+    answers = ask_at(directory, ("frontend", "peer"), query)
     peer = answers.pop("peer")
     connections = {
         conn["sid"]: (name, conn)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from zkd.bus.queries import Shed
 from zkd.cli.servers import sockets_of, which_running_server
 from zkd.local.processes import ask_at
 
@@ -32,7 +33,7 @@ def shed(
     stop, or when one server has too many of the clients.
     """
     folder = sockets_of(server, data, log_dir)
-    answers = ask_at(folder, ("frontend",), {"parts": [], "shed": percent})
+    answers = ask_at(folder, ("frontend",), Shed(percent))
     closed = {name: answer["shed"] for name, answer in sorted(answers.items())}
     left = sum(answer["connection_count"] for answer in answers.values())
     if as_json:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from zkd.bus.queries import Statistics
 from zkd.cli.servers import sockets_of, which_running_server
 from zkd.local.processes import ask_at
 from zkd.metrics.registry import Dump, merge
@@ -44,7 +45,7 @@ def tenants(server: str | None, data: Path | None, log_dir: Path | None, as_json
     Without HOST:PORT, CONFIG and --data it is the default server.
     """
     folder = sockets_of(server, data, log_dir)
-    answers = ask_at(folder, ("frontend", "peer"), {"parts": ["metrics"]})
+    answers = ask_at(folder, ("frontend", "peer"), Statistics(["metrics"]))
     found = rows(merge(answer["metrics"] for answer in answers.values()))
     if as_json:
         click.echo(json.dumps({"tenants": [asdict(row) for row in found]}))

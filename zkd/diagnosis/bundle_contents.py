@@ -21,6 +21,7 @@ from zkd import config as configuration
 from zkd import installation
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.bus.queries import Part, Statistics
 from zkd.cli.files import folders_of
 from zkd.cli.requests import rows_of
 from zkd.config import Config, exposures
@@ -165,8 +166,8 @@ def _environment() -> dict[str, Any]:
 
 
 def _ask(contents: Contents, config: Config, wait_s: float) -> dict[str, dict[str, Any]]:
-    parts = {"requests"}.union(*map(four_letter_words.parts, WORDS))
-    answers, silent = answers_at(folder_of_server(config), {"parts": sorted(parts)}, wait_s)
+    parts = set[Part](["requests"]).union(*map(four_letter_words.parts, WORDS))
+    answers, silent = answers_at(folder_of_server(config), Statistics(parts), wait_s)
     for name in silent:
         contents.lacks(f"the figures of the {name} process", f"no answer within {wait_s:g} s")
     return answers

@@ -16,6 +16,7 @@ from typing import Any, Final
 from zmq import ZMQError
 
 from zkd.base.errors import OperatorError
+from zkd.bus.queries import Statistics
 from zkd.client.access import Access
 from zkd.client.addresses import address_of
 from zkd.client.server_status import inquire
@@ -73,8 +74,8 @@ class ServerReader:
         """Ask the server once. What goes wrong is in the reading's `faults`."""
         with suppress(OperatorError, OSError, ZMQError):
             self._folder = self._folder or self._find_folder()
-            what = {"parts": ["metrics"], "clients": self._sessions}
-            answers, missing = answers_at(self._folder, what, ANSWER_S)
+            query = Statistics(["metrics"], clients=self._sessions)
+            answers, missing = answers_at(self._folder, query, ANSWER_S)
             if answers:
                 return self._of_processes(answers, missing)
         self._folder = None

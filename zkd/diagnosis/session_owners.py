@@ -11,6 +11,7 @@ from typing import Final
 from zmq import ZMQError
 
 from zkd.base.errors import OperatorError
+from zkd.bus.queries import Statistics
 from zkd.client.access import Access
 from zkd.client.addresses import address_of
 from zkd.client.server_status import ask
@@ -55,8 +56,8 @@ def owners_of(sessions: Collection[int], hosts: str, access: Access) -> dict[int
 def _by_sockets(server: str, sessions: list[int], access: Access) -> dict[int, Owner]:
     """Ask a zkd server of this machine, which needs no word on a whitelist."""
     try:
-        what = {"parts": [], "owners": sessions}
-        answers, _ = answers_at(folder_of(*address_of(server)), what, access.timeout_s)
+        query = Statistics(owners=sessions)
+        answers, _ = answers_at(folder_of(*address_of(server)), query, access.timeout_s)
     except (OperatorError, OSError, ZMQError):
         return {}
     owners = (answer.get("owners", {}) for answer in answers.values())

@@ -1,7 +1,7 @@
 """Asking a running server's processes over the bus, as its operator on the same machine.
 
 The folder of the server's sockets belongs to its user alone, so whoever may open them may also ask;
-no word needs to be on a whitelist. Works with QUERY and REPLY (zkd/bus/messages.py) only.
+no word needs to be on a whitelist. Works with the queries of zkd/bus/queries.py only.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from zmq import ZMQError
 
@@ -19,6 +19,7 @@ from zkd.base.errors import OperatorError
 from zkd.bus.bus import Bus
 from zkd.bus.messages import decode
 from zkd.bus.places import place
+from zkd.bus.queries import Query, Reply, Statistics
 from zkd.bus.questions import Questions
 from zkd.config import Config
 from zkd.config.runtime import of_a_running_server
@@ -37,9 +38,9 @@ def living(runtime_dir: Path) -> dict[str, int]:
     return lives
 
 
-def ask(config: Config, kinds: tuple[str, ...], what: dict[str, Any]) -> dict[str, dict[str, Any]]:
+def ask(config: Config, kinds: tuple[str, ...], query: Query) -> dict[str, Reply]:
     """The answers of the processes of these kinds, by name. OperatorError unless all answer."""
-    return ask_at(folder_of_server(config), kinds, what)
+    return ask_at(folder_of_server(config), kinds, query)
 
 
 def committed_of(config: Config) -> int | None:
@@ -49,7 +50,7 @@ def committed_of(config: Config) -> int | None:
     if config.standalone and not may_be_member:
         return None
     try:
-        answers = ask(config, ("frontend",), {"parts": []}).values()
+        answers = ask(config, ("frontend",), Statistics()).values()
     except (OperatorError, OSError, ZMQError):
         return None
     return max((int(one["applied"]) for one in answers if one.get("serving")), default=None)
@@ -61,7 +62,7 @@ def recent_callers(config: Config) -> list[Caller]:
     try:
         folder = folder_of_server(config)
         lives = {name: life for name, life in living(folder).items() if name.startswith("frontend")}
-        answers = _ask(folder, lives, {"parts": ["callers"]}, CALLERS_WITHIN_S)
+        answers = _ask(folder, lives, Statistics(["callers"]), CALLERS_WITHIN_S)
     except (OperatorError, OSError, ZMQError):
         return []
     return [Caller.of(one) for answer in answers.values() for one in answer.get("callers", ())]
@@ -83,12 +84,12 @@ def _not_running(where: Path) -> OperatorError:
     )
 
 
-def ask_at(folder: Path, kinds: tuple[str, ...], what: dict[str, Any]) -> dict[str, dict[str, Any]]:
+def ask_at(folder: Path, kinds: tuple[str, ...], query: Query) -> dict[str, Reply]:
     """The same of the server that has its sockets in this folder."""
     lives = {name: life for name, life in living(folder).items() if name.split(" ")[0] in kinds}
     if {name.split(" ")[0] for name in lives} != set(kinds):
         raise _not_running(folder)
-    answers = _ask(folder, lives, what)
+    answers = _ask(folder, lives, query)
     if missing := sorted(set(lives) - set(answers)):
         raise OperatorError(
             f"no answer from: {', '.join(missing)}",
@@ -98,20 +99,18 @@ def ask_at(folder: Path, kinds: tuple[str, ...], what: dict[str, Any]) -> dict[s
     return answers
 
 
-def answers_at(
-    folder: Path, what: dict[str, Any], within_s: float
-) -> tuple[dict[str, dict[str, Any]], list[str]]:
+def answers_at(folder: Path, query: Query, within_s: float) -> tuple[dict[str, Reply], list[str]]:
     """The answers of all processes that answer in time, by name, and the names of the others."""
     lives = living(folder)
     if not lives:
         raise _not_running(folder)
-    answers = _ask(folder, lives, what, within_s)
+    answers = _ask(folder, lives, query, within_s)
     return answers, sorted({*lives, "peer", "storage", "admin"} - answers.keys())
 
 
 def _ask(
-    folder: Path, lives: dict[str, int], what: dict[str, Any], within_s: float = 5.0
-) -> dict[str, dict[str, Any]]:
+    folder: Path, lives: dict[str, int], query: Query, within_s: float = 5.0
+) -> dict[str, Reply]:
     name, life = f"console {os.getpid()}", 1
     bus = Bus(name, life, folder)
     bus.lives = lives
@@ -120,7 +119,7 @@ def _ask(
         owner = folder.stat()
         os.chown(place(folder, name, life), owner.st_uid, owner.st_gid)
     try:
-        question = questions.ask(what, lives, lambda _: None)
+        question = questions.ask(query, lives, lambda _: None)
         end = time.monotonic() + within_s
         while question.missing and (left := end - time.monotonic()) > 0:
             if frame := bus.inbox.recv(left):

@@ -12,6 +12,7 @@ from zmq import ZMQError
 
 from zkd.archive.callers import read_journal
 from zkd.base.errors import OperatorError
+from zkd.bus.queries import Statistics
 from zkd.cli.acknowledged import acknowledged_tree
 from zkd.config import Config
 from zkd.local.histories import history_store, opened_history
@@ -52,7 +53,7 @@ def opened(
 def _connections(config: Config) -> dict[int, dict[str, Any]]:
     """The clients' connections by session; none if the server is stopped or does not answer."""
     try:
-        answers = ask(config, ("frontend",), {"parts": ["connections"]})
+        answers = ask(config, ("frontend",), Statistics(["connections"]))
     except (OperatorError, OSError, ZMQError):
         return {}
     found = (one for answer in answers.values() for one in answer["connections"])

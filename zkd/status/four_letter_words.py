@@ -32,6 +32,7 @@ from zkd.status.answers import Connection, FrontEnd, Gathered, Peer, Session
 from zkd.status.environment import environment, full_version
 
 if TYPE_CHECKING:
+    from zkd.bus.queries import Part
     from zkd.config import Config
 
 __all__ = ["WORDS", "Gathered", "allowed", "parts", "refusal", "render"]
@@ -56,7 +57,7 @@ DEFAULT_TRACE_MASK = 306
 
 # -- which words there are, and who may send them ------------------------------------------------
 
-_PARTS: Mapping[str, frozenset[str]] = {
+_PARTS: Mapping[str, frozenset[Part]] = {
     "conf": frozenset({"sizes", "ensemble"}),
     "cons": frozenset({"connections"}),
     "crst": frozenset(),
@@ -85,7 +86,7 @@ WITHOUT_GATHERING = frozenset({"ruok", "envi"})
 """Answered at once by the front-end that is asked, whatever the other processes do."""
 
 
-def parts(word: str) -> frozenset[str]:
+def parts(word: str) -> frozenset[Part]:
     """The optional parts of the statistics that this word shows.
 
     Of sizes (storage), connections, watches (front-ends: `watches_by_session`), metrics (all),

@@ -12,6 +12,7 @@ import pytest
 from zkd.bus.bus import Bus
 from zkd.bus.messages import QUERY, decode
 from zkd.bus.places import TRANSPORTS, listen
+from zkd.bus.queries import Statistics
 from zkd.bus.questions import Question, Questions
 
 LIMIT_S = 30.0
@@ -43,26 +44,26 @@ def answer(bus: Bus) -> None:
     """Take one QUERY and answer it with the name of the process."""
     message = decode(take(bus))
     assert message[0] == QUERY
-    bus.answer(message, {"name": bus.name, **message[2]})
+    bus.answer(message, lambda query: {"name": bus.name, "parts": query.parts})
 
 
 def test_a_question_ends_with_the_last_answer(buses: dict[str, Bus]) -> None:
     asker = buses["admin"]
     questions, ended = Questions(asker), list[Question]()
-    question = questions.ask({"parts": ["x"]}, ["peer", "storage"], ended.append)
+    question = questions.ask(Statistics(["sizes"]), ["peer", "storage"], ended.append)
     for name in ("peer", "storage"):
         assert not ended
         answer(buses[name])
         questions.take_reply(decode(take(asker)))
     assert ended == [question]
-    assert question.answers == {n: {"name": n, "parts": ["x"]} for n in ("peer", "storage")}
+    assert question.answers == {n: {"name": n, "parts": ["sizes"]} for n in ("peer", "storage")}
     assert questions.next_deadline() == float("inf")
 
 
 def test_who_does_not_answer_is_missing(buses: dict[str, Bus]) -> None:
     asker = buses["admin"]
     questions, ended = Questions(asker), list[Question]()
-    question = questions.ask({}, ["peer", "storage"], ended.append)
+    question = questions.ask(Statistics(), ["peer", "storage"], ended.append)
     answer(buses["peer"])
     questions.take_reply(decode(take(asker)))
     questions.end_late()
@@ -77,7 +78,7 @@ def test_who_does_not_answer_is_missing(buses: dict[str, Bus]) -> None:
 
 def test_a_question_to_nobody_ends_at_once(buses: dict[str, Bus]) -> None:
     ended = list[Question]()
-    Questions(buses["admin"]).ask({}, [], ended.append)
+    Questions(buses["admin"]).ask(Statistics(), [], ended.append)
     assert len(ended) == 1
 
 

@@ -24,7 +24,7 @@ import zmq
 from zkd import logs
 from zkd.archive.callers import Caller
 from zkd.bus.messages import CALLERS, DURABLE, JOIN, KEEP, QUERY, REPLY, TRACES, decode
-from zkd.bus.questions import What
+from zkd.bus.queries import Query, Reply, Statistics
 from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
 from zkd.server.admin.certificates import Certificates
@@ -88,7 +88,7 @@ class Admin:
             certificate_seconds_left=self.certificates.left,
         )
         self.sums = CounterTotals()
-        self.questions = ThreadQuestions(self.bus, self.statistics)
+        self.questions = ThreadQuestions(self.bus, self._reply)
         self.snapshots = Snapshots(
             self.config,
             self.log,
@@ -183,7 +183,7 @@ class Admin:
             elif message[0] == REPLY:
                 self.questions.take_reply(message)
             elif message[0] == QUERY:
-                self.bus.answer(message, self.statistics(message[2]))
+                self.bus.answer(message, self._reply)
 
     def _lives(self, lives: dict[str, int]) -> None:
         """Some process has begun another life."""
@@ -312,7 +312,7 @@ class Admin:
 
         For any thread but the main one. Raises TimeoutError if the main loop does not go round.
         """
-        answers = self.questions.wait({"parts": ["metrics", "scrape"]})
+        answers = self.questions.wait(Statistics(["metrics", "scrape"]))
         if answers.missing:
             self.log.warning("metrics.missing", processes=answers.missing)
         dumps = self.sums.complete(answers.by_name)
@@ -328,11 +328,11 @@ class Admin:
         found = self.observers.statistics()
         return {one.name: lag(one.zxid, self.committed) for one in found}
 
-    def statistics(self, what: What) -> dict[str, Any]:
-        """What this process answers to a QUERY."""
+    def _reply(self, query: Query) -> Reply:
+        """Return the statistics of this process, which no order concerns."""
         answer: dict[str, Any] = {"name": self.child.name, "pid": os.getpid()}
         answer["data_dir"] = str(self.config.data_dir.absolute())
-        if "metrics" in what.get("parts", ()):
+        if isinstance(query, Statistics) and "metrics" in query.parts:
             answer["metrics"] = self.metrics.dump()
         return answer
 

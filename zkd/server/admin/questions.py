@@ -1,6 +1,6 @@
 """What the threads of the admin process ask all other processes of the server.
 
-    thread: ask(what) --> main loop: QUERY to all --> REPLY of each --> thread: the answers
+    thread: ask(query) --> main loop: QUERY to all --> REPLY of each --> thread: the answers
 
 Threads that ask for the same statistics at the same moment get the same answers: ten scrapers cost
 as much as one. A process that does not answer within ANSWER_LIMIT_S is missing.
@@ -16,7 +16,8 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.questions import ANSWER_LIMIT_S, Question, Questions, What
+from zkd.bus.queries import Query, Reply, Statistics, pack
+from zkd.bus.questions import ANSWER_LIMIT_S, Question, Questions
 
 if TYPE_CHECKING:
     from zkd.bus.bus import Bus
@@ -28,8 +29,9 @@ SLACK_S: Final = 0.5
 class Answers:
     """The answers for which one thread waits."""
 
-    def __init__(self, what: What, then: Callable[[], None]) -> None:
-        self.what = what
+    def __init__(self, query: Query, only: Sequence[str] | None, then: Callable[[], None]) -> None:
+        self.query = query
+        self.only = only
         self.then = then
         """Called in the main thread when the answers are there."""
         self.by_name: dict[str, dict[str, Any]] = {}
@@ -42,7 +44,7 @@ class ThreadQuestions:
     """Asks for threads. `ask` and `wait` are for all threads but the main one, the other methods
     for the main one."""
 
-    def __init__(self, bus: Bus, own: Callable[[What], dict[str, Any]]) -> None:
+    def __init__(self, bus: Bus, own: Callable[[Query], Reply]) -> None:
         """`own`: what this process answers itself."""
         self._bus = bus
         self._own = own
@@ -52,27 +54,31 @@ class ThreadQuestions:
         """Readable when a thread wants something: the main loop polls it."""
         self.take_reply = self._questions.take_reply
 
-    def ask(self, what: What, then: Callable[[], None]) -> Answers:
+    def ask(
+        self, query: Query, then: Callable[[], None], only: Sequence[str] | None = None
+    ) -> Answers:
         """Ask, without waiting. `then` is called in the main thread when the answers are in what
-        this returns. With a list `what["only"]`, only the processes of these names are asked."""
-        answers = Answers(what, then)
+        this returns. `only`: the names of the processes to ask, by default all."""
+        answers = Answers(query, only, then)
         self._asked.put(answers)
         os.eventfd_write(self.wake, 1)
         return answers
 
-    def wait(self, what: What) -> Answers:
+    def wait(self, query: Query, only: Sequence[str] | None = None) -> Answers:
         """Ask and wait. Raises TimeoutError if the main loop does not go round."""
         done = threading.Event()
-        answers = self.ask(what, done.set)
+        answers = self.ask(query, done.set, only)
         if not done.wait(ANSWER_LIMIT_S + SLACK_S):
             raise TimeoutError("the admin process is busy")
         return answers
 
     # -- the main thread -----------------------------------------------------------------------
 
-    def ask_named(self, what: What, names: Sequence[str], then: Callable[[Question], None]) -> None:
+    def ask_named(
+        self, query: Query, names: Sequence[str], then: Callable[[Question], None]
+    ) -> None:
         """Ask only these processes. `then` gets what they have answered in time."""
-        self._questions.ask(what, [name for name in names if name in self._bus.lives], then)
+        self._questions.ask(query, [name for name in names if name in self._bus.lives], then)
 
     def timeout_s(self, most: float) -> float:
         """How long the main loop may sleep."""
@@ -86,18 +92,18 @@ class ThreadQuestions:
                 asked = self._asked.get_nowait()
             except Empty:
                 break
-            orders = asked.what.keys() - {"parts"}  # what changes something is done for each
-            key = f"{id(asked)}" if orders else repr(sorted(asked.what.get("parts", ())))
+            shared = isinstance(asked.query, Statistics)  # an order is carried out for each thread
+            key = repr((pack(asked.query), asked.only) if shared else id(asked))
             alike.setdefault(key, []).append(asked)
         others = [name for name in self._bus.lives if name != self._bus.name]
         for group in alike.values():
-            names = [name for name in others if name in group[0].what.get("only", others)]
-            self._questions.ask(group[0].what, names, partial(self._hand_over, group))
+            names = [name for name in others if group[0].only is None or name in group[0].only]
+            self._questions.ask(group[0].query, names, partial(self._hand_over, group))
         self._questions.end_late()
 
     def _hand_over(self, group: list[Answers], question: Question) -> None:
         """Give the answers to all threads that have asked for the same."""
-        question.answers[self._bus.name] = self._own(group[0].what)
+        question.answers[self._bus.name] = self._own(group[0].query)
         for answers in group:
             answers.by_name, answers.missing = question.answers, sorted(question.missing)
             answers.then()

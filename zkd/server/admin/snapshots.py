@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.errors import OperatorError
+from zkd.bus.queries import Statistics
 from zkd.config import keys
 from zkd.config.derived import rank_among_members
 from zkd.snapshots.taking import DEFAULT_FORMAT, FOLDER, TEMPORARY
@@ -84,7 +85,7 @@ class Snapshots:
         """Up to where a member's log is committed: what one of its front-ends shows."""
         if self._config.standalone:
             return None
-        answers = self._questions.wait({"parts": []}).by_name.values()
+        answers = self._questions.wait(Statistics()).by_name.values()
         return max((answer.get("applied", 0) for answer in answers), default=0)
 
     def _run(self, job: dict[str, Any]) -> dict[str, Any]:

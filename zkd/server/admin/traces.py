@@ -15,7 +15,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.questions import Question, What
+from zkd.bus.queries import Query, Statistics
+from zkd.bus.questions import Question
 from zkd.plugins import loader
 from zkd.plugins.api import TraceExporter
 from zkd.plugins.guard import described
@@ -36,7 +37,7 @@ EXPORT_EVERY_S: Final = 1.0
 IMPORT_LIMIT_S: Final = 300.0
 """Traces are often switched on under overload, when the admin process gets little CPU time."""
 
-Ask = Callable[[What, Sequence[str], Callable[[Question], None]], None]
+Ask = Callable[[Query, Sequence[str], Callable[[Question], None]], None]
 
 
 class TraceRunner:
@@ -66,8 +67,8 @@ class TraceRunner:
             if not sample.is_write:
                 self._put(sample, {})
         if writes := [sample for sample in samples if sample.is_write]:
-            what = {"parts": ["steps"], "zxids": [sample.zxid for sample in writes]}
-            self._ask(what, ("peer", "storage"), partial(self._put_writes, writes))
+            query = Statistics(steps=[sample.zxid for sample in writes])
+            self._ask(query, ("peer", "storage"), partial(self._put_writes, writes))
 
     def stop(self, timeout_s: float) -> None:
         """Export what waits, for at most this long."""

@@ -1,4 +1,4 @@
-"""What a front-end answers to the questions of the console (zkd/server/admin/console).
+"""What a front-end answers to the console's queries, which zkd/bus/queries.py describes.
 
 The admin process has checked the caller's permissions, and gives each question a limit.
 """
@@ -10,6 +10,7 @@ from collections.abc import Callable
 from itertools import dropwhile, islice
 from typing import Any, Final
 
+from zkd.bus import queries
 from zkd.bus.messages import READ_ONLY, REFUSE
 from zkd.jute.protocol import Op
 from zkd.server.frontend import replies, states
@@ -24,18 +25,17 @@ Row = tuple[bytes, bytes | None, bytes | None]
 """Raw stat, ACL and data of a znode."""
 
 
-def answer(shared: Shared, name: str, arguments: tuple[Any, ...]) -> dict[str, Any]:
-    """The result of one of QUESTIONS as `value`, or the reason why there is none as `error`."""
-    if name in NEED_TREE and not shared.replica.started:
+def answer(shared: Shared, query: queries.ConsoleQuery) -> queries.Reply:
+    """Return the result of a query as `value`, or the reason why there is none as `error`."""
+    if isinstance(query, NEED_TREE) and not shared.replica.started:
         return {"error": "the server has not opened its tree yet"}
     try:
-        return {"value": QUESTIONS[name](shared, *arguments)}
+        return {"value": HANDLERS[type(query)](shared, *query)}
     except ClientRefusal:
         return {"error": "the stored data are damaged: run `zkd check`"}
 
 
 def _znodes(shared: Shared, paths: list[str], data_bytes: int) -> dict[str, Row]:
-    """The znodes that exist at these paths, each with at most `data_bytes` of its data."""
     found = {}
     for path in paths:
         if (node := shared.replica.view.get(path)) is not None:
@@ -44,7 +44,6 @@ def _znodes(shared: Shared, paths: list[str], data_bytes: int) -> dict[str, Row]
 
 
 def _children(shared: Shared, path: str, after: str, limit: int) -> tuple[dict[str, Row], bool]:
-    """A page of children by their paths, without data, and whether more follow."""
     names, more = shared.replica.view.page(path, after, limit)
     return _znodes(shared, [f"{path.rstrip('/')}/{name}" for name in names], 0), more
 
@@ -68,8 +67,6 @@ def _session(shared: Shared, client: Client) -> dict[str, Any]:
 
 
 def _session_page(shared: Shared, after: int, limit: int) -> tuple[list[dict[str, Any]], int]:
-    """The sessions of `limit` connections with numbers above `after`, and the number of the last
-    of these connections; 0 if no more follow."""
     connections = shared.clients.connections
     numbers = list(islice(dropwhile(after.__ge__, connections), limit + 1))
     clients = [connections[number] for number in numbers[:limit]]
@@ -78,17 +75,8 @@ def _session_page(shared: Shared, after: int, limit: int) -> tuple[list[dict[str
 
 
 def _sessions(shared: Shared, sessions: list[int]) -> list[dict[str, Any]]:
-    """Those of these sessions that are connected to this front-end."""
     connected = shared.clients.sessions
     return [_session(shared, connected[one]) for one in sessions if one in connected]
-
-
-def _applied(shared: Shared) -> int:
-    return shared.replica.applied
-
-
-def _session_count(shared: Shared) -> int:
-    return len(shared.clients.sessions)
 
 
 def _watch_paths(shared: Shared, session: int, limit: int) -> list[str]:
@@ -97,7 +85,6 @@ def _watch_paths(shared: Shared, session: int, limit: int) -> list[str]:
 
 
 def _ephemerals(shared: Shared, session: int, limit: int) -> tuple[int, list[str]]:
-    """The number of a session's ephemeral znodes, and the first `limit` paths."""
     paths = shared.replica.view.ephemerals(session)
     return len(paths), sorted(paths)[:limit]
 
@@ -120,20 +107,17 @@ def _close_session(shared: Shared, session: int) -> str | None:
     return ""
 
 
-def _slow_requests(shared: Shared) -> list[dict[str, Any]]:
-    return list(shared.slow_requests.last)
-
-
-QUESTIONS: Final[dict[str, Callable[..., Any]]] = {
-    "applied": _applied,
-    "znodes": _znodes,
-    "children": _children,
-    "session_page": _session_page,
-    "sessions": _sessions,
-    "session_count": _session_count,
-    "watch_paths": _watch_paths,
-    "ephemerals": _ephemerals,
-    "close_session": _close_session,
-    "slow_requests": _slow_requests,
+HANDLERS: Final[dict[type, Callable[..., Any]]] = {
+    queries.Applied: lambda shared: shared.replica.applied,
+    queries.Znodes: _znodes,
+    queries.Children: _children,
+    queries.SessionPage: _session_page,
+    queries.Sessions: _sessions,
+    queries.SessionCount: lambda shared: len(shared.clients.sessions),
+    queries.WatchPaths: _watch_paths,
+    queries.Ephemerals: _ephemerals,
+    queries.SlowRequests: lambda shared: list(shared.slow_requests.last),
+    queries.CloseSession: _close_session,
 }
-NEED_TREE: Final = frozenset({"znodes", "children", "ephemerals"})
+"""Each handler takes the fields of its query."""
+NEED_TREE: Final = (queries.Znodes, queries.Children, queries.Ephemerals)

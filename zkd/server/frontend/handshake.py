@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from struct import Struct
 from struct import error as StructError
-from typing import Any, Final
+from typing import Final
 
 from zkd.bus.messages import NEW_SESSION, READ_ONLY, REATTACH
+from zkd.bus.queries import Query, Reset, SetTraceMask, Statistics
 from zkd.config.words import CHANGING_WORDS, is_stranger
-from zkd.server.frontend import statistics
+from zkd.server.frontend import answering
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.shared import Shared
 from zkd.server.frontend.states import CLOSED, SENT, STARTING, WORD
@@ -150,21 +151,21 @@ def _answer_word(shared: Shared, client: Client, word: str, rest: bytes) -> None
         nobody = Gathered([], None, None, [])
         _send(client, four_letter_words.render(word, nobody, shared.config))
         return
-    what: dict[str, Any] = {"parts": sorted(four_letter_words.parts(word))}
+    query: Query = Statistics(four_letter_words.parts(word))
     mask = shared.metrics.trace_mask
     if word == "crst":
-        what["reset"] = "connections"
+        query = Reset("connections")
     elif word == "srst":
-        what["reset"] = "server"
+        query = Reset("server")
     elif word == "stmk":
         if len(rest) < 8:
             client.close("stmk without a mask")
             return
         mask = int.from_bytes(rest[:8], "big", signed=True)
-        what["trace_mask"] = mask
+        query = SetTraceMask(mask)
 
     def make(taker: Callable[[bytes], None]) -> None:
-        statistics.gather(shared, what, lambda gathered: taker(text_of(gathered)))
+        answering.gather(shared, query, lambda gathered: taker(text_of(gathered)))
 
     def text_of(gathered: Gathered) -> bytes:
         try:

@@ -57,7 +57,15 @@ from zkd.metrics.descriptors import Reserve
 from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.child import SupervisorGone, collect_cycles
-from zkd.server.frontend import audit, login_required, reads, states, statistics, undecided
+from zkd.server.frontend import (
+    answering,
+    audit,
+    login_required,
+    reads,
+    states,
+    statistics,
+    undecided,
+)
 from zkd.server.frontend.admission import Admission
 from zkd.server.frontend.callers import CallerReports
 from zkd.server.frontend.clients import Clients
@@ -185,7 +193,7 @@ class FrontEnd:
             config, log, metrics.registry, counters, auth, clients, replica
         )
         shared.slow_requests = SlowRequests(
-            log, loop, to_peer, lambda what, then: statistics.gather(shared, what, then)
+            log, loop, to_peer, lambda query, then: answering.gather(shared, query, then)
         )
         shared.traces = Traces(
             config, loop, counters, auth, metrics.registry, lambda: self.callers.admin
@@ -476,7 +484,7 @@ class FrontEnd:
             self.to_peer.peer.send((CONN_CLOSED, self.child.life, number))
 
     def _on_query(self, message: tuple[Any, ...]) -> None:
-        self.bus.answer(message, statistics.statistics(self.shared, message[2]))
+        self.bus.answer(message, lambda query: answering.reply(self.shared, query))
 
     def _on_lives(self, lives: dict[str, int]) -> None:
         """Connect to the present lives of the others."""

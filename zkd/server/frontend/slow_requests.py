@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.questions import What
+from zkd.bus.queries import Statistics
 from zkd.metrics.moments import hops
 from zkd.server.frontend import replies
 from zkd.server.frontend.client import Client
@@ -48,7 +48,7 @@ class SlowRequests:
         log: Log,
         loop: asyncio.AbstractEventLoop,
         to_peer: ToPeer,
-        ask: Callable[[What, Callable[[Gathered], None]], None],
+        ask: Callable[[Statistics, Callable[[Gathered], None]], None],
     ) -> None:
         """`ask`: asks all processes, and calls a function with their answers."""
         self._log = log
@@ -96,4 +96,4 @@ class SlowRequests:
                 moments = {name: at for one in steps for name, at in one.get(zxid, {}).items()}
                 self._report(fields, parts(came, answered, moments))
 
-        self._ask({"parts": ["steps"], "zxids": [one[0] for one in waiting]}, log)
+        self._ask(Statistics(steps=[one[0] for one in waiting]), log)

@@ -1,6 +1,6 @@
-"""What a front-end reports about itself, and how it asks the other processes for the same.
+"""A front-end's statistics, for four-letter words, metrics and commands.
 
-For four-letter words, metrics and commands; zkd/status/answers.py describes the values.
+zkd/status/answers.py describes the values.
 """
 
 from __future__ import annotations
@@ -10,12 +10,11 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
-from zkd.bus.questions import ANSWER_LIMIT_S, Question, What
+from zkd.bus.queries import Part, Reply, Statistics
 from zkd.metrics.registry import merge
-from zkd.server.frontend import console, replies, states
+from zkd.server.frontend import replies, states
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.shared import Shared
-from zkd.status.answers import Gathered
 
 READS: Final = frozenset(
     {
@@ -27,42 +26,26 @@ READS: Final = frozenset(
 """Operations without a transaction, as `op_count_*` names them."""
 
 
-def gather(shared: Shared, what: What, then: Callable[[Gathered], None]) -> None:
-    """Ask all processes that clients need; `then` gets what they have answered in time."""
-    own = {shared.child.name: statistics(shared, what)}
-    others = [name for name in shared.child.lives if name not in ("admin", shared.child.name)]
+def collect(shared: Shared, asked: Statistics) -> Reply:
+    """Return the statistics of this front-end (answers.FrontEnd)."""
+    for part, alone in INSTEAD.items():
+        if part in asked.parts:
+            return alone(shared)
+    answer = _basic(shared)
+    for part, more in PARTS.items():
+        if part in asked.parts:
+            answer |= more(shared)
+    if asked.clients:
+        answer["clients"] = shared.request_metrics.clients(list(asked.clients))
+    if asked.owners:
+        answer["owners"] = shared.request_metrics.owners(list(asked.owners))
+    return answer
 
-    def hand_over(question: Question) -> None:
-        then(Gathered.of(own | question.answers, shared.config.frontends))
 
-    question = shared.questions.ask(what, others, hand_over)
-    shared.loop.call_later(ANSWER_LIMIT_S, shared.questions.end, question)
-
-
-def statistics(shared: Shared, what: dict[str, Any]) -> dict[str, Any]:
-    """What a front-end answers to a QUERY (answers.FrontEnd), after resetting what is asked for."""
-    if "console" in what:
-        return console.answer(shared, *what["console"])
-    wanted = what.get("parts", ())
-    if "sample" in wanted:
-        return _sample(shared)
-    if "callers" in wanted:
-        return {"callers": list(shared.callers.recent)}
-    if "scrape" in wanted:  # the other values cost time for each connection
-        return {"name": shared.child.name, "pid": os.getpid(), "metrics": _metrics(shared)}
-    reset = what.get("reset")
-    if reset == "connections":
-        for client in shared.clients.connections.values():
-            shared.clients.sent_before += client.sent  # the server's total stays
-            client.reset_statistics()
-    elif reset == "server":
-        _reset(shared)
-    if "trace_mask" in what:
-        shared.metrics.trace_mask = what["trace_mask"]
-    shed = _shed(shared, what["shed"]) if "shed" in what else 0
+def _basic(shared: Shared) -> Reply:
     watch_counts = shared.replica.watches.summary()
     count, total, least, greatest = shared.request_metrics.latency()
-    answer: dict[str, Any] = {
+    return {
         "name": shared.child.name,
         "pid": os.getpid(),
         "packets_received": shared.counters.packets_received,
@@ -82,25 +65,24 @@ def statistics(shared: Shared, what: dict[str, Any]) -> dict[str, Any]:
         "serving": shared.serving,
         "reload_refused": shared.child.reload_refused,
     }
-    if "shed" in what:
-        answer["shed"] = shed
-    if "connections" in wanted:
-        answer["connections"] = [_connection(c) for c in shared.clients.connections.values()]
-    if "watches" in wanted:
-        answer["watches_by_session"] = {
-            client.session: sorted(paths)
-            for client, paths in shared.replica.watches.by_connection().items()
-        }
-    if "requests" in wanted:
-        answer["requests"] = shared.request_metrics.last_requests()
-        answer["log_dir"] = str(shared.config.data_log_dir.absolute())
-    if "clients" in what:
-        answer["clients"] = shared.request_metrics.clients(what["clients"])
-    if "owners" in what:
-        answer["owners"] = shared.request_metrics.owners(what["owners"])
-    if "metrics" in wanted:
-        answer["metrics"] = _metrics(shared)
-    return answer
+
+
+def _connections(shared: Shared) -> Reply:
+    return {"connections": [_connection(one) for one in shared.clients.connections.values()]}
+
+
+def _watches(shared: Shared) -> Reply:
+    watched = shared.replica.watches.by_connection()
+    return {"watches_by_session": {one.session: sorted(paths) for one, paths in watched.items()}}
+
+
+def _requests(shared: Shared) -> Reply:
+    log_dir = str(shared.config.data_log_dir.absolute())
+    return {"requests": shared.request_metrics.last_requests(), "log_dir": log_dir}
+
+
+def _scrape(shared: Shared) -> Reply:
+    return {"name": shared.child.name, "pid": os.getpid(), "metrics": _metrics(shared)}
 
 
 def _sample(shared: Shared) -> dict[str, Any]:
@@ -116,23 +98,6 @@ def _sample(shared: Shared) -> dict[str, Any]:
         "connections": len(shared.clients.connections),
         "outstanding": shared.to_peer.in_flight,
     }
-
-
-def _shed(shared: Shared, percent: float) -> int:
-    closed = shared.clients.shed(percent)
-    shared.metrics.shed.value += closed
-    left = len(shared.clients.sessions)
-    shared.log.info("clients.shed", percent=percent, closed=closed, left=left)
-    return closed
-
-
-def _reset(shared: Shared) -> None:
-    """Begin the server's statistics anew (srst)."""
-    shared.request_metrics.reset()
-    shared.replica.event_bytes = 0
-    clients = shared.clients
-    clients.sent_before = -sum(one.sent for one in clients.connections.values())
-    shared.metrics.registry.reset()
 
 
 def _connection(client: Client) -> dict[str, Any]:
@@ -158,6 +123,20 @@ def _connection(client: Client) -> dict[str, Any]:
         "maxlat": round(client.latency_max),
         "expires_ms": int((now - (now_mono - client.heard)) * 1000) + (client.timeout_ms or 10000),
     }
+
+
+PARTS: Final[dict[Part, Callable[[Shared], Reply]]] = {
+    "connections": _connections,
+    "watches": _watches,
+    "requests": _requests,
+    "metrics": lambda shared: {"metrics": _metrics(shared)},
+}
+INSTEAD: Final[dict[Part, Callable[[Shared], Reply]]] = {
+    "sample": _sample,
+    "callers": lambda shared: {"callers": list(shared.callers.recent)},
+    "scrape": _scrape,
+}
+"""Parts that replace the whole answer, because the basic figures cost time for each connection."""
 
 
 # -- metrics ------------------------------------------------------------------------------------

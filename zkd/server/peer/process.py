@@ -17,6 +17,7 @@ from zkd.bus.messages import (
     TOUCH,
     decode,
 )
+from zkd.bus.queries import Orders, Reply, Reset, Statistics, reply
 from zkd.server.peer import statistics
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.primary import HAND_ON_AT
@@ -152,6 +153,10 @@ class PeerProcess:
         return f"standalone at zxid {self.role.seen_zxid():#x}"
 
     def _on_query(self, message: tuple[Any, ...]) -> None:
+        orders: Orders = {Reset: lambda order: statistics.reset(self.parts, order)}
+        self.parts.bus.answer(message, lambda query: reply(query, self._statistics, orders))
+
+    def _statistics(self, asked: Statistics) -> Reply:
         role = self.role
         state = {
             "serving": self.validator.tree is not None,
@@ -159,7 +164,7 @@ class PeerProcess:
             "hindrance": self.child.progress or role.hindrance,
             "zxid": role.seen_zxid(),
         }
-        self.parts.bus.answer(message, statistics.collect(self.parts, message[2], state))
+        return statistics.collect(self.parts, asked, state)
 
 
 def main(child: Child) -> None:

@@ -7,17 +7,22 @@ import time
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from zkd.bus.queries import Part, Reply, Reset, Statistics
     from zkd.server.peer.parts import Parts
 
 
-def collect(parts: Parts, what: dict[str, Any], role: dict[str, Any]) -> dict[str, Any]:
-    """The peer's statistics (`Peer` in zkd/status/answers.py); the costly parts only if `what`
-    names them. `role`: what only the role knows; at least serving, accepting, hindrance, zxid."""
-    wanted = what.get("parts", ())
-    metrics, validator = parts.metrics, parts.validator
-    tree = validator.tree
-    if what.get("reset") == "server":
-        metrics.reset()
+def reset(parts: Parts, order: Reset) -> None:
+    """Set the peer's counters to zero, if the order concerns them."""
+    if order.scope == "server":
+        parts.metrics.reset()
+
+
+def collect(parts: Parts, asked: Statistics, role: Reply) -> Reply:
+    """Return the peer's statistics (`Peer` in zkd/status/answers.py). `role`: the values that only
+    the role knows; at least serving, accepting, hindrance, zxid."""
+    metrics, tree = parts.metrics, parts.validator.tree
     answer: dict[str, Any] = {
         "name": parts.name,
         "pid": os.getpid(),
@@ -35,19 +40,26 @@ def collect(parts: Parts, what: dict[str, Any], role: dict[str, Any]) -> dict[st
         return answer
     if tree.digest_known:
         answer["tree_mismatches"] = tree.digest_mismatches
-    if "steps" in wanted:
-        answer["steps"] = metrics.steps(what["zxids"])
-    if "sessions" in wanted:
-        answer["sessions"] = parts.sessions.dump(time.monotonic(), time.time())
-    if "ephemerals" in wanted:
-        owners = {s: sorted(tree.ephemerals(s)) for s in tree.sessions}
-        answer["ephemerals"] = {s: paths for s, paths in owners.items() if paths}
-    if "digests" in wanted:
-        digests = validator.digests
-        answer["digests"] = list(digests)
-        if tree.digest_known and (not digests or digests[-1][0] < tree.zxid):
-            answer["digests"].append((tree.zxid, tree.digest))
-    if "metrics" in wanted:
+    if asked.steps:
+        answer["steps"] = metrics.steps(list(asked.steps))
+    if "metrics" in asked.parts:
         metrics.accepting = bool(role["accepting"])
-        answer["metrics"] = metrics.dump()
+    collectors: dict[Part, Callable[[], object]] = {
+        "sessions": lambda: parts.sessions.dump(time.monotonic(), time.time()),
+        "ephemerals": lambda: {
+            one: paths for one in tree.sessions if (paths := sorted(tree.ephemerals(one)))
+        },
+        "digests": lambda: _digests(parts),
+        "metrics": metrics.dump,
+    }
+    for part, collector in collectors.items():
+        if part in asked.parts:
+            answer[part] = collector()
     return answer
+
+
+def _digests(parts: Parts) -> list[tuple[int, int]]:
+    digests, tree = list(parts.validator.digests), parts.validator.tree
+    if tree is not None and tree.digest_known and (not digests or digests[-1][0] < tree.zxid):
+        digests.append((tree.zxid, tree.digest))
+    return digests

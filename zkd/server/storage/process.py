@@ -43,6 +43,7 @@ from zkd.bus.messages import (
     TXNS,
     decode,
 )
+from zkd.bus.queries import Query, Reply, Reset, Statistics, reply
 from zkd.bus.txns import with_data
 from zkd.config.derived import storage_settings
 from zkd.server.storage import lost_files, restore, standalone_identity
@@ -327,7 +328,7 @@ class Storage:
         elif kind == JOIN:
             self.subscribers.join(message[1], message[2])
         elif kind == QUERY:
-            self.bus.answer(message, self.statistics(message[2]))
+            self.bus.answer(message, self._reply)
         elif message[1] == self.engine.incarnation and self.accepting:
             if self.committed:
                 self._commit()
@@ -410,11 +411,15 @@ class Storage:
         except OperatorError:
             return "unreadable"
 
-    def statistics(self, what: dict[str, Any]) -> dict[str, Any]:
-        """What four-letter words and metrics are made of (see status/answers.py)."""
-        wanted = what.get("parts", ())
-        if what.get("reset") == "server":
+    def _reply(self, query: Query) -> Reply:
+        return reply(query, self._statistics, {Reset: self._reset})
+
+    def _reset(self, order: Reset) -> None:
+        if order.scope == "server":
             self.metrics.reset()
+
+    def _statistics(self, asked: Statistics) -> Reply:
+        """Return the statistics of the storage process (see status/answers.py)."""
         engine = self.engine
         answer: dict[str, Any] = {
             "name": self.child.name,
@@ -427,13 +432,13 @@ class Storage:
             "slow_commits": self.slow_commits,
             "restored": self.restored,
         }
-        if "metrics" in wanted:
+        if "metrics" in asked.parts:
             answer["metrics"] = self.metrics.dump()
-        if "sample" in wanted:
+        if "sample" in asked.parts:
             answer["fsyncs"] = [self.metrics.fsync_counts()]
-        if "steps" in wanted:
-            answer["steps"] = self.metrics.steps(what["zxids"])
-        if "sizes" in wanted:
+        if asked.steps:
+            answer["steps"] = self.metrics.steps(list(asked.steps))
+        if "sizes" in asked.parts:
             config = self.child.config
             answer["data_dir_size"] = size_of(config.data_dir, f"{TREES}*")
             answer["log_dir_size"] = size_of(config.data_log_dir, f"{LOG_NAME}*")

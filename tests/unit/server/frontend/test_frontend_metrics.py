@@ -11,9 +11,10 @@ from one_process import LIFE, InOneProcess
 
 from tests.harness import wire
 from zkd import logs
+from zkd.bus.queries import Reset, Statistics
 from zkd.config import load
 from zkd.metrics.registry import Metrics
-from zkd.server.frontend import statistics
+from zkd.server.frontend import answering
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.commit_metrics import BATCHES_A_TICK, CommitMetrics
 from zkd.server.frontend.counters import Counters
@@ -25,7 +26,7 @@ Begin = Callable[..., InOneProcess]
 
 
 def metrics(front: InOneProcess) -> dict[str, Any]:
-    found: dict[str, Any] = statistics.statistics(front.shared, {"parts": ["metrics"]})["metrics"]
+    found: dict[str, Any] = answering.reply(front.shared, Statistics(["metrics"]))["metrics"]
     return found
 
 
@@ -47,14 +48,14 @@ def test_every_request_counts_as_its_operation(front: InOneProcess) -> None:
 def test_reset_statistics_begin_at_0(front: InOneProcess) -> None:
     client = front.client()
     client.ask(wire.EXISTS, wire.watched("/"))
-    answer = statistics.statistics(front.shared, {"reset": "server"})
+    answer = answering.reply(front.shared, Reset("server"))
     assert (answer["packets_received"], answer["packets_sent"], answer["latency_count"]) == (
         0,
         0,
         0,
     )
     client.ask(wire.EXISTS, wire.watched("/"))
-    answer = statistics.statistics(front.shared, {})
+    answer = answering.reply(front.shared, Statistics())
     assert (answer["packets_received"], answer["packets_sent"]) == (1, 1)
 
 
@@ -64,8 +65,7 @@ def test_the_last_requests_and_their_clients(begin: Begin) -> None:
     client.ask(wire.EXISTS, wire.watched("/zookeeper"))
     session = client.connection.session
     client.connection.connection_lost(None)
-    what = {"parts": ["requests"], "clients": [session]}
-    answer = statistics.statistics(front.shared, what)
+    answer = answering.reply(front.shared, Statistics(["requests"], clients=[session]))
     assert answer["requests"][-1][3:6] == (session, "EXIS", "/zookeeper")
     assert answer["clients"] == {session: ("127.0.0.1", 40000)}
 
@@ -84,7 +84,7 @@ def test_the_addresses_of_the_last_clients_are_kept(front: InOneProcess) -> None
 def test_all_processes_are_asked_and_their_answers_come_together(front: InOneProcess) -> None:
     found: list[Gathered] = []
     front.shared.child.lives = {"frontend 1": LIFE}
-    statistics.gather(front.shared, {"parts": []}, found.append)
+    answering.gather(front.shared, Statistics(), found.append)
     (gathered,) = found
     assert [one and one["name"] for one in gathered.frontends] == ["frontend 1"]
 

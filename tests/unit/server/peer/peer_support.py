@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from zkd.bus import messages as bus
+from zkd.bus.queries import unpack
 from zkd.bus.sockets import Inbox, Outbox, QueueOutbox
 from zkd.config import Config, load
 from zkd.config.derived import storage_settings
@@ -78,8 +79,8 @@ class Bus:
     def send(self, name: str, life: int, message: tuple[Any, ...]) -> None:
         self.sent.setdefault(name, []).append(message)
 
-    def answer(self, query: tuple[Any, ...], answer: dict[str, Any]) -> None:
-        self.sent.setdefault("answers", []).append((answer,))
+    def answer(self, message: tuple[Any, ...], reply: Any) -> None:
+        self.sent.setdefault("answers", []).append((reply(unpack(message[2])),))
 
     def take(self, name: str) -> list[tuple[Any, ...]]:
         """What this process has been sent since the last time."""

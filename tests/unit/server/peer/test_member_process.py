@@ -54,7 +54,8 @@ def opened(incarnation: int) -> tuple[Any, ...]:
 
 
 def test_before_storage_is_there_nobody_is_served(server: Server) -> None:
-    found = server.asked(parts=["ensemble"], move_leader=2)
+    assert server.asked(move_leader=2)["move_refused"] == "this server is just beginning"
+    found = server.asked(parts=["ensemble"])
     assert (found["mode"], found["serving"], found["server_id"]) == ("looking", False, 1)
     assert found["move_refused"] == "this server is just beginning"
     assert found["observers"] == []

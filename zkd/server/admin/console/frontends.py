@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from zkd.bus.queries import Children, ConsoleQuery, Sessions, Znodes
 from zkd.config.gate import UNKNOWN, Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
@@ -36,9 +37,9 @@ class FrontEnds:
         self._config = config
         self._questions = questions
 
-    def ask(self, names: Sequence[str], question: str, *arguments: Any) -> list[Any]:
+    def ask(self, names: Sequence[str], query: ConsoleQuery) -> list[Any]:
         """The answers of those of these front-ends that answer in time, at least one."""
-        answers = self._questions.wait({"console": (question, arguments), "only": list(names)})
+        answers = self._questions.wait(query, only=names)
         found = [answers.by_name[name] for name in names if name in answers.by_name]
         values = [one["value"] for one in found if "value" in one]
         if not values:
@@ -46,24 +47,24 @@ class FrontEnds:
             raise ApiError("unavailable", f"This cannot be answered now: {reason}.")
         return values
 
-    def ask_all(self, question: str, *arguments: Any) -> list[Any]:
+    def ask_all(self, query: ConsoleQuery) -> list[Any]:
         """The answers of all front-ends that answer in time."""
-        return self.ask(self.names, question, *arguments)
+        return self.ask(self.names, query)
 
-    def ask_one(self, question: str, *arguments: Any) -> Any:
+    def ask_one(self, query: ConsoleQuery) -> Any:
         """The answer of the first front-end, or of the last one if the first cannot answer."""
         try:
-            return self.ask(self.names[:1], question, *arguments)[0]
+            return self.ask(self.names[:1], query)[0]
         except ApiError:
             if len(self.names) == 1:
                 raise
-        return self.ask(self.names[-1:], question, *arguments)[0]
+        return self.ask(self.names[-1:], query)[0]
 
     def znodes(self, paths: Iterable[str], data_bytes: int = 0) -> dict[str, Znode]:
         """The znodes that exist at these paths, each with at most `data_bytes` of its data."""
         wanted, found = list(paths), {}
         for at in range(0, len(wanted), LOOKUPS_MAX):
-            found.update(self.ask_one("znodes", wanted[at : at + LOOKUPS_MAX], data_bytes))
+            found.update(self.ask_one(Znodes(wanted[at : at + LOOKUPS_MAX], data_bytes)))
         return {path: Znode(*row) for path, row in found.items()}
 
     def znode(self, path: str, data_bytes: int = 0) -> Znode:
@@ -104,10 +105,10 @@ class FrontEnds:
 
     def children(self, path: str, after: str, limit: int) -> tuple[dict[str, Znode], bool]:
         """At most `limit` children with names above `after`, by name, and whether more follow."""
-        found, more = self.ask_one("children", path, after, limit)
+        found, more = self.ask_one(Children(path, after, limit))
         return {child.rpartition("/")[2]: Znode(*row) for child, row in found.items()}, more
 
     def sessions(self, sessions: Iterable[int]) -> dict[int, dict[str, Any]]:
         """The connections of those of these sessions that are connected to this server."""
-        answers = self.ask_all("sessions", list(sessions))
+        answers = self.ask_all(Sessions(list(sessions)))
         return {row["session"]: row for rows in answers for row in rows}

@@ -12,6 +12,7 @@ from typing import Final
 
 from zkd.archive.changes import Change
 from zkd.archive.server import ServerTimeline
+from zkd.bus.queries import Applied
 from zkd.config.gate import UNKNOWN, Denied
 from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
@@ -181,4 +182,4 @@ def _allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[Znode | None, 
 
 def _committed(call: Call) -> int:
     """The last zxid that clients of this server can see."""
-    return int(max(call.console.frontends.ask_all("applied")))
+    return int(max(call.console.frontends.ask_all(Applied())))

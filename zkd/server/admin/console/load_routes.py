@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import Final
 
+from zkd.bus.queries import SlowRequests
 from zkd.jute.codec import wrap_long
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
@@ -69,7 +70,7 @@ def top(call: Call) -> Json:
 
 def slow(call: Call) -> Json:
     """The last slow requests of all front-ends, the newest first."""
-    found = [one for part in call.console.frontends.ask_all("slow_requests") for one in part]
+    found = [one for part in call.console.frontends.ask_all(SlowRequests()) for one in part]
     found = sorted(found, key=lambda one: one["time_ms"], reverse=True)[:SLOW_MAX]
     visible = call.visible(one["path"] for one in found)
     threshold = call.config.slow_request

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.bus.queries import Statistics
 from zkd.metrics.registry import Dump, merge
 from zkd.server.admin.console import series
 from zkd.server.admin.console.cached import Cached
@@ -67,11 +68,11 @@ class Monitor:
                     self._series.get(UNWATCHED_EVERY_S / 2)
 
     def _gather_metrics(self) -> Dump:
-        answers = self._site.questions.wait({"parts": ["metrics", "scrape"]})
+        answers = self._site.questions.wait(Statistics(["metrics", "scrape"]))
         return merge(answer.get("metrics", {}) for answer in answers.by_name.values())
 
     def _take_sample(self) -> tuple[list[dict[str, Any]], Gathered]:
-        answers = self._site.questions.wait({"parts": ["sample", "ensemble"]}).by_name
+        answers = self._site.questions.wait(Statistics(["sample", "ensemble"])).by_name
         now, time_ms = time.monotonic(), int(time.time() * 1000)
         if self._before is not None:
             sample = series.sample(self._before[1], answers, now - self._before[0])

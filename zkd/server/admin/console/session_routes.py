@@ -7,6 +7,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final
 
+from zkd.bus.queries import CloseSession, Ephemerals, SessionCount, SessionPage, WatchPaths
 from zkd.jute.protocol import Perm
 from zkd.server.admin.console import scans, values
 from zkd.server.admin.console.call import Call
@@ -39,7 +40,7 @@ def sessions(call: Call) -> Json:
     found: dict[int, Json] = {}
     while index < len(frontends.names) and len(found) < limit and time.monotonic() < deadline:
         name = frontends.names[index]
-        ((rows, after),) = frontends.ask([name], "session_page", after, limit - len(found))
+        ((rows, after),) = frontends.ask([name], SessionPage(after, limit - len(found)))
         index += not after
         for row in rows:
             one = _session(call, row["session"], row)
@@ -48,7 +49,7 @@ def sessions(call: Call) -> Json:
     with scans.tree_file(call.config) as reader:
         counts = scans.ephemeral_counts(reader, found)
     return {
-        "total": sum(frontends.ask_all("session_count")),
+        "total": sum(frontends.ask_all(SessionCount())),
         "next": f"{index}-{after}" if index < len(frontends.names) else None,
         "sessions": [found[one] | {"ephemerals": counts[one]} for one in sorted(found)],
     }
@@ -68,11 +69,11 @@ def session(call: Call) -> Json:
     """One session with the paths of its ephemeral znodes and of its watches."""
     frontends, wanted = call.console.frontends, call.hexadecimal("id")
     row = frontends.sessions([wanted]).get(wanted, {})
-    count, owned = frontends.ask_one("ephemerals", wanted, PATHS_MAX)
+    count, owned = frontends.ask_one(Ephemerals(wanted, PATHS_MAX))
     found = _session(call, wanted, row)
     if not row:
         found["timeout_ms"] = _stored_timeout(call, wanted, must_exist=not count)
-    watched = [one for part in frontends.ask_all("watch_paths", wanted, PATHS_MAX) for one in part]
+    watched = [one for part in frontends.ask_all(WatchPaths(wanted, PATHS_MAX)) for one in part]
     readable, visible = call.visible(owned, readable=True), call.visible(watched)
     return found | {
         "ephemerals": count,
@@ -94,15 +95,15 @@ def close(call: Call) -> Json:
     """End a session that is connected to this server, and wait until it has ended."""
     frontends, wanted = call.console.frontends, call.hexadecimal("id")
     call.znode(ROOT, Perm.ALL)
-    reasons = [one for one in frontends.ask_all("close_session", wanted) if one is not None]
+    reasons = [one for one in frontends.ask_all(CloseSession(wanted)) if one is not None]
     if not reasons:
-        _stored_timeout(call, wanted, must_exist=not frontends.ask_one("ephemerals", wanted, 0)[0])
+        _stored_timeout(call, wanted, must_exist=not frontends.ask_one(Ephemerals(wanted, 0))[0])
         text = "This session is not connected to this server. Close it in the console of the "
         raise ApiError("refused", text + "server that has its client, or wait until it expires.")
     if all(reasons):
         raise ApiError("refused", f"The session cannot be closed now: {reasons[0]}.")
     deadline = time.monotonic() + CLOSED_WITHIN_S
-    while frontends.sessions([wanted]) or frontends.ask_one("ephemerals", wanted, 0)[0]:
+    while frontends.sessions([wanted]) or frontends.ask_one(Ephemerals(wanted, 0))[0]:
         if time.monotonic() > deadline:
             raise ApiError("timeout", "The session has not ended yet. Look at it again.")
         time.sleep(LOOK_EVERY_S)

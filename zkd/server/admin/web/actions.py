@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
+from zkd.bus import queries
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.answers import AnyCommandHandler
 from zkd.server.admin.web.handlers import json_of
@@ -46,7 +47,7 @@ class Action(AnyCommandHandler):
 
     async def is_serving(self) -> bool:
         """Whether the server serves; if not, that has been answered."""
-        gathered, _ = await self.site.gather({"parts": []})
+        gathered, _ = await self.site.gather(queries.Statistics())
         if not commands.is_serving(gathered):
             self.say(200, error=commands.NOT_SERVING)
             return False
@@ -69,7 +70,7 @@ class Action(AnyCommandHandler):
 
 
 class Shed(Action):
-    """Close about so many per cent of the client connections."""
+    """Close about the given percentage of the client connections."""
 
     command = "shed_connections"
 
@@ -81,7 +82,7 @@ class Shed(Action):
         except ValueError as error:
             self.say(400, error=str(error))
             return
-        gathered, _ = await self.site.gather({"parts": [], "shed": percent})
+        gathered, _ = await self.site.gather(queries.Shed(percent))
         closed = sum(frontend.get("shed", 0) for frontend in gathered.answered)
         self.say(200, connections_shed=closed, percentage_requested=percent)
 

@@ -6,6 +6,7 @@ import asyncio
 import html
 from typing import Any, Final
 
+from zkd.bus.queries import Statistics
 from zkd.config.gate import Denied, Need, is_open
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.web import commands, openapi
@@ -38,14 +39,14 @@ class CommandHandler(AnyCommandHandler):
         command: Command = self.route.target
         arguments = {key: self.get_query_argument(key) for key in self.request.query_arguments}
         try:
-            question = command.question(arguments)
+            query = command.query(arguments)
         except Refused as refused:
             self.reply(200, commands.answer(command.names[0], error=str(refused)))
             return
         config = self.site.config
         shows_all = is_open(config, Need.STATUS)
         shows_names = shows_all or self.caller is not None or await self._is_insider()
-        gathered, own = await self.site.gather(question)
+        gathered, own = await self.site.gather(query)
         visible = everything if shows_all else self._visible
         seen = CommandInput(gathered, config, arguments, own.get("metrics"), shows_names, visible)
         try:
@@ -91,7 +92,7 @@ class UnknownHandler(Handler):
 
 class LiveHandler(Handler):
     async def get(self) -> None:
-        gathered, _ = await self.site.gather({"parts": []})
+        gathered, _ = await self.site.gather(Statistics())
         self.reply(*health.live(gathered))
 
     head = get
@@ -102,7 +103,7 @@ class ReadyHandler(Handler):
         excluded = [
             name for text in self.get_query_arguments("exclude") for name in text.split(",")
         ]
-        gathered, _ = await self.site.gather({"parts": []})
+        gathered, _ = await self.site.gather(Statistics())
         self.reply(*health.ready(gathered, self.site.config, excluded))
 
     head = get

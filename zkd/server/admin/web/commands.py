@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.bus.queries import Order, Part, Query, Reset, SetTraceMask, Statistics
 from zkd.config.gate import Need
 from zkd.server.admin.web import ensemble, fields
 from zkd.server.admin.web.fields import CommandInput, Fields, Refused
@@ -23,9 +24,8 @@ NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests"
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """`names`: the first one is shown. `parts`: what the processes are asked for, by the names of
-    status/answers.py. `serving`: only while this server serves clients. `orders`: what the
-    processes are to do.
+    """`names`: the first one is shown. `parts`: the statistics that the processes are asked for.
+    `serving`: only while this server serves clients. `order`: what the processes are to do instead.
     `special`: answered by a handler of its own (actions.py).
     All else is for the description: `about`, one sentence; `parameters`, (name, whether
     it must be there, about, schema); `body`, (media type, schema); `errors` by status."""
@@ -34,9 +34,9 @@ class Command:
     about: str
     need: Need
     make: Callable[[CommandInput], Fields] = fields.nothing
-    parts: tuple[str, ...] = ()
+    parts: tuple[Part, ...] = ()
     serving: bool = True
-    orders: Mapping[str, Any] | None = None
+    order: Order | None = None
     special: bool = False
     post: bool = False
     parameters: tuple[tuple[str, bool, str, dict[str, Any]], ...] = ()
@@ -50,14 +50,13 @@ class Command:
     @property
     def changes(self) -> bool:
         """Whether it does something to the server."""
-        return self.special or bool(self.orders) or self.names[0] == SET_TRACE_MASK
+        return self.special or self.order is not None or self.names[0] == SET_TRACE_MASK
 
-    def question(self, arguments: Mapping[str, str]) -> dict[str, Any]:
-        """What to ask the processes. Raises Refused."""
-        question = {"parts": list(self.parts), **(self.orders or {})}
+    def query(self, arguments: Mapping[str, str]) -> Query:
+        """Return the query that this command sends to the processes. Raises Refused."""
         if self.names[0] == SET_TRACE_MASK:
-            question["trace_mask"] = fields.asked_mask(arguments)
-        return question
+            return SetTraceMask(fields.asked_mask(arguments))
+        return self.order or Statistics(self.parts)
 
 
 DENIED: Final = {
@@ -75,7 +74,7 @@ COMMANDS: Final = (
         ("connection_stat_reset", "crst"),
         "Reset the statistics of all connections.",
         Need.STATUS,
-        orders={"reset": "connections"},
+        order=Reset("connections"),
     ),
     Command(
         ("connections", "cons"),
@@ -156,8 +155,7 @@ COMMANDS: Final = (
         ("observer_connection_stat_reset", "orst"),
         "Reset the statistics of the observers' connections.",
         Need.STATUS,
-        parts=("ensemble",),
-        orders={"reset": "observers"},
+        order=Reset("observers"),
     ),
     Command(
         ("observers", "obsr"),
@@ -239,7 +237,7 @@ COMMANDS: Final = (
         ("stat_reset", "srst"),
         "Reset the server's statistics.",
         Need.STATUS,
-        orders={"reset": "server"},
+        order=Reset("server"),
     ),
     Command(
         ("stats", "stat"),

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from tornado.web import HTTPError, RequestHandler, stream_request_body
 
+from zkd.bus.queries import Query
 from zkd.bus.questions import ANSWER_LIMIT_S
 from zkd.config import gate
 from zkd.config.gate import Denied, Need, Requester
@@ -88,7 +89,7 @@ class Site:
         self.frontends = FrontEnds(self.config, self.questions)
         self.gate_threads = ThreadPoolExecutor(GATE_THREADS, thread_name_prefix="gate")
 
-    async def ask(self, what: dict[str, Any]) -> Answers:
+    async def ask(self, query: Query) -> Answers:
         """Ask all processes. Raises TimeoutError if the main loop does not go round."""
         loop = asyncio.get_running_loop()
         done = asyncio.Event()
@@ -97,14 +98,14 @@ class Site:
             with contextlib.suppress(RuntimeError):  # the loop has ended
                 loop.call_soon_threadsafe(done.set)
 
-        answers = self.questions.ask(what, then)
+        answers = self.questions.ask(query, then)
         async with asyncio.timeout(ANSWER_LIMIT_S + SLACK_S):
             await done.wait()
         return answers
 
-    async def gather(self, what: dict[str, Any]) -> tuple[Gathered, dict[str, Any]]:
+    async def gather(self, query: Query) -> tuple[Gathered, dict[str, Any]]:
         """The answers of the server's processes, and this one's own."""
-        answers = await self.ask(what)
+        answers = await self.ask(query)
         own = answers.by_name.get("admin", {})
         return Gathered.of(answers.by_name, self.config.frontends), own
 

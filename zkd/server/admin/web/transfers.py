@@ -21,6 +21,7 @@ from tornado.iostream import StreamClosedError
 from tornado.web import stream_request_body
 
 from zkd.base.errors import OperatorError
+from zkd.bus.queries import Statistics
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.actions import Action, Limiter
 from zkd.storage.files import pending_restore
@@ -224,7 +225,7 @@ class Restore(Action):
         async with asyncio.timeout(RESTORED_WITHIN_S):
             while True:
                 try:
-                    gathered, _ = await self.site.gather({"parts": []})
+                    gathered, _ = await self.site.gather(Statistics())
                 except TimeoutError:  # of this one round
                     continue
                 restored = (gathered.storage or {}).get("restored", {})

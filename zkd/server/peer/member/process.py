@@ -30,6 +30,7 @@ from zkd.bus.messages import (
     TRUNCATED,
     decode,
 )
+from zkd.bus.queries import MoveLeader, Orders, Reply, Reset, Statistics, reply
 from zkd.server.child import NOT_SERVING, SupervisorGone
 from zkd.server.peer import statistics
 from zkd.server.peer.member import belonging, lag, read_only, settings, status
@@ -633,18 +634,25 @@ class MemberProcess:
         return int((monotonic() - self._led_since) * 1000) if self.service.leads else None
 
     def _on_query(self, message: tuple[Any, ...]) -> None:
-        """With `move_leader`: an operator's wish; `move_refused` says why it comes to nothing."""
-        what = message[2]
-        if "move_leader" in what:
-            self.leader_move.want(what["move_leader"])
-        answer = statistics.collect(self.parts, what, self._role_statistics())
+        orders: Orders = {Reset: self._reset, MoveLeader: self._move_leader}
+        self.parts.bus.answer(message, lambda query: reply(query, self._statistics, orders))
+
+    def _reset(self, order: Reset) -> Reply:
+        statistics.reset(self.parts, order)
+        return self._ensemble(forget=True) if order.scope == "observers" else {}
+
+    def _move_leader(self, order: MoveLeader) -> None:
+        self.leader_move.want(order.to)
+
+    def _statistics(self, asked: Statistics) -> Reply:
+        answer = statistics.collect(self.parts, asked, self._role_statistics())
         answer["move_refused"] = self.leader_move.refused
-        wanted, tree = what.get("parts", ()), self.validator.tree
-        if "ensemble" in wanted:
-            answer |= self._ensemble(forget=what.get("reset") == "observers")
-        if "sessions" in wanted and tree is not None:
+        tree = self.validator.tree
+        if "ensemble" in asked.parts:
+            answer |= self._ensemble(forget=False)
+        if "sessions" in asked.parts and tree is not None:
             answer |= self.sessions.by_kind(tree.sessions, monotonic(), time())
-        self.parts.bus.answer(message, answer)
+        return answer
 
     def _role_statistics(self) -> dict[str, Any]:
         service, core = self.service, self.driver.core
