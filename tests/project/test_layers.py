@@ -43,7 +43,6 @@ LAYERS = (
 """The highest first. A module belongs to the longest of these names that its own begins with."""
 
 EXCEPTIONS: dict[str, set[str]] = {
-    "zkd.client.access": {"zkd.cli.default_server"},
     "zkd.diagnosis.bundle_contents": {"zkd.cli.files", "zkd.cli.requests"},
     "zkd.diagnosis.transactions": {"zkd.server.frontend.replies"},
     "zkd.ensemble.secured.contents": {"zkd.cli.tls"},

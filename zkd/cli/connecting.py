@@ -10,7 +10,8 @@ from typing import Any, Final
 import click
 
 from zkd.cli.default_server import Command, named_profile, profile_option
-from zkd.client.access import PASSWORD, Access
+from zkd.client.access import PASSWORD
+from zkd.client.target import Target
 from zkd.client.tls import NO_CHECK
 
 SERVERS: Final = "HOST:PORT,...|CONFIG"
@@ -57,7 +58,7 @@ def connecting(timeout_s: float, timeout_help: str) -> Callable[[Command], Comma
             server, servers = options.pop("server", None), options.pop("servers", None)
             if server is not None and servers is not None:
                 raise click.UsageError("give the servers only once, with --server or without")
-            access = Access(
+            access = Target(
                 options.pop("timeout"),
                 options.pop("ca"),
                 options.pop("cert"),

@@ -12,8 +12,8 @@ import click
 from zkd.base.errors import OperatorError
 from zkd.cli.default_server import named_profile, profile_option
 from zkd.cli.files import server_of
-from zkd.client.access import Access
 from zkd.client.addresses import address_of, config_in
+from zkd.client.target import Target
 from zkd.local.listeners import folder_of
 from zkd.local.processes import folder_of_server
 
@@ -45,7 +45,7 @@ def sockets_of(server: str | None, data: Path | None, log_dir: Path | None) -> P
         return folder_of_server(server_of(path, data, log_dir))
     if data is not None or log_dir is not None:
         raise click.UsageError("give HOST:PORT or --data, not both")
-    return folder_of(*address_of(Access(named=named_profile(), given=server).hosts))
+    return folder_of(*address_of(Target(named=named_profile(), given=server).hosts))
 
 
 def _in_the_profile() -> Path | None:
@@ -54,7 +54,7 @@ def _in_the_profile() -> Path | None:
     if profile is None or profile.servers is None or profile.config is not None:
         return None
     found = set()
-    for server in Access(named=profile).addresses:
+    for server in Target(named=profile).addresses:
         with suppress(OperatorError):
             found.add(folder_of(*address_of(server)))
     if len(found) == 1:

@@ -1,26 +1,24 @@
 """How a command reaches its servers: addresses, TLS and logins.
 
-Each value comes from the command line, or else from the profile, or else from the CONFIG that is
-the command's target. `zkd.cli.connecting` has the options.
+Each value comes from the command line, or else from the profile, or else from the server's CONFIG.
+`zkd.client.target` adds the default server and data directories.
 """
 
 from __future__ import annotations
 
+import getpass
 import os
 import socket
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-import click
-
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.cli.default_server import service_config
 from zkd.client.addresses import (
     ANY_HOST,
     DEFAULT_PORT,
@@ -32,6 +30,7 @@ from zkd.client.addresses import (
 )
 from zkd.client.profile import Profile, password_in, profile_beside
 from zkd.client.tls import NO_CHECK, Tls
+from zkd.config.holder import tls_port
 
 if TYPE_CHECKING:
     from zkd.client.session import Client
@@ -72,24 +71,22 @@ class Access:
     # -- which servers -------------------------------------------------------------------------
 
     @cached_property
-    def target(self) -> str:
+    def server(self) -> str:
         """The connect string or CONFIG that the command means."""
         if self.given is not None:
             return self.given
-        if self.named is not None and (own := self.named.servers or self.named.config):
-            return str(own)
-        if (service := service_config()) is not None:
-            with suppress(OperatorError, PermissionError):  # unreadable, or its port is taken
-                of_service = replace(self, given=str(service))
-                of_service._own_address()
-                if not _hides_default_port(of_service.config):
-                    return str(service)
-        return "localhost"
+        named = self.named or Profile()
+        return str(named.servers or named.config or "localhost")
+
+    @property
+    def target(self) -> str:
+        """To be deleted: use `server`."""
+        return self.server
 
     @cached_property
     def config(self) -> Config | None:
-        """The configuration, if the target is a CONFIG."""
-        path = config_in(self.target)
+        """The configuration, if `server` is a CONFIG."""
+        path = config_in(self.server)
         if path is None:
             return None
         from zkd import config as configuration
@@ -103,13 +100,13 @@ class Access:
             return self.named
         if (config := self.config) is None:
             return Profile()
-        return profile_beside(Path(self.target), (config.listen_port, config.secure_listen_port))
+        return profile_beside(Path(self.server), (config.listen_port, config.secure_listen_port))
 
     @cached_property
     def hosts(self) -> str:
-        """The connect string of the target, with a port in each address."""
+        """The connect string of the server, with a port in each address."""
         if self.config is None:
-            return self.with_ports(self.target)
+            return self.with_ports(self.server)
         return joined(*self._own_address())
 
     @property
@@ -150,10 +147,12 @@ class Access:
 
         config = self.config
         assert config is not None
-        host, port = _tls_port(config) if self.secure else _plain_port(config)
+        host, port = (
+            tls_port(config) if self.secure else (config.listen_address, config.listen_port)
+        )
         if port == -1:
             mend = "leave --ca and --cert out" if self.secure else "set clientPort"
-            raise OperatorError("the server has no such client port", self.target, mend)
+            raise OperatorError("the server has no such client port", self.server, mend)
         host = "localhost" if host in ANY_HOST else host
         require_own(config, host, port)
         return host, port
@@ -165,10 +164,13 @@ class Access:
         """Whether connections use TLS."""
         if self.ca is not None or self.cert is not None:
             return True
-        wanted = self.profile.ca is not None or self.profile.cert is not None
+        wanted = self._wants_tls(self.profile)
         if self.config is None:
             return wanted
-        return _tls_port(self.config)[1] != -1 and (wanted or self.config.listen_port == -1)
+        return tls_port(self.config)[1] != -1 and (wanted or self.config.listen_port == -1)
+
+    def _wants_tls(self, profile: Profile) -> bool:
+        return any(one is not None for one in (self.ca, self.cert, profile.ca, profile.cert))
 
     def context(self) -> Tls | None:
         """The TLS of all connections; None for plain ones."""
@@ -269,6 +271,26 @@ def session(hosts: str, access: Access, timeout_s: float = SESSION_S) -> Iterato
         client.close()
 
 
+@contextmanager
+def connected(access: Access) -> Iterator[Client]:
+    """A `session` with the command's servers, whose unhandled ZkError becomes an OperatorError."""
+    from zkd.client.session import ZkError
+    from zkd.client.text import explain
+
+    try:
+        with session(access.hosts, access, access.timeout_s) as client:
+            yield client
+    except ZkError as error:
+        raise OperatorError(explain(error), access.hosts) from None
+
+
+def longest_request(access: Access) -> int:
+    """`jute.maxbuffer` of the servers: the value in CONFIG, or else the default."""
+    from zkd.client.session import REQUEST_MAX
+
+    return access.config.jute_maxbuffer if access.config is not None else REQUEST_MAX
+
+
 def credential_of(text: str, password_file: Path | None) -> Login:
     """Scheme and credential of --auth, with the password from where it is."""
     scheme, colon, credential = text.partition(":")
@@ -293,26 +315,11 @@ def _password(user: str, file: Path | None, *, ask: bool) -> str | None:
         return os.environ[PASSWORD]
     if not ask:
         return None
-    return str(click.prompt(f"password of {printable(user)}", hide_input=True, err=True))
-
-
-def _hides_default_port(config: Config | None) -> bool:
-    """Whether another server listens at localhost:2181, which was the default until 0.3.0."""
-    from zkd.local import listeners
-
-    if config is None or DEFAULT_PORT in (config.listen_port, config.secure_listen_port):
-        return False
-    return bool(listeners.users_at(listeners.local_addresses("localhost"), DEFAULT_PORT))
-
-
-def _plain_port(config: Config) -> tuple[str, int]:
-    return config.listen_address, config.listen_port
-
-
-def _tls_port(config: Config) -> tuple[str, int]:
-    if config.secure_listen_port == -1 and config.client_port_unification:
-        return _plain_port(config)
-    return config.secure_listen_address, config.secure_listen_port
+    try:
+        return getpass.getpass(f"password of {printable(user)}: ", sys.stderr)
+    except EOFError:
+        mend = f"give --password-file, or set {PASSWORD}"
+        raise OperatorError("no password was typed", user, mend) from None
 
 
 def _names(line: ServerLine) -> list[str]:

@@ -1,4 +1,4 @@
-"""Which server a command means: HOST:PORT or CONFIG, for all commands that look at one that runs.
+"""Connect strings, and how an argument tells an address from a CONFIG.
 
 An argument that names a file is a CONFIG. One that only looks like the path of a file is an error
 that says so, rather than the name of a host which does not exist.
@@ -42,13 +42,13 @@ def config_in(server: str) -> Path | None:
     path = Path(server)
     if path.is_file():
         return path
-    if (path.is_dir() and not _is_host(server)) or _LOOKS_LIKE_A_FILE.fullmatch(server):
-        what = "this is a folder" if path.is_dir() else "there is no such file"
-        raise OperatorError(what, server, "give HOST:PORT, or the CONFIG of the server")
+    if (path.is_dir() and not is_host(server)) or _LOOKS_LIKE_A_FILE.fullmatch(server):
+        what = "this folder has no data of a server" if path.is_dir() else "there is no such file"
+        raise OperatorError(what, server, "give HOST:PORT, or the server's CONFIG or dataDir")
     return None
 
 
-def _is_host(name: str) -> bool:
+def is_host(name: str) -> bool:
     """Whether the name resolves. `zkd ensemble create` names its directories after hosts."""
     try:
         return "/" not in name and bool(socket.getaddrinfo(name, None))

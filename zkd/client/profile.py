@@ -46,6 +46,17 @@ class Profile:
     password_file: Path | None = None
 
 
+def named_profile(file: str | None) -> Profile | None:
+    """The profile that --profile (`file`) or the variable names. Raises OperatorError.
+
+    An empty `file` gives an empty profile, and so switches other profiles off.
+    """
+    if file == "":
+        return Profile()
+    file = file or os.environ.get(VARIABLE)
+    return read_profile(Path(file)) if file else None
+
+
 def read_profile(path: Path) -> Profile:
     """The profile in a file. Raises OperatorError for its first mistake."""
     entries, bad = properties.parse(_text(path))

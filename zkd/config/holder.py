@@ -3,30 +3,75 @@
 A path proves nothing: the file `runtime.dir` and zoo.cfg go along with every copy of dataDir. A
 server therefore keeps the device and the inode of its dataDir in a file beside its sockets. A
 server of an earlier release has no such file, and is recognized by the lock on dataDir.
+
+A second file there lets a command find the server's ports by its dataDir, and the reverse.
 """
 
 from __future__ import annotations
 
 import contextlib
+import json
 import re
 import socket
 import struct
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from zkd.base.errors import OperatorError
 from zkd.bus.places import SOCKETS_NAME, is_answered, reach
 from zkd.storage.files import LOCK_NAME, is_locked
 
+if TYPE_CHECKING:
+    from zkd.config.model import Config
+
 STATEMENT: Final = "holds"
 """In the directory of the sockets: the device and the inode of dataDir."""
+WHEREABOUTS: Final = "serves"
+"""In the directory of the sockets: `Whereabouts` as a JSON array."""
 _OF_A_SERVER: Final = re.compile(r"(frontend-\d+|peer|storage|admin)\.\d+d?")
 _CREDENTIALS: Final = struct.Struct("iII")
 """Linux's `struct ucred`: process, user, group."""
 
 
+class Whereabouts(NamedTuple):
+    """The directories and client ports of a running server. A port that it lacks is -1."""
+
+    data_dir: str
+    log_dir: str
+    plain: tuple[str, int]
+    tls: tuple[str, int]
+
+
+def tls_port(config: Config) -> tuple[str, int]:
+    """The address and port at which a server accepts clients with TLS; the port may be -1."""
+    if config.secure_listen_port == -1 and config.client_port_unification:
+        return config.listen_address, config.listen_port
+    return config.secure_listen_address, config.secure_listen_port
+
+
+def state_whereabouts(sockets: Path, config: Config) -> None:
+    """Bring the `Whereabouts` of the calling server up to date. Raises OSError."""
+    plain = config.listen_address, config.listen_port
+    own = Whereabouts(str(config.data_dir), str(config.data_log_dir), plain, tls_port(config))
+    _update(sockets / WHEREABOUTS, json.dumps(own).encode())
+
+
+def whereabouts(sockets: Path) -> Whereabouts:
+    """What the server with these sockets has stated. Raises OperatorError."""
+    try:
+        data_dir, log_dir, plain, tls, *_ = json.loads((sockets / WHEREABOUTS).read_bytes())
+        return Whereabouts(data_dir, log_dir, tuple(plain), tuple(tls))
+    except (FileNotFoundError, ValueError, TypeError):
+        what = "a server of zkd 0.5.0 or earlier does not tell its directories and ports"
+        raise OperatorError(what, str(sockets), "give the server's CONFIG") from None
+
+
 def state(sockets: Path, data_dir: Path) -> None:
     """Bring the statement of the calling server up to date. Raises OSError."""
-    text, path = _inode_of(data_dir), sockets / STATEMENT
+    _update(sockets / STATEMENT, _inode_of(data_dir))
+
+
+def _update(path: Path, text: bytes) -> None:
     with contextlib.suppress(FileNotFoundError):
         if path.read_bytes() == text:
             return

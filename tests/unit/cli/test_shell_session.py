@@ -140,7 +140,7 @@ def test_a_password_comes_from_a_file_the_environment_or_the_terminal(
     file.write_text("from the file\nnothing else\n")
     assert credential_of("digest:ann", None) == ("digest", "ann"), "a program is not asked"
     monkeypatch.setattr("sys.stdin.isatty", lambda: True, raising=False)
-    monkeypatch.setattr("click.prompt", lambda *_, hide_input, **__: "typed" * hide_input)
+    monkeypatch.setattr("getpass.getpass", lambda *_: "typed")
     assert credential_of("digest:ann", None) == ("digest", "ann:typed")
     monkeypatch.setenv(PASSWORD, "set")
     assert credential_of("digest:ann", None) == ("digest", "ann:set")

@@ -60,6 +60,7 @@ class SocketFolder:
         """Say whose sockets these are. dataDir may be missing, or be replaced at any time."""
         with contextlib.suppress(OSError):
             holder.state(self.path, self._config.data_dir)
+            holder.state_whereabouts(self.path, self._config)
 
     def _others(self) -> Iterator[Path]:
         data_dir = self._config.data_dir
@@ -153,5 +154,6 @@ def _remove(folder: Path) -> None:
     with contextlib.suppress(OSError):
         places.remove_dead(folder)
         if not holder.is_in_use(folder):
-            (folder / holder.STATEMENT).unlink(missing_ok=True)
+            for name in (holder.STATEMENT, holder.WHEREABOUTS):
+                (folder / name).unlink(missing_ok=True)
             folder.rmdir()

@@ -1,0 +1,328 @@
+"""The options that commands share, their types, and the output of --json.
+
+An option has one meaning in all commands, so an option of two commands is defined here and nowhere
+else. A spelling of an earlier release stays valid, but is hidden: see `option`.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Sequence
+from copy import copy
+from dataclasses import asdict
+from functools import wraps
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from zkd.base.escape import printable
+from zkd.client.access import PASSWORD
+from zkd.client.profile import VARIABLE, named_profile
+from zkd.client.target import Target
+from zkd.client.tls import NO_CHECK
+from zkd.config import kinds
+from zkd.tree.paths import is_valid
+
+Command = Callable[..., Any]
+Decorator = Callable[[Command], Command]
+
+
+def print_json(value: object) -> None:
+    """Print a value as one line of JSON. A dataclass becomes an object."""
+    click.echo(json.dumps(value, default=asdict))
+
+
+# -- types -----------------------------------------------------------------------------------------
+
+
+class _Type(click.ParamType):  # type: ignore[type-arg]
+    """A type whose `read` returns None for a text that is not `expected`."""
+
+    expected: str
+
+    def read(self, text: str) -> object:
+        raise NotImplementedError
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        found = self.read(str(value))
+        if found is None:
+            self.fail(f"'{printable(str(value))}' is not {self.expected}", param, ctx)
+        return found
+
+
+class Duration(_Type):
+    """A duration in seconds. `zero`: 0 is allowed. `bare`: the unit of a number without one."""
+
+    name = "duration"
+
+    def __init__(self, *, zero: bool = False, bare: str = "s") -> None:
+        self._zero, self._bare_s = zero, kinds.MS.read(f"1{bare}").value / 1000
+        self.expected = f"a duration {'' if zero else 'above 0 '}like 500ms, 5s, 2m, 1h or 3d"
+
+    def read(self, text: str) -> float | None:
+        try:
+            seconds = float(text) * self._bare_s
+        except ValueError:
+            try:
+                seconds = kinds.duration("s").read(text.strip()).value / 1000
+            except (ValueError, OverflowError):
+                return None
+        return float(seconds) if seconds > 0 or (self._zero and seconds == 0) else None
+
+
+class MomentType(_Type):
+    """A `Moment`: a zxid, a time, or either. `before`: the moment before that zxid."""
+
+    def __init__(self, *, zxids: bool = True, times: bool = True, before: bool = False) -> None:
+        self._zxids, self._times, self._before = zxids, times, before
+        self.name = "|".join(["ZXID"] * zxids + ["TIME"] * times)
+        a_time = "a time like 2026-01-31T12:00:00Z, 02:00 or yesterday"
+        an_age = "or an age like 90s, 15m, 2h or 3d"
+        self.expected = ", ".join(["a zxid like 0x1f"] * zxids + [a_time, an_age] * times)
+
+    def read(self, text: str) -> object:
+        from zkd.archive.history import Moment
+        from zkd.archive.moments import time_in, zxid_in
+
+        if self._zxids and (moment := zxid_in(text.strip())):
+            return Moment(max(0, (moment.zxid or 0) - self._before))
+        return time_in(text.strip(), time.time() * 1000) if self._times else None
+
+
+class _ZnodePath(_Type):
+    name, expected = "path", "the path of a znode, like /app/config"
+
+    def read(self, text: str) -> str | None:
+        found = text.rstrip("/") or text[:1]
+        return found if is_valid(found) else None
+
+
+class _SessionId(_Type):
+    name, expected = "id", "the id of a session (0x...)"
+
+    def read(self, text: str) -> int | None:
+        try:
+            return int(text, 16) % (1 << 64)
+        except ValueError:
+            return None
+
+
+DURATION: Final = Duration()
+DURATION_OR_0: Final = Duration(zero=True)
+MOMENT: Final = MomentType()
+TIME: Final = MomentType(zxids=False)
+ZXID: Final = MomentType(times=False)
+ZNODE: Final = _ZnodePath()
+"""The path of a znode, without a slash at its end."""
+SESSION: Final = _SessionId()
+"""A session id as an unsigned number."""
+FILE: Final = click.Path(path_type=Path)
+
+
+def _pairs(_: click.Context, __: click.Parameter, pairs: Sequence[str]) -> dict[str, str]:
+    found = {}
+    for pair in pairs:
+        key, equals, value = pair.partition("=")
+        if not equals or not key.strip():
+            raise click.BadParameter(f"'{printable(pair)}' is not KEY=VALUE")
+        found[key.strip()] = value.strip()
+    return found
+
+
+# -- declaring options -----------------------------------------------------------------------------
+
+
+class Option(click.Option):
+    """An option that also accepts the spellings `old`, which help and messages do not show."""
+
+    def __init__(self, names: Sequence[str], old: Sequence[str] = (), **attributes: Any) -> None:
+        super().__init__(names, **attributes)
+        self.visible = self.opts
+        self.opts = [*self.visible, *old]
+
+    def _shown(self) -> click.Option:
+        shown = copy(self)
+        shown.opts = self.visible
+        return shown
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        return click.Option.get_help_record(self._shown(), ctx)
+
+    def get_error_hint(self, ctx: click.Context | None) -> str:
+        return " / ".join(f"'{name}'" for name in self.visible)
+
+
+def option(*names: str, old: Sequence[str] = (), **attributes: Any) -> Decorator:
+    """`click.option` with hidden aliases: `old` are the option's spellings in earlier releases."""
+    return click.option(*names, cls=Option, old=old, **attributes)
+
+
+class Shared:
+    """An option of several commands; calling it gives the decorator. A command may word the help
+    for its own case, and set `name` (of its parameter), `old`, `default` and `required`."""
+
+    def __init__(self, *spellings: str, **attributes: Any) -> None:
+        self._spellings, self._attributes = spellings, attributes
+
+    def __call__(self, text: str | None = None, **own: Any) -> Decorator:
+        attributes = self._attributes | own | ({"help": text} if text else {})
+        names = [*self._spellings, *filter(None, [attributes.pop("name", None)])]
+        return option(*names, show_default="default" in attributes, **attributes)
+
+
+def _flag(*spellings: str, text: str | None = None, **attributes: Any) -> Shared:
+    return Shared(*spellings, is_flag=True, help=text, **attributes)
+
+
+def together(*decorators: Decorator) -> Decorator:
+    """One decorator for several options, which keep their order."""
+
+    def decorate(command: Command) -> Command:
+        for decorator in reversed(decorators):
+            command = decorator(command)
+        return command
+
+    return decorate
+
+
+as_json: Final = _flag("--json", name="as_json", text="Print a JSON object.")
+plan: Final = _flag("--plan", text="Show what would be done; change nothing.")
+yes: Final = _flag("-y", "--yes", text="Do not ask for confirmation.")
+recursive: Final = _flag("-R", "--recursive", text="Also the znodes below PATH.")
+with_data: Final = _flag("--with-data", old=["--data"], text="Also show the data.")
+from_backup: Final = _flag("--from-backup", text="Read the server's backup, not the server.")
+keep_sessions: Final = _flag("--keep-sessions", text="Let the sessions in the data continue.")
+replace: Final = _flag("--replace", text="Replace the server's data; the old files are kept.")
+accept_log_end: Final = _flag("--accept-log-end")
+empty: Final = _flag(
+    "--empty", text="Move the existing data aside. `zkd restore --undo` brings them back."
+)
+settings: Final = Shared(
+    "--set", name="settings", multiple=True, metavar="KEY=VALUE", callback=_pairs,
+    help="A setting that overrides CONFIG; may be repeated.",
+)  # fmt: skip
+timeout: Final = Shared(
+    "-t", "--timeout", type=DURATION, help="How long to wait for a connection or an answer."
+)
+wait: Final = Shared("-w", "--wait", type=DURATION)
+path: Final = Shared("--path", type=ZNODE, help="Only this znode and the znodes below it.")
+session: Final = Shared("--session", type=SESSION, help="Only this session (0x...).")
+last: Final = Shared(
+    "-n", "--last", type=click.IntRange(min=1), metavar="N", help="Only the last N."
+)
+since: Final = Shared("--since", type=MOMENT, help="Only from this moment on.")
+until: Final = Shared("--until", type=MOMENT, help="Only up to this moment.")
+at: Final = Shared("--at", type=MOMENT, help="The state at this moment.")
+before: Final = Shared(
+    "--before", type=MomentType(times=False, before=True), help="The state before this transaction."
+)
+timeline: Final = Shared(
+    "--timeline", metavar="NAME", help="Read only this timeline, where a moment is ambiguous."
+)
+output: Final = Shared("--output", type=FILE, metavar="FILE", help="The file to write.")
+myid: Final = Shared(
+    "--myid", name="my_id", type=int, metavar="N", help="The id for the file myid."
+)
+days: Final = Shared("--days", type=int, metavar="N", help="How long the certificates are valid.")
+
+
+# -- which server ----------------------------------------------------------------------------------
+
+_ANY_FILE: Final = click.Path(readable=False)
+_server: Final = Shared(
+    "-s", "--server", name="servers", metavar="SERVER",
+    help="The server: HOST:PORT[,...], its CONFIG, or its data directory.",
+)  # fmt: skip
+_data: Final = option("--data", type=FILE, metavar="DIR", help="The server's dataDir.")
+_log_dir_and_profile: Final = together(
+    option("--log-dir", type=FILE, metavar="DIR", help="Its dataLogDir, if that is elsewhere."),
+    option(
+        "--profile", type=_ANY_FILE, metavar="FILE",
+        help=f"File that names the servers, certificates and login. [default: ${VARIABLE}]",
+    ),
+)  # fmt: skip
+_tls_and_login: Final = together(
+    option(
+        "--ca", type=_ANY_FILE, metavar="FILE",
+        help="Use TLS; the CA certificate of the servers, in PEM.",
+    ),
+    option(
+        "--cert", type=_ANY_FILE, metavar="FILE",
+        help="Use TLS; the client's key and certificate, in one PEM file.",
+    ),
+    option(
+        NO_CHECK, "any_host", is_flag=True,
+        help="Accept a certificate that was issued for another host.",
+    ),
+    option(
+        "-a", "--auth", multiple=True, metavar="SCHEME:CREDENTIAL",
+        help="Log in; may be repeated. digest:USER and sasl:USER ask for the password.",
+    ),
+    option(
+        "--password-file", type=click.Path(exists=True, dir_okay=False, path_type=Path),
+        metavar="FILE",
+        help=f"File with the password for --auth in its first line, like {PASSWORD}.",
+    ),
+)  # fmt: skip
+ANSWER_S: Final = 5.0
+"""The default of --timeout for commands that ask by four-letter words."""
+SESSION_S: Final = 30.0
+"""The default of --timeout for commands that work on znodes. It is their session timeout, too."""
+
+
+def server(
+    connects: float | None = None,
+    *,
+    argument: bool = True,
+    data: bool = True,
+    old: Sequence[str] = (),
+) -> Decorator:
+    """The argument and the options that name a server. The command gets them as `target`.
+
+    `connects`: the default of --timeout, for a command that uses the client port; it adds the
+    options for TLS and logins. `argument`: False if the command's own arguments leave no place for
+    SERVER. `data`: False if --data is a released flag of the command. `old`: aliases of --server.
+    """
+
+    def decorate(command: Command) -> Command:
+        @wraps(command)
+        def with_target(*arguments: Any, **values: Any) -> Any:
+            target = _target(values)
+            return command(*arguments, target=target, **values)
+
+        declared = [click.argument("server", required=False)] if argument else []
+        return together(
+            *declared,
+            _server(old=old),
+            *[_data] * data,
+            _log_dir_and_profile,
+            *([timeout(default=f"{connects:g}s"), _tls_and_login] if connects else []),
+        )(with_target)
+
+    return decorate
+
+
+def _target(values: dict[str, Any]) -> Target:
+    """Take the values that `server` has declared out of a command's parameters."""
+    named = [one for one in (values.pop("server", None), values.pop("servers")) if one is not None]
+    data = values.pop("data", None)
+    if len(named) > 1:
+        raise click.UsageError("give the servers only once, with --server or without")
+    if named and data is not None:
+        raise click.UsageError("give SERVER or --data, not both")
+    connection = {}
+    if "any_host" in values:
+        connection = {name: values.pop(name) for name in ("ca", "cert", "auth", "password_file")}
+        connection |= {
+            "timeout_s": values.pop("timeout"),
+            "verifies_host": not values.pop("any_host"),
+        }
+    return Target(
+        given=next(filter(None, named), None),
+        named=named_profile(values.pop("profile")),
+        data=data,
+        log_dir=values.pop("log_dir"),
+        **connection,
+    )
