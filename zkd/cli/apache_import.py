@@ -15,9 +15,9 @@ from zkd.apache.importing import Imported, ImportOptions, import_folders, requir
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli.files import bar, server_to_fill
-from zkd.cli.init import folders
 from zkd.config import Config, ConfigError
 from zkd.config.derived import storage_settings
+from zkd.config.loader import data_directories
 from zkd.snapshots.current import CurrentTree
 from zkd.snapshots.origin import seal_history
 from zkd.storage.apache_format import is_snapshot
@@ -77,7 +77,7 @@ def import_(
     except ConfigError:
         if config is None or my_id is None:
             raise
-        targets = folders(config)  # raises again unless the fault is about the file myid
+        targets = data_directories(config)  # raises again unless the fault is about the file myid
         require_apart(found, *targets)
         _keep_my_id(targets[0], my_id)
         server = server_to_fill(config, data, log_dir)

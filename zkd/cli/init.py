@@ -15,6 +15,7 @@ import click
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.config import ConfigError
+from zkd.config.loader import data_directories
 from zkd.storage.aside import Folders, put_aside, take_back
 from zkd.storage.files import IDENTITY_NAME, LOG_NAME, MEMBERS_NAME, OLD_LOG_NAME, TREES
 from zkd.storage.renaming import take_new_names
@@ -49,7 +50,7 @@ _KNOWN = (IDENTITY_NAME, MEMBERS_NAME, "diverged.json")
 @rights.private()
 def init(file: Path, my_id: int | None, empty: bool, as_json: bool) -> None:
     """Create the folders that CONFIG names, and the file myid."""
-    data_dir, log_dir = folders(file)
+    data_dir, log_dir = data_directories(file)
     aside = put_data_aside(data_dir, log_dir) if empty else ()
     for folder in {data_dir, log_dir}:
         _refuse_data(folder)
@@ -69,21 +70,6 @@ def init(file: Path, my_id: int | None, empty: bool, as_json: bool) -> None:
     for folder in made:
         click.echo(f"created {folder}")
     click.echo(f"wrote {data_dir / MYID}" if my_id is not None else f"no {MYID} was written")
-
-
-def folders(file: Path) -> tuple[Path, Path]:
-    """dataDir and dataLogDir of a configuration, whose only fault may be that myid is missing.
-
-    Raises OperatorError.
-    """
-    examined = configuration.examine(file)
-    if examined.config is not None:
-        return examined.config.data_dir, examined.config.data_log_dir
-    others = tuple(fault for fault in examined.errors if fault.key != MYID)
-    if others:
-        raise ConfigError(others, str(file))
-    data_dir = Path(examined.raw["dataDir"]).absolute()
-    return data_dir, Path(examined.raw.get("dataLogDir", data_dir)).absolute()
 
 
 def data_in(folder: Path) -> Iterator[Path]:

@@ -22,7 +22,7 @@ import click
 from zkd import config as configuration
 from zkd.backup.destination import require_absolute
 from zkd.base.errors import OperatorError
-from zkd.cli.init import folders
+from zkd.config.loader import data_directories
 from zkd.storage.apache_log import refuse_folders
 
 SHIPPED_PROGRAM = "/usr/bin/zkd"
@@ -135,7 +135,7 @@ def plan(config: Path, program: Path | None, root: Path) -> Service:
             str(config),
             "rename the file",
         )
-    data_dir, log_dir = folders(root / config.relative_to("/"))
+    data_dir, log_dir = data_directories(root / config.relative_to("/"))
     # What is to be run next gives the folders to zkd's user.
     refuse_folders(root / data_dir.relative_to("/"), root / log_dir.relative_to("/"))
     data = dict.fromkeys((data_dir, log_dir))

@@ -75,6 +75,19 @@ def examine(
     return Examination(config, found, settings.raw, settings.where)
 
 
+def data_directories(path: Path) -> tuple[Path, Path]:
+    """Return dataDir and dataLogDir of a configuration whose myid may still be missing.
+
+    Raises OperatorError for any other fault."""
+    examined = examine(path)
+    if examined.config is not None:
+        return examined.config.data_dir, examined.config.data_log_dir
+    if others := tuple(fault for fault in examined.errors if fault.key != "myid"):
+        raise ConfigError(others, str(path))
+    data_dir = Path(examined.raw["dataDir"]).absolute()
+    return data_dir, Path(examined.raw.get("dataLogDir", data_dir)).absolute()
+
+
 def _without_secrets(found: tuple[Finding, ...], lines: list[GivenKey]) -> tuple[Finding, ...]:
     """Findings quote values and unknown keys."""
     if not found:
