@@ -25,7 +25,7 @@ LAYERS = (
     {"zkd.diagnosis", "zkd.restore", "zkd.sql", "zkd.container"},
     {"zkd.ensemble"},
     {"zkd.client"},
-    {"zkd.local"},
+    {"zkd.local", "zkd.diagnosis.problems"},
     {"zkd.status", "zkd.traces", "zkd.backup"},
     {"zkd.snapshots"},
     {"zkd.metrics", "zkd.audit", "zkd.server.child"},

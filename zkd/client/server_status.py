@@ -6,6 +6,7 @@ else zkd's `info`. So this works with Apache ZooKeeper too.
 
 from __future__ import annotations
 
+import math
 import re
 import shlex
 import socket
@@ -13,7 +14,7 @@ import ssl
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +22,7 @@ from zkd import __version__
 from zkd.client.addresses import address_of, split
 from zkd.client.probe import HTTP, TLS, spoken_at
 from zkd.client.tls import Tls, WrongHost
+from zkd.diagnosis.problems import Symptoms, problems
 
 if TYPE_CHECKING:
     from zkd.client.session import Client
@@ -44,7 +46,6 @@ _OWN_CERTIFICATE = {
 }
 """The meaning of the server's TLS alerts."""
 _NO_TLS = "WRONG_VERSION_NUMBER"
-_MANY_FILES = 0.9
 _HELD = re.compile(rf"^{HOLDS}(0x[0-9a-f]+) in epoch (\d+)$", re.MULTILINE)
 _VERSION = re.compile(r"-zkd-((\d+)\.(\d+)[^\s,]*)")
 _PROCESS_METRIC = re.compile(r"zk_(.+)_zkd_process_(resident_bytes|cpu_seconds_total)")
@@ -67,8 +68,8 @@ class ServerStatus:
     """Whether `error` is known, and not only what the server's silence may mean."""
     final: bool = False
     """Whether waiting cannot help, because the client's own settings do not fit this port."""
-    mntr: str = ""
-    """The whole answer to `mntr`, if the server allows that word."""
+    symptoms: Symptoms = field(default_factory=Symptoms)
+    """What `facts["problems"]` was made from."""
 
     @property
     def usable(self) -> bool:
@@ -128,7 +129,6 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
     if info and _REFUSED not in info:
         status.facts |= parse_mntr(info)[0]
     if _REFUSED not in mntr:
-        status.mntr = mntr
         facts, status.processes = parse_mntr(mntr)
         status.facts |= facts
     if _REFUSED not in conf:
@@ -139,7 +139,9 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
     if "zkd_exposed_files" in mntr:
         status.facts["exposed_files"] = _mend_exposed(status.facts)
     status.error = _hindrance(srvr, status.facts) or None
-    status.facts |= {"writable": not status.error, "problems": _problems(srvr, status.facts)}
+    status.symptoms = _symptoms(srvr, mntr, status.facts)
+    found = list(map(str, problems(status.symptoms)))
+    status.facts |= {"writable": not status.error, "problems": found}
     return status
 
 
@@ -264,31 +266,26 @@ def _hindrance(srvr: str, facts: Mapping[str, Any]) -> str:
 
 
 def _mend_exposed(facts: Mapping[str, Any]) -> str:
-    """What ends it on the server's machine that every user may read or write its files."""
+    """Return the command that closes the server's files to the other users of its machine."""
     folders = dict.fromkeys((facts.get("data_dir", ""), facts.get("data_log_dir", "")))
     command = " ".join(["chmod -R o=", *(shlex.quote(folder) for folder in folders if folder)])
     doctor = "zkd doctor files CONFIG"
     return f"{command}; then look with {doctor}" if any(folders) else f"see {doctor}"
 
 
-def _problems(srvr: str, facts: Mapping[str, Any]) -> list[str]:
-    """What does not keep a server from reading and writing, and still is wrong with it."""
-    found = [line for line in srvr.splitlines() if line.endswith(_SILENT)]
-    found += re.findall(rf"^{PROBLEM}(.*)", srvr, re.MULTILINE)
-    files, files_max = facts.get("open_files", 0), facts.get("open_files_max", 0)
-    if files_max > 0 and files > files_max * _MANY_FILES:
-        found.append(f"{files} of {files_max} file descriptors are in use: raise the limit")
-    if count := facts.get("tree_damage"):
-        found.append(f"{count} reads of damaged data: run `zkd check`")
-    if facts.get("rescued_trees"):
-        found.append("data were put aside in dataDir/rescued-*: see docs/recovery.md")
-    if count := facts.get("connections_refused"):
-        found.append(f"{count} connections refused by maxClientCnxns or maxCnxns since the start")
-    if count := facts.get("requests_throttled"):
-        found.append(f"{count} requests refused since the start because they had waited too long")
-    if command := facts.get("exposed_files"):
-        found.append(f"every user of the server's machine may read or write its files: {command}")
-    return found
+def _symptoms(srvr: str, mntr: str, facts: Mapping[str, Any]) -> Symptoms:
+    """Return the symptoms in a serving server's answers, apart from why writes wait."""
+    metrics = {}
+    for name, value in _pairs(mntr, "\t"):
+        with suppress(ValueError):
+            if math.isfinite(number := float(value)):
+                metrics[name.removeprefix("zk_")] = number
+    return Symptoms(
+        silent=re.findall(rf"^(.*) {_SILENT}$", srvr, re.MULTILINE),
+        complaints=re.findall(rf"^{PROBLEM}(.*)", srvr, re.MULTILINE),
+        metrics=metrics,
+        exposed_remedy=_mend_exposed(facts),
+    )
 
 
 def _pairs(text: str, separator: str) -> list[tuple[str, str]]:

@@ -1,17 +1,23 @@
-"""What is wrong with a server and its ensemble, with the action and the runbook for each. Pure.
+"""The rules that say what is wrong with a server and its ensemble. Pure.
 
-The thresholds are those of the alerts in conf/, over shorter times.
+`zkd status`, `zkd top`, `zkd doctor` and the console all use these rules. Each of them passes the
+symptoms that it can read, and a rule whose reading is missing reports nothing. The thresholds are
+the same as in conf/alerts.yaml and conf/objectives.yaml, but they apply without a delay.
 """
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any, Final
+from dataclasses import asdict, dataclass, field
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
 
-from zkd.status.answers import Gathered
+from zkd.base.units import duration, size
 from zkd.status.health import LAG_MAX
+
+if TYPE_CHECKING:
+    from zkd.status.answers import Gathered
+    from zkd.status.events import Event
 
 CRITICAL: Final = "critical"
 WARNING: Final = "warning"
@@ -21,14 +27,12 @@ CERTIFICATE_S: Final = 14 * 86400
 BACKUP_OLD_S: Final = 26 * 3600
 FILES_SHARE: Final = 0.8
 LIMIT_SHARE: Final = 0.9
-"""Of the memory limit, and of a tenant's limits."""
+"""The share of the memory limit or of a tenant's limit above which there is a warning. Open files
+are critical above this share."""
 SEQUENCE_HIGH: Final = 0.8 * (2**31 - 1)
 BACKLOG_TXNS: Final = 5_000_000
-DIVERGED_WITHIN_S: Final = 3600
-SAMPLES_MIN: Final = 3
-"""A latency or a rate is a problem only if it was measured in so many samples."""
 
-SAMPLE_LIMITS: Final = (
+RATE_LIMITS: Final = (
     ("write_p95_ms", 50, "writes_slow", "Writes are slow: their 95th percentile is {:,.0f} ms.",
      "Look at the hops of the slow requests.", "slow-writes"),
     ("fsync_p99_ms", 100, "disk_slow", "The disk is slow: a sync takes up to {:,.0f} ms.",
@@ -36,7 +40,7 @@ SAMPLE_LIMITS: Final = (
     ("watch_events_per_s", 10_000, "watch_storm", "{:,.0f} watch events are sent each second.",
      "Find the most watched paths in the top lists.", "watches"),
 )  # fmt: skip
-"""Field of a sample, its limit, and code, text, action and runbook of the problem."""
+"""The key in `Symptoms.rates`, its limit, and the problem's code, text, action and runbook."""
 EVENT_LIMITS: Final = (
     ("election.finished", 3600, 3, "leader_flaps", "There were {} elections in the last hour.",
      "Read their reasons on the timeline.", "leader-flapping"),
@@ -45,12 +49,21 @@ EVENT_LIMITS: Final = (
     ("process.died", 900, 0, "process_died", "Processes that died in the last 15 minutes: {}.",
      "Look for the reason in the log, and for kills in the kernel's log.", "out-of-memory"),
 )  # fmt: skip
-"""Event of the timeline, seconds, the most events in them, and the problem as above."""
+"""An event of the timeline, a period in seconds, the events allowed in it, and the problem."""
+_PAGES: Final = {
+    "tree_damaged": "recovery.md",
+    "data_put_aside": "recovery.md",
+    "diverged": "recovery.md",
+    "files_exposed": "security.md",
+    "sequence_ceiling": "metrics.md",
+    "tenant_near_limit": "tenants.md",
+}
+"""The manual's page for problems that have no runbook."""
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One entry of `problems` in the overview. `runbook` is a name in docs/runbooks."""
+    """A condition that needs an operator. `runbook` is a name in docs/runbooks."""
 
     severity: str
     code: str
@@ -59,131 +72,230 @@ class Problem:
     runbook: str | None
     member: int | None = None
 
+    def __str__(self) -> str:
+        return f"{self.text} {self.action}"
 
-def problems(
-    state: Gathered,
-    members: Sequence[Mapping[str, Any]],
-    metrics: Mapping[str, Any],
-    samples: Sequence[Mapping[str, Any]],
-    events: Sequence[tuple[str, float, int]],
-) -> list[Problem]:
-    """All problems, the critical ones first. `members`: as the overview has them. `samples`: of
-    the last minute. `events`: name, age in seconds and count of each event of the timeline."""
-    found = [*_of_server(state), *_of_members(members), *_of_metrics(metrics), *_of_limits(metrics)]
-    if any(name == "member.diverged" and age_s <= DIVERGED_WITHIN_S for name, age_s, _ in events):
-        text = "In the last hour the tree of this server differed from the ensemble's."
-        action = "Run `zkd doctor digest`, and follow docs/recovery.md."
-        found.append(Problem(CRITICAL, "diverged", text, action, None))
-    for field, limit, code, text, action, runbook in SAMPLE_LIMITS:
-        values = [one[field] for one in samples if one[field] is not None]
-        if len(values) >= SAMPLES_MIN and (value := statistics.median(values)) > limit:
-            found.append(Problem(WARNING, code, text.format(value), action, runbook))
-    for event, within_s, most, code, text, action, runbook in EVENT_LIMITS:
-        count = sum(times for name, age_s, times in events if name == event and age_s <= within_s)
-        if count > most:
-            found.append(Problem(WARNING, code, text.format(count), action, runbook))
+    @property
+    def page(self) -> str:
+        """The path of the page in docs/ that helps."""
+        return _PAGES.get(self.code) or f"runbooks/{self.runbook or 'README'}.md"
+
+    def as_object(self) -> dict[str, Any]:
+        """Return the problem as `zkd top --json` and the console's overview list it."""
+        return asdict(self) | {"page": self.page}
+
+
+@dataclass(frozen=True, slots=True)
+class Symptoms:
+    """What was read of one server. A field that keeps its default was not read."""
+
+    answers: bool = True
+    serving: bool = True
+    role: str = ""
+    disk_full: bool = False
+    reason: str = ""
+    """Why the server does not answer, does not serve, or makes writes wait."""
+    silent: Sequence[str] = ()
+    """The names of the processes that did not answer."""
+    complaints: Sequence[str] = ()
+    """The problems that the server itself states in `srvr`."""
+    metrics: Mapping[str, Any] = field(default_factory=dict)
+    """A merged dump of the metrics, or the numbers of `mntr` by their names without `zk_`."""
+    rates: Mapping[str, float | None] = field(default_factory=dict)
+    """The present rates and percentiles that RATE_LIMITS names."""
+    members: Sequence[Mapping[str, Any]] = ()
+    """The members, with the fields that they have in the console's overview."""
+    events: Sequence[Event] = ()
+    time_ms: int = 0
+    """The Unix time of the reading, from which the ages of `events` are counted."""
+    exposed_remedy: str = "see zkd doctor files CONFIG"
+    """The command that closes exposed files, if the server's directories are known."""
+
+    @classmethod
+    def of(cls, state: Gathered, **more: Any) -> Symptoms:
+        """Return the symptoms in the answers of a server's processes, with further fields."""
+        peer: Mapping[str, Any] = state.peer or {}
+        return cls(
+            serving=peer.get("serving", True),
+            role=peer.get("mode", ""),
+            disk_full=state.storage is not None and state.storage["full"],
+            reason=peer.get("hindrance", ""),
+            silent=state.missing,
+            complaints=state.complaints,
+            **more,
+        )
+
+
+def problems(symptoms: Symptoms) -> list[Problem]:
+    """Return all problems that the symptoms show, the critical ones first."""
+    rules = (_of_service, _of_data, _of_members, _of_resources, _of_backups, _of_limits, _of_load)
+    found = [problem for rule in rules for problem in rule(symptoms)]
     return sorted(found, key=lambda problem: problem.severity != CRITICAL)
 
 
-def _of_server(state: Gathered) -> Iterator[Problem]:
-    peer = state.peer
-    if peer is not None and peer["mode"] in ("looking", "read-only"):
-        text = "This server has no leader, so its clients cannot write."
+def _of_service(seen: Symptoms) -> Iterator[Problem]:
+    because = f": {seen.reason}." if seen.reason else "."
+    if not seen.answers:
+        action = "Start it, and read its log if it stops again."
+        text = f"This server does not answer{because}"
+        yield Problem(CRITICAL, "no_answer", text, action, "does-not-start")
+    elif seen.role in ("looking", "read-only"):
+        text = f"This server has no leader, so its clients cannot write{because}"
         action = "Start a majority of the voting servers, and check the network between them."
         yield Problem(CRITICAL, "no_leader", text, action, "quorum-loss")
-    elif peer is not None and not peer["serving"]:
-        text = "This server does not serve clients yet."
+    elif not seen.serving:
+        text = f"This server does not serve clients yet{because}"
         action = "Wait while it loads or copies the data; the log shows the progress."
         yield Problem(CRITICAL, "not_serving", text, action, "slow-start")
-    if state.storage is not None and state.storage["full"]:
+    elif seen.reason and not seen.disk_full:
+        yield Problem(
+            CRITICAL, "writes_wait", f"Writes wait{because}", "Read the log.", "slow-writes"
+        )
+    if seen.disk_full:
         text = "The disk of this server is full, and writes are refused."
         yield Problem(CRITICAL, "disk_full", text, "Free space on the disk.", "disk-full")
-    if state.missing:
-        text = f"No answer within a second from: {', '.join(state.missing)}."
+    if seen.silent:
+        text = f"{', '.join(seen.silent)} did not answer in time."
         action = "Check the load and the memory of this machine, and read the log."
         yield Problem(CRITICAL, "process_silent", text, action, "out-of-memory")
+    for complaint in seen.complaints:
+        text = f"The server reports that {complaint}."
+        yield Problem(WARNING, "complaint", text, "Correct the cause.", None)
 
 
-def _of_members(members: Sequence[Mapping[str, Any]]) -> Iterator[Problem]:
-    voters = [one for one in members if one["voter"]]
+def _of_data(seen: Symptoms) -> Iterator[Problem]:
+    if count := seen.metrics.get("zkd_tree_damage_total"):
+        text = f"The tree has had {count:.0f} reads of damaged data."
+        action = "Run `zkd check`, and follow docs/recovery.md."
+        yield Problem(CRITICAL, "tree_damaged", text, action, None)
+    if seen.metrics.get("zkd_rescued_trees"):
+        text = "Committed data were put aside before the leader's data replaced them."
+        action = "Look at dataDir/rescued-*, and follow docs/recovery.md."
+        yield Problem(CRITICAL, "data_put_aside", text, action, None)
+    if _count(seen, "member.diverged", 3600):
+        text = "In the last hour the tree of this server differed from the ensemble's."
+        action = "Run `zkd doctor digest`, and follow docs/recovery.md."
+        yield Problem(CRITICAL, "diverged", text, action, None)
+    if any(_by_label(seen, "zkd_exposed_files").values()):
+        text = "The permissions are wrong: every user of the machine may read or write its files."
+        yield Problem(WARNING, "files_exposed", text, f"To fix it: {seen.exposed_remedy}", None)
+
+
+def _of_members(seen: Symptoms) -> Iterator[Problem]:
+    voters = [one for one in seen.members if one["voter"]]
     absent = sum(one["serving"] is False for one in voters)
     if absent and len(voters) - absent == len(voters) // 2 + 1:
         text = "The ensemble stops if one more voting server fails."
         action = "Bring the missing servers back before you restart any other."
         yield Problem(CRITICAL, "quorum_at_risk", text, action, "quorum-loss")
-    has_leader = any(one["role"] == "leader" for one in members)
-    for one in members:
+    has_leader = any(one["role"] == "leader" for one in seen.members)
+    for one in seen.members:
         name = "This server" if one["self"] else f"Server {one['id']}"
-        found = []
-        if one["role"] == "down":
-            action = "Start it, or replace its machine."
-            found.append(("member_down", f"{name} does not answer.", action, "machine-replaced"))
-        elif one["serving"] is False and has_leader and not one["self"]:
-            action = "Read its log: it may still be copying the leader's data."
-            found.append(("member_not_serving", f"{name} serves no clients.", action, "slow-start"))
         if (one["lag"] or 0) > LAG_MAX:
             text = f"{name} is {one['lag']:,} transactions behind the leader."
-            found.append(("member_lags", text, "Check its disk and its network.", "slow-writes"))
-        if (free := one["disk_free_bytes"]) is not None and free < DISK_LOW_BYTES:
-            text = f"{name} has only {free >> 20} MiB of free disk space."
-            found.append(("disk_low", text, "Free space on its disk.", "disk-full"))
-        yield from (Problem(WARNING, *fields, one["id"]) for fields in found)
+            action = "Check its disk and its network."
+            yield Problem(WARNING, "member_lags", text, action, "slow-writes", one["id"])
+        if one["self"]:
+            continue
+        if one["role"] == "down":
+            text, action = f"{name} does not answer.", "Start it, or replace its machine."
+            yield Problem(WARNING, "member_down", text, action, "machine-replaced", one["id"])
+        elif one["serving"] is False and has_leader:
+            text = f"{name} serves no clients."
+            action = "Read its log: it may still be copying the leader's data."
+            yield Problem(WARNING, "member_not_serving", text, action, "slow-start", one["id"])
+        yield from _of_disk(name, one["disk_free_bytes"], one["id"])
 
 
-def _of_metrics(metrics: Mapping[str, Any]) -> Iterator[Problem]:
+def _of_disk(name: str, free: float | None, member: int | None) -> Iterator[Problem]:
+    if free is not None and free < DISK_LOW_BYTES:
+        text = f"{name} has only {size(free)} of free disk space."
+        yield Problem(WARNING, "disk_low", text, "Free space on its disk.", "disk-full", member)
+
+
+def _of_resources(seen: Symptoms) -> Iterator[Problem]:
     def least(name: str) -> float:
-        return float(min(metrics.get(name, {}).values(), default=float("inf")))
+        return min(_by_label(seen, name).values(), default=inf)
 
-    if metrics.get("zkd_tree_damage_total"):
-        text = "This server has read damaged data from its tree."
-        action = "Run `zkd check`, and follow docs/recovery.md."
-        yield Problem(CRITICAL, "tree_damaged", text, action, None)
-    if metrics.get("zkd_rescued_trees"):
-        text = "The leader's data have replaced committed data of this server, which are put aside."
-        action = "Look at dataDir/rescued-*, and follow docs/recovery.md."
-        yield Problem(CRITICAL, "data_put_aside", text, action, None)
+    metrics = seen.metrics
+    own_id = next((one["id"] for one in seen.members if one["self"]), None)
+    yield from _of_disk("This server", least("zkd_disk_free_bytes"), own_id)
     if (left_s := least("zkd_disk_full_seconds")) < DISK_FULL_SOON_S:
         text = f"At the rate of the last hour the disk is full in {left_s / 60:.0f} minutes."
         yield Problem(WARNING, "disk_full_soon", text, "Find out what fills it.", "disk-full")
     if (left_s := least("zkd_certificate_expiry_seconds")) < CERTIFICATE_S:
-        when = "has expired" if left_s <= 0 else f"expires in {left_s / 3600:.0f} hours"
+        when = "has expired" if left_s <= 0 else f"expires in {duration(left_s * 1000)}"
         severity = CRITICAL if left_s <= 0 else WARNING
-        action = "Renew it; `zkd doctor` names the file."
+        action = "Renew it; `zkd tls check` names the file."
         yield Problem(severity, "certificate", f"A certificate {when}.", action, "clients-refused")
-    files = metrics.get("open_file_descriptor_count", 0)
-    if files > FILES_SHARE * metrics.get("max_file_descriptor_count", float("inf")) > 0:
-        text = f"{files:,} files and connections are open, which is close to the limit."
+    used, limit = (metrics.get(f"{which}_file_descriptor_count", 0) for which in ("open", "max"))
+    if used > FILES_SHARE * limit > 0:
+        text = f"{used:.0f} of {limit:.0f} file descriptors are in use."
+        severity = CRITICAL if used > LIMIT_SHARE * limit else WARNING
         action = "Raise the limit of open files."
-        yield Problem(WARNING, "files_low", text, action, "clients-refused")
+        yield Problem(severity, "files_low", text, action, "clients-refused")
+    used, limit = (metrics.get(f"zkd_memory_{which}_bytes", 0) for which in ("used", "limit"))
+    if used > LIMIT_SHARE * limit > 0:
+        text = f"This server uses {used / limit:.0%} of its memory limit."
+        action = "Raise the limit, or lower `cache.bytes`."
+        yield Problem(WARNING, "memory_low", text, action, "out-of-memory")
+
+
+def _of_backups(seen: Symptoms) -> Iterator[Problem]:
     action = "Run `zkd backup`, and read its error."
-    if metrics.get("zkd_backup_failed"):
+    if seen.metrics.get("zkd_backup_failed"):
         yield Problem(WARNING, "backup_failed", "The last backup failed.", action, "backup-fails")
-    elif (age_s := metrics.get("zkd_backup_age_seconds", 0)) > BACKUP_OLD_S:
+    elif (age_s := seen.metrics.get("zkd_backup_age_seconds", 0)) > BACKUP_OLD_S:
         text = f"The last good backup is {age_s / 3600:.0f} hours old."
         yield Problem(WARNING, "backup_old", text, action, "backup-fails")
-    if metrics.get("zkd_backup_verify_failed"):
+    if seen.metrics.get("zkd_backup_verify_failed"):
         text = "The last verification of the backup failed."
         action = "Run `zkd backup verify`, and read its error."
         yield Problem(WARNING, "backup_damaged", text, action, "backup-fails")
 
 
-def _of_limits(metrics: Mapping[str, Any]) -> Iterator[Problem]:
-    used, limit = metrics.get("zkd_memory_used_bytes", 0), metrics.get("zkd_memory_limit_bytes")
-    if limit and used > LIMIT_SHARE * limit:
-        text = f"This server uses {used / limit:.0%} of its memory limit."
-        action = "Raise the limit, or lower `cache.bytes`."
-        yield Problem(WARNING, "memory_low", text, action, "out-of-memory")
-    if (backlog := metrics.get("zkd_log_backlog_txns", 0)) > BACKLOG_TXNS:
-        text = f"{backlog:,} transactions are not in the tree's file: the next start will be slow."
+def _of_limits(seen: Symptoms) -> Iterator[Problem]:
+    if (backlog := seen.metrics.get("zkd_log_backlog_txns", 0)) > BACKLOG_TXNS:
+        text = f"{backlog:,.0f} transactions are not in the tree's file: the next start is slow."
         yield Problem(WARNING, "backlog", text, "Check the disk of dataDir.", "slow-start")
-    if max(metrics.get("zkd_sequence_highest", {}).values(), default=0) > SEQUENCE_HIGH:
+    if max(_by_label(seen, "zkd_sequence_highest").values(), default=0) > SEQUENCE_HIGH:
         text = "The sequential names below a znode will soon be negative."  # ACLs may hide its path
         action = "Create them below another parent; `sequence.ceiling` in the log has the path."
         yield Problem(WARNING, "sequence_ceiling", text, action, None)
     for what in ("znodes", "bytes", "watches"):
-        for tenant, limit in metrics.get(f"zkd_tenant_{what}_limit", {}).items():
-            used = metrics.get(f"zkd_tenant_{what}", {}).get(tenant, 0)
-            if limit and used > LIMIT_SHARE * limit:
-                text = f"The tenant {tenant} uses {used:,} of its {limit:,} {what}."
+        usage = _by_label(seen, f"zkd_tenant_{what}")
+        for tenant, limit in _by_label(seen, f"zkd_tenant_{what}_limit").items():
+            if (used := usage.get(tenant, 0)) > LIMIT_SHARE * limit > 0:
+                text = f"The tenant {tenant} uses {used:,.0f} of its {limit:,.0f} {what}."
                 action = f"Raise `tenant.{tenant}.{what}`, or have the application use less."
                 yield Problem(WARNING, "tenant_near_limit", text, action, None)
+
+
+def _of_load(seen: Symptoms) -> Iterator[Problem]:
+    if count := seen.metrics.get("connection_rejected"):
+        text = f"{count:.0f} connections refused by maxClientCnxns or maxCnxns since the start."
+        action = "Find the client, or raise the limit."
+        yield Problem(WARNING, "connections_refused", text, action, "clients-refused")
+    if count := seen.metrics.get("throttled_ops"):
+        text = f"{count:.0f} requests refused since the start because they had waited too long."
+        yield Problem(WARNING, "requests_throttled", text, "Find the busy clients.", "slow-writes")
+    for name, limit, code, text, action, runbook in RATE_LIMITS:
+        if (value := seen.rates.get(name) or 0) > limit:
+            yield Problem(WARNING, code, text.format(value), action, runbook)
+    for event, within_s, most, code, text, action, runbook in EVENT_LIMITS:
+        if (count := _count(seen, event, within_s)) > most:
+            yield Problem(WARNING, code, text.format(count), action, runbook)
+
+
+def _count(seen: Symptoms, event: str, within_s: int) -> int:
+    """Count the events of one name in the last seconds."""
+    since_ms = seen.time_ms - within_s * 1000
+    return sum(one.count for one in seen.events if one.event == event and one.until_ms >= since_ms)
+
+
+def _by_label(seen: Symptoms, name: str) -> Mapping[str, float]:
+    """Return the values of a labelled metric. `mntr` puts the label before the metric's name."""
+    if isinstance(found := seen.metrics.get(name), Mapping):
+        return found
+    flat = seen.metrics.items()
+    return {key.removesuffix(f"_{name}"): value for key, value in flat if key.endswith(name)}

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import time
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,12 +20,15 @@ from zkd.bus.queries import Statistics
 from zkd.client.access import Access
 from zkd.client.addresses import address_of
 from zkd.client.server_status import inquire
+from zkd.diagnosis.problems import Symptoms
 from zkd.local.listeners import folder_of
 from zkd.local.processes import answers_at, folder_of_server
 from zkd.logs.event_file import FILE_NAME
 from zkd.metrics.registry import merge
 from zkd.metrics.render import monitor
+from zkd.status.answers import Gathered
 from zkd.status.events import Event, parse_events
+from zkd.status.four_letter_words import NOT_SERVING
 from zkd.status.top import TopLists, top_lists
 
 ANSWER_S: Final = 1.0
@@ -42,8 +45,7 @@ class Reading:
     """Empty if the server serves no clients."""
     server_id: int = 0
     zxid: str = ""
-    faults: list[str] = field(default_factory=list)
-    """What keeps the server from working, in its own words."""
+    symptoms: Symptoms = field(default_factory=Symptoms)
     values: dict[str, float] = field(default_factory=dict)
     """The metrics by their names in `mntr`, without `zk_`."""
     dump: dict[str, Any] = field(default_factory=dict)
@@ -53,25 +55,25 @@ class Reading:
     top: TopLists | None = None
     clients: dict[str, str] = field(default_factory=dict)
     """Session -> address, of the sessions in the top list."""
-    events: list[Event] = field(default_factory=list)
     slow: list[Event] = field(default_factory=list)
-    """The slow requests, which `events` does not have. Both lists have the oldest first."""
+    """The slow requests, the oldest first. The events in `symptoms` do not include them."""
 
 
 class ServerReader:
-    """Reads the server that HOST:PORT or CONFIG names, and finds it again after a restart."""
+    """Reads one server, and finds it again after a restart."""
 
-    def __init__(self, access: Access) -> None:
-        """Of several addresses it reads the first. Raises OperatorError for a bad argument."""
-        self._config = access.config
-        self.address = access.addresses[0]
-        self._host, self._port = address_of(self.address)
-        self._timeout_s, self._tls = access.timeout_s, access.context()
+    def __init__(self, access: Access, address: str) -> None:
+        self._access = access
+        self.address = address
         self._folder: Path | None = None
         self._sessions: list[int] = []
 
     def read(self) -> Reading:
-        """Ask the server once. What goes wrong is in the reading's `faults`."""
+        """Ask the server once. A failure is part of the reading's symptoms."""
+        return self.read_locally() or self._of_words()
+
+    def read_locally(self) -> Reading | None:
+        """Ask the server's processes. Return None if they cannot be reached from here."""
         with suppress(OperatorError, OSError, ZMQError):
             self._folder = self._folder or self._find_folder()
             query = Statistics(["metrics"], clients=self._sessions)
@@ -79,44 +81,55 @@ class ServerReader:
             if answers:
                 return self._of_processes(answers, missing)
         self._folder = None
-        return self._of_words()
+        return None
 
     def _find_folder(self) -> Path:
-        if self._config is not None:
-            return folder_of_server(self._config)
-        return folder_of(self._host, self._port)
+        config = self._access.config
+        if config is not None and self.address == self._access.hosts:
+            return folder_of_server(config)
+        return folder_of(*address_of(self.address))
 
     def _of_processes(self, answers: dict[str, dict[str, Any]], missing: list[str]) -> Reading:
         dumps = [one["metrics"] for one in answers.values() if "metrics" in one]
         reading = Reading(time.monotonic(), dump=merge(dumps), top=top_lists(dumps))
         reading.values = dict(monitor(reading.dump))
         reading.processes = frozenset(one.get("pid", 0) for one in answers.values())
-        reading.faults = [f"the {name} process does not answer" for name in missing]
         if peer := answers.get("peer"):
             reading.role = peer["mode"] if peer["serving"] else ""
             reading.server_id, reading.zxid = peer["server_id"], hex(peer["zxid"])
             reading.values["uptime"] = peer["uptime_ms"]
-            reading.faults += _faults_of(peer)
         for one in answers.values():
             for session, (host, port) in one.get("clients", {}).items():
                 reading.clients[hex(session % (1 << SESSION_BITS))] = f"{host}:{port}"
         if reading.top is not None:
             self._sessions = [_signed(int(row.name, 16)) for row in reading.top.sessions]
-        if data_dir := answers.get("admin", {}).get("data_dir"):
-            end = _end_of_timeline(Path(data_dir))
-            reading.events = [one for one in parse_events(end) if one.kind != "request"]
-            reading.slow = [one for one in parse_events(end, joined=False) if one.kind == "request"]
+        data_dir = answers.get("admin", {}).get("data_dir")
+        end = _end_of_timeline(Path(data_dir)) if data_dir else b""
+        reading.slow = [one for one in parse_events(end, joined=False) if one.kind == "request"]
+        frontends = sum(name.startswith("frontend") for name in (*answers, *missing))
+        reading.symptoms = Symptoms.of(
+            replace(Gathered.of(answers, frontends), missing=missing),
+            metrics=reading.dump,
+            events=[one for one in parse_events(end) if one.kind != "request"],
+            time_ms=int(time.time() * 1000),
+        )
         return reading
 
     def _of_words(self) -> Reading:
-        status = inquire(self.address, self._timeout_s, self._tls)
-        facts = status.facts
+        status = inquire(self.address, self._access.timeout_s, self._access.context())
+        facts, error = status.facts, status.error or ""
         reading = Reading(time.monotonic(), facts.get("mode", ""), facts.get("server_id", 0))
         reading.zxid = facts.get("zxid", "")
-        if status.error:
-            reading.faults = [status.error if status.serving else f"not serving: {status.error}"]
         reading.values = {name: facts[fact] for fact, name in _OF_SRVR.items() if fact in facts}
-        reading.values |= mntr_values(status.mntr)
+        reading.values |= status.symptoms.metrics
+        reading.symptoms = replace(
+            status.symptoms,
+            answers=status.serving or error.startswith(NOT_SERVING),
+            serving=status.serving,
+            role="looking" if "no leader" in error else reading.role,
+            disk_full=error.endswith("the disk is full"),
+            reason=error.removeprefix(NOT_SERVING).removeprefix(": "),
+        )
         return reading
 
 
@@ -126,29 +139,6 @@ _OF_SRVR: Final = {
     "packets_received": "packets_received",
     "node_count": "znode_count",
 }
-
-
-def mntr_values(text: str) -> dict[str, float]:
-    """The numbers in an answer to `mntr`, by their names without `zk_`."""
-    values = {}
-    for line in text.splitlines():
-        name, _, value = line.partition("\t")
-        with suppress(ValueError):
-            values[name.removeprefix("zk_")] = float(value)
-    return values
-
-
-def _faults_of(peer: dict[str, Any]) -> list[str]:
-    if peer.get("hindrance"):
-        return [f"{'writes wait' if peer['serving'] else 'not serving'}: {peer['hindrance']}"]
-    if peer["read_only"]:
-        return ["read-only mode: the server has no connection to a quorum"]
-    if not peer["serving"]:
-        state = peer.get("state", "starting")
-        return [
-            "not serving: no leader" if state.startswith("looking") else f"not serving: {state}"
-        ]
-    return []
 
 
 def _signed(session: int) -> int:

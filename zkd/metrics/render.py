@@ -158,6 +158,17 @@ def quantiles(samples: Sequence[tuple[int, bytes]], wanted: Sequence[float]) -> 
     return [float(ordered[bisect_left(sums, q * sums[-1])]) for q in wanted]
 
 
+def percentile_ms(counts: Sequence[int], share: float) -> float | None:
+    """Return a percentile of a histogram with the buckets SECONDS, interpolated within its bucket.
+    An empty histogram has no percentile."""
+    rank, below = share * sum(counts), 0
+    for count, low, high in zip(counts, (0.0, *SECONDS), (*SECONDS, SECONDS[-1]), strict=True):
+        if count and below + count >= rank:
+            return round((low + (high - low) * (rank - below) / count) * 1000, 3)
+        below += count
+    return None
+
+
 def _interpolated(ordered: Sequence[int], q: float) -> float:
     n = len(ordered)
     position = q * (n + 1)

@@ -177,6 +177,12 @@ class Gathered:
         return [frontend for frontend in self.frontends if frontend is not None]
 
     @property
+    def complaints(self) -> list[str]:
+        """The problems that no metric shows; `srvr` has a line for each."""
+        refused = any(frontend.get("reload_refused") for frontend in self.answered)
+        return ["the last reload was refused: see reload.refused in the log"] if refused else []
+
+    @property
     def connections(self) -> list[Connection]:
         """The client connections of all front-ends, if they were asked for."""
         return [c for frontend in self.answered for c in frontend.get("connections", [])]

@@ -200,9 +200,7 @@ def _writes(peer: Peer) -> list[str]:
 
 def _server(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
     lines = [*_version_lines(peer), *_statistics(gathered, peer), *_writes(peer)]
-    if any(frontend.get("reload_refused") for frontend in gathered.answered):
-        lines.append(f"{PROBLEM}the last reload was refused: see reload.refused in the log")
-    return lines
+    return lines + [f"{PROBLEM}{text}" for text in gathered.complaints]
 
 
 def _stat(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:

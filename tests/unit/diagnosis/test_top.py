@@ -8,6 +8,7 @@ from rich.cells import cell_len
 from zkd import config as configuration
 from zkd.cli.diagnosis.screen import screen
 from zkd.diagnosis.figures import figures_of
+from zkd.diagnosis.problems import Symptoms
 from zkd.diagnosis.readings import Reading
 from zkd.metrics.instruments import Histogram
 from zkd.metrics.render import monitor
@@ -52,7 +53,7 @@ def test_what_is_busy_now_comes_before_what_was_busy() -> None:
 def test_the_screen_fits_and_names_stay_text(width: int, height: int) -> None:
     names = {f"/\x1b[2J[red]\n{'語' * 200}{n}": 5.0 for n in range(30)}
     now = reading(1, [0.1])
-    now.faults = ["\x1b[2J" * 50] * 5
+    now.symptoms = Symptoms(complaints=["\x1b[2J" * 50] * 5)
     now.top = top_lists([{"zkd_top_path_reads_rate": names, "zkd_top_user_requests_rate": names}])
     lines = screen(figures_of("zk", now, now, [], 0), width, height, live=True).plain.split("\n")
     assert len(lines) <= height

@@ -37,7 +37,7 @@ class Watcher:
     """Reads one server again and again, and computes the figures of the last seconds."""
 
     def __init__(self, access: Access) -> None:
-        self._source = ServerReader(access)
+        self._source = ServerReader(access, access.addresses[0])
         self._readings: deque[Reading] = deque()
         self.members = Members(access)
         self.figures: Figures | None = None

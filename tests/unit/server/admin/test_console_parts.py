@@ -10,13 +10,10 @@ from pathlib import Path
 import pytest
 
 from zkd.archive.packing import packed
-from zkd.diagnosis import problems
 from zkd.metrics.table import SECONDS
 from zkd.server.admin.console import members, series, values
 from zkd.server.admin.console.errors import STATUSES
 from zkd.server.admin.console.routes import PREFIX, ROUTES
-from zkd.server.admin.console.runbooks import runbooks
-from zkd.status.answers import Gathered
 
 PACKERS = {"gzip": gzip.compress, "zlib": zlib.compress, "zstd": lambda d: b"".join(packed([d]))}
 
@@ -63,40 +60,7 @@ def test_the_facts_of_another_member() -> None:
     assert members.mntr_facts(mntr) == {"uptime_ms": 5, "disk_free_bytes": 7}
 
 
-def test_problems_come_worst_first_and_name_runbooks_that_exist() -> None:
-    def member(sid: int, **more: object) -> dict[str, object]:
-        fields = {"id": sid, "self": sid == 1, "voter": True, "role": "follower", "serving": True}
-        return fields | {"lag": 0, "disk_free_bytes": None} | more
-
-    sound = [member(1, role="leader"), member(2), member(3)]
-    assert problems.problems(Gathered([], None, None, []), sound, {}, [], []) == []
-    found = problems.problems(
-        Gathered([], None, {"full": True}, ["peer"]),
-        [sound[0], member(2, lag=20_000, disk_free_bytes=1), member(3, role="down", serving=False)],
-        {"zkd_backup_failed": 1, "zkd_certificate_expiry_seconds": {"a": 3600}},
-        [{"write_p95_ms": 80, "fsync_p99_ms": None, "watch_events_per_s": 20_000}] * 3,
-        [("election.finished", 10, 4), ("process.died", 5000, 1)],
-    )
-    assert [one.code for one in found] == [
-        "disk_full", "process_silent", "quorum_at_risk", "member_lags", "disk_low", "member_down",
-        "certificate", "backup_failed", "writes_slow", "watch_storm", "leader_flaps",
-    ]  # fmt: skip
-    assert {one.runbook for one in found} <= runbooks().keys()
-
-
-def test_limits_that_are_near_and_a_divergence_are_problems() -> None:
-    def codes(share: float, age_s: float) -> list[str]:
-        metrics = {
-            "zkd_memory_used_bytes": 1000 * share,
-            "zkd_memory_limit_bytes": 1000,
-            "zkd_log_backlog_txns": 6_000_000 * share,
-            "zkd_sequence_highest": {"/locks": 2_000_000_000 * share},
-            "zkd_tenant_bytes": {"shop": 100 * share, "free": 500},
-            "zkd_tenant_bytes_limit": {"shop": 100, "uncounted": 5},
-        }
-        state, events = Gathered([], None, None, []), [("member.diverged", age_s, 1)]
-        return [one.code for one in problems.problems(state, [], metrics, [], events)]
-
-    assert codes(0.8, 4000) == []
-    near = ["memory_low", "backlog", "sequence_ceiling", "tenant_near_limit"]
-    assert codes(0.95, 60) == ["diverged", *near]
+def test_a_rate_is_typical_only_if_several_samples_have_it() -> None:
+    samples = [{"write_p95_ms": value} for value in (900, None, 2, 3)]
+    assert series.typical(samples, "write_p95_ms") == 3
+    assert series.typical(samples[:3], "write_p95_ms") is None

@@ -7,13 +7,12 @@ import socket
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.config import gate
 from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membership
-from zkd.diagnosis.problems import problems
-from zkd.server.admin.console import values
+from zkd.diagnosis.problems import RATE_LIMITS, Symptoms, problems
+from zkd.server.admin.console import series, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.members import WILDCARDS, client_endpoint
@@ -48,10 +47,11 @@ def overview(call: Call) -> Json:
     peer: Mapping[str, Any] = state.peer or {}
     members = _members(call, state, metrics)
     samples = [one for one in console.monitor.samples() if one["time_ms"] > now_ms - 60_000]
-    events = [
-        (one.event, (now_ms - one.until_ms) / 1000, one.count)
-        for one in console.events.get(PROBLEM_EVENTS_EVERY_S)
-    ]
+    rates = {name: series.typical(samples, name) for name, *_ in RATE_LIMITS}
+    events = console.events.get(PROBLEM_EVENTS_EVERY_S)
+    symptoms = Symptoms.of(
+        state, metrics=metrics, rates=rates, members=members, events=events, time_ms=now_ms
+    )
     return {
         "time_ms": now_ms,
         "server_id": call.config.my_id or 0,
@@ -63,7 +63,7 @@ def overview(call: Call) -> Json:
         "sessions": peer.get("session_count"),
         "ephemerals": metrics.get("ephemerals_count"),
         "members": members,
-        "problems": [asdict(one) for one in problems(state, members, metrics, samples, events)],
+        "problems": [one.as_object() for one in problems(symptoms)],
     }
 
 

@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
+import statistics
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
+from zkd.metrics.render import percentile_ms
 from zkd.metrics.table import SECONDS
 
+SAMPLES_MIN: Final = 3
+"""A rate or a latency is typical only if at least this number of samples have it."""
 ByProcess = Mapping[str, Mapping[str, Any]]
 """The answers to a question for the part "sample", by the name of the process."""
-
-
-def percentile_ms(counts: Sequence[int], share: float) -> float | None:
-    """The percentile of a histogram with the buckets SECONDS, interpolated within its bucket; None
-    for an empty histogram."""
-    rank, below = share * sum(counts), 0
-    for count, low, high in zip(counts, (0.0, *SECONDS), (*SECONDS, SECONDS[-1]), strict=True):
-        if count and below + count >= rank:
-            return round((low + (high - low) * (rank - below) / count) * 1000, 3)
-        below += count
-    return None
 
 
 def sample(before: ByProcess, now: ByProcess, seconds: float) -> dict[str, Any]:
@@ -58,3 +51,9 @@ def sample(before: ByProcess, now: ByProcess, seconds: float) -> dict[str, Any]:
         "outstanding": gauge("outstanding"),
         "znodes": gauge("node_count"),
     }
+
+
+def typical(samples: Sequence[Mapping[str, Any]], name: str) -> float | None:
+    """Return the median of one field of the samples, or None if too few samples have it."""
+    values: list[float] = [one[name] for one in samples if one[name] is not None]
+    return statistics.median(values) if len(values) >= SAMPLES_MIN else None
