@@ -66,9 +66,13 @@ def test_what_follows_the_log_sees_large_transactions(server: Server) -> None:
 
     until(lambda: audited() == ["create", "setData", "setData", "delete"])
 
-    found = [one.operations for one in newest(server.data_dir, 1 << 62, "/large")]
+    found = [
+        [(change.op, change.path) for change in one.changes]
+        for one in newest(server.data_dir, 1 << 62, "/large")
+    ]
     assert found == [
-        (("SETD", "/large"), ("DELE", "/large")), (("SETD", "/large"),), (("CREA", "/large"),),
+        [("setData", "/large"), ("delete", "/large")], [("setData", "/large")],
+        [("create", "/large")],
     ]  # fmt: skip
     checked = CliRunner().invoke(check, ["--data", str(server.data_dir), "--json"])
     assert json.loads(checked.output)["sound"]

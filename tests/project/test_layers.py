@@ -43,8 +43,7 @@ LAYERS = (
 """The highest first. A module belongs to the longest of these names that its own begins with."""
 
 EXCEPTIONS: dict[str, set[str]] = {
-    "zkd.diagnosis.bundle_contents": {"zkd.cli.files", "zkd.cli.requests"},
-    "zkd.diagnosis.transactions": {"zkd.server.frontend.replies"},
+    "zkd.diagnosis.bundle_contents": {"zkd.cli.files"},
     "zkd.ensemble.secured.contents": {"zkd.cli.tls"},
     "zkd.ensemble.secured.old_data": {"zkd.cli.init"},
     "zkd.ensemble.secured.starting": {"zkd.cli.install_service"},
@@ -53,8 +52,6 @@ EXCEPTIONS: dict[str, set[str]] = {
         "zkd.cli.files",
     },
     "zkd.local.service_files": {"zkd.cli.install_service"},
-    "zkd.sql.limits": {"zkd.cli"},
-    "zkd.sql.sources": {"zkd.cli.acknowledged"},
 }
 """What is still imported upwards or sideways: the list may only shrink."""
 

@@ -8,14 +8,13 @@ import pytest
 
 from tests.systemd.machine import ROOT
 from tests.systemd.pages import follow_here, no_room
-from zkd.cli.sql.command import all_views
-from zkd.tree.settings import TreeSettings
+from zkd.sql.execution import all_views
 
 
 def tables() -> str:
     """The views as the page has them."""
     lines = []
-    for view in all_views(TreeSettings()):
+    for view in all_views():
         lines += [f"### {view.name}", "", view.meaning, "", "| column | type | meaning |"]
         lines.append("|---|---|---|")
         lines += [f"| `{one.name}` | {one.type.lower()} | {one.meaning} |" for one in view.columns]

@@ -10,7 +10,7 @@ from typing import Final
 
 from zkd.archive import lineage, times
 from zkd.archive.callers import Caller
-from zkd.archive.changes import Change, ChangeFinder
+from zkd.archive.changes import ChangeFinder, HistoryEntry
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import Segment, time_of
 from zkd.archive.timeline import Span, Timeline
@@ -109,7 +109,7 @@ class History:
         recursive: bool = False,
         since: Moment | None = None,
         until: Moment | None = None,
-    ) -> Iterator[Change]:
+    ) -> Iterator[HistoryEntry]:
         """The changes of a znode, with `recursive` also of those below it, the oldest first. Both
         `since` and `until` are included."""
         since, until = since or Moment(), until or Moment()

@@ -17,33 +17,19 @@ from zkd.audit.sinks import acl_text
 from zkd.jute import messages
 from zkd.jute import records as rec
 from zkd.jute.codec import Malformed, Reader
+from zkd.jute.names import OP_NAMES, ZNODE_WRITES
 from zkd.jute.protocol import Err, Op
 from zkd.plugins.api import AuditEvent, AuditResult, Identity
 from zkd.tree.effects import CREATED, DELETED, Effect
 
-OPERATIONS: Final = {
-    Op.CREATE: "create",
-    Op.CREATE2: "create",
-    Op.CREATE_CONTAINER: "create",
-    Op.CREATE_TTL: "create",
-    Op.DELETE: "delete",
-    Op.DELETE_CONTAINER: "delete",
-    Op.SET_DATA: "setData",
-    Op.SET_ACL: "setAcl",
-    Op.RECONFIG: "reconfig",
-    Op.MULTI: "multiOperation",
-}
+OPERATIONS: Final = {op: OP_NAMES[op] for op in ZNODE_WRITES} | {Op.MULTI: "multiOperation"}
 
 READS: Final = {
-    Op.GET_DATA: "getData",
-    Op.EXISTS: "exists",
-    Op.GET_CHILDREN: "getChildren",
-    Op.GET_CHILDREN2: "getChildren",
-    Op.GET_CHILDREN_PAGE: "getChildren",
-    Op.GET_ALL_CHILDREN_NUMBER: "getAllChildrenNumber",
-    Op.GET_ACL: "getAcl",
+    op: name
+    for op, name in OP_NAMES.items()
+    if name in ("getData", "exists", "getChildren", "getAllChildrenNumber", "getAcl")
 }
-"""Their names are zkd's own: Apache ZooKeeper audits no reads."""
+"""The reads that zkd can audit. Apache ZooKeeper audits no reads."""
 
 MODES: Final = (
     "persistent",

@@ -7,6 +7,9 @@ not here: they live beside the code that answers them.
 
 from __future__ import annotations
 
+INTERRUPTED = 130
+"""The exit status of a program that Ctrl-C ended, as shells count it."""
+
 
 class OperatorError(Exception):
     """Something only the operator can put right.

@@ -14,7 +14,7 @@ import re
 import sys
 from collections.abc import Sequence
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import INTERRUPTED, OperatorError
 from zkd.base.escape import printable
 from zkd.cli.serve import refusal_status, serve
 from zkd.cli.streams import discard_output, open_missing
@@ -22,8 +22,6 @@ from zkd.cli.terminal import tell
 
 NOT_FOR_ALL = 0o002
 """Bits of the umask: no command makes a file or folder that every user may write to."""
-INTERRUPTED = 130
-"""The exit status of a program that Ctrl-C ended, as shells count it."""
 _MAY_HIDE = re.compile(r"^-a$|^--(set|put|get|list|delete|ask|run|.*auth)\b|://")
 """Arguments that can come with a secret. Other commands start without loading the table of keys."""
 

@@ -7,44 +7,34 @@ written or locked, and memory does not grow with the log.
 from __future__ import annotations
 
 import json
-from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field, replace
-from pathlib import Path
 from typing import Any, Final
 
-import apsw
 import click
 
+from zkd.archive.history import Moment, time_text
 from zkd.base.escape import printable
-from zkd.cli.default_server import profile_option
-from zkd.cli.logged import (
-    Change,
-    Logged,
-    Place,
-    Wanted,
-    opened_log,
-    place,
-    session_id,
-)
-from zkd.client.text import code_name, data_object
+from zkd.cli import options
+from zkd.cli.rows import RowPrinter
+from zkd.cli.znodes import data_text
+from zkd.client.target import Target
+from zkd.client.text import data_object
+from zkd.diagnosis.log_files import opened_log
+from zkd.diagnosis.log_statistics import LogStatistics
+from zkd.diagnosis.transactions import Selection, Transaction
+from zkd.jute.changes import TxnChange
+from zkd.jute.names import OP_LABELS
 from zkd.jute.protocol import Op
-from zkd.logs.format import stamp
-from zkd.server.frontend.replies import OP_LABELS
-from zkd.storage.database import leaving_no_trace
-from zkd.storage.log_scan import Fault, ScannedLog, Tell
+from zkd.storage.log_scan import Fault
 from zkd.tree.paths import is_below
 
-OK: Final = "ok"
-TOP: Final = 10
-HELD: Final = 10_000
-"""So many paths and sessions are counted in memory before they go into a file."""
-_LINE: Final = "{:<24}  {:<11}  {:<17}  {:<10}  {:>7}  {:>7}  {:<10}  {}"
+_LINE: Final = "{:<24}  {:<11}  {:<17}  {:<14}  {:>7}  {:>7}  {:<10}  {}"
 _TITLES: Final = ("Time", "Zxid", "Session", "Op", "Bytes", "Version", "Result", "Path")
+_TABLE_COLUMNS: Final = 120
+"""A narrower terminal gets each transaction in several lines."""
 
 
 class Faults:
-    """Says each fault on standard error, and remembers whether there was damage."""
+    """Prints each fault on standard error, and counts the ones that are damage."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -54,266 +44,140 @@ class Faults:
         click.echo(f"{printable(fault.where)}: {printable(fault.what)}", err=True)
 
 
-def which_transactions(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The argument and the options that `dump` and `stats` have in common."""
-    for option in (
-        profile_option,
-        click.option(
-            "--session",
-            metavar="ID",
-            callback=session_id,
-            help="Only those of this session (0x...).",
-        ),
-        click.option("--path", help="Only those that change this znode or one below it."),
-        click.option(
-            "--to", "last", metavar="ZXID|TIME", callback=place, help="The last one to look at."
-        ),
-        click.option(
-            "--from", "first", metavar="ZXID|TIME", callback=place, help="The first one to look at."
-        ),
-        click.argument(
-            "given",
-            metavar="[CONFIG|FOLDER|FILE]",
-            required=False,
-            type=click.Path(path_type=Path),
-        ),
-    ):
-        command = option(command)
-    return command
+_which_transactions: Final = options.together(
+    options.since(old=["--from"]),
+    options.until(old=["--to"]),
+    options.path("Only transactions that change this znode or a znode below it."),
+    options.session(),
+)
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def log() -> None:
     """Show what is in a transaction log."""
 
 
 @log.command()
-@which_transactions
-@click.option(
-    "--last", "count", metavar="N", type=click.IntRange(min=1), help="Only the last N of them."
-)
-@click.option("--data", "with_data", is_flag=True, help="Also show the data that was written.")
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each, one a line.")
+@options.server(data=False)
+@_which_transactions
+@options.last()
+@options.with_data("Also show the data that was written.")
+@options.as_json("Print a JSON object for each, one a line.")
 def dump(
-    given: Path | None,
-    first: Place,
-    last: Place,
+    target: Target,
+    since: Moment | None,
+    until: Moment | None,
     path: str | None,
     session: int | None,
-    count: int | None,
+    last: int | None,
     with_data: bool,
     as_json: bool,
 ) -> None:
     """Print the transactions of a log in their order, one a line.
 
-    It reads the log of the server of CONFIG, the log in FOLDER, or FILE; otherwise it is the
-    default server's. Logs of Apache ZooKeeper
-    work, too. TIME is in UTC, like 2026-01-31T12:00:00Z.
+    SERVER may also be a log file, or a directory with a log. Logs of Apache ZooKeeper work, too.
+    --since and --until take the moments of `zkd history`.
 
     Damaged transactions are reported and left out. Exit status 1 if there are any.
     """
     faults = Faults()
-    wanted = Wanted(first, last, path, session)
-    with leaving_no_trace(), opened_log(given) as source:
-        if count is None:
+    wanted = Selection(since, until, path, session)
+    with opened_log(target) as source:
+        if last is None:
             found = wanted.transactions(source, faults.tell)
         else:
-            found = _last(source, wanted, count, faults.tell)
+            found = wanted.last(last, source, faults.tell)
+        table = RowPrinter(_LINE, _TITLES, _TABLE_COLUMNS)
         if not as_json:
-            click.echo(click.style(_LINE.format(*_TITLES), bold=True))
-        lines = _json_lines(found, with_data) if as_json else _lines(found, path, with_data)
-        for line in lines:
-            print(line)
+            table.print_titles()
+        for one in found:
+            if as_json:
+                print(json.dumps(_as_object(one, with_data)))
+            else:
+                _print(table, one, path, with_data)
     if faults.count:
         raise click.exceptions.Exit(1)
 
 
-def _last(source: ScannedLog, wanted: Wanted, count: int, tell: Tell) -> Iterator[Logged]:
-    """The last ones: looked for first, and then read again, so that none has to be kept."""
-    zxids = deque(wanted.zxids(source, tell), count)
-    if zxids:
-        chosen = set(zxids)
-        again = replace(wanted, first=Place(zxid=zxids[0]), last=Place(zxid=zxids[-1]))
-        for one in again.transactions(source, lambda fault: None):
-            if one.zxid in chosen:
-                yield one
+def _as_object(one: Transaction, with_data: bool) -> dict[str, Any]:
+    first = one.changes[0] if one.changes else None
+    return {
+        "time": time_text(one.header.time_ms),
+        "zxid": hex(one.header.zxid),
+        "session": hex(one.session),
+        "xid": one.header.cxid,
+        "op": one.label,
+        "operation": one.op,
+        "path": first.path if first else "",
+        "bytes": one.size,
+        "data_bytes": first and first.size,
+        "version": first and first.version,
+        "result": one.result,
+        "operations": [_operation(change, with_data) for change in one.changes],
+    }
 
 
-def _json_lines(found: Iterable[Logged], with_data: bool) -> Iterator[str]:
-    for one in found:
-        yield json.dumps(
-            {
-                "time": stamp(one.time_s),
-                "zxid": hex(one.zxid),
-                "session": hex(one.session),
-                "xid": one.xid,
-                "op": one.op,
-                "path": one.changes[0].path if one.changes else "",
-                "bytes": one.bytes,
-                "version": one.changes[0].version if one.changes else None,
-                "result": _result(one),
-                "operations": [_operation(change, with_data) for change in one.changes],
-            }
-        )
+def _operation(change: TxnChange, with_data: bool) -> dict[str, Any]:
+    shown = {
+        "op": OP_LABELS[change.type],
+        "operation": change.op,
+        "path": change.path,
+        "data_bytes": change.size,
+        "version": change.version,
+    }
+    return shown | data_object(change.data) if with_data and change.size is not None else shown
 
 
-def _operation(change: Change, with_data: bool) -> dict[str, Any]:
-    shown: dict[str, Any] = {"op": change.op, "path": change.path, "version": change.version}
-    return shown | data_object(change.data) if with_data and _writes_data(change) else shown
+def _print(table: RowPrinter, one: Transaction, below: str | None, with_data: bool) -> None:
+    changes = [change for change in one.changes if below is None or is_below(change.path, below)]
+    shown = _most_telling(changes, below)
+    op, path, version = one.op, "", ""
+    if shown is not None:
+        op = shown.op if shown.op == one.op else f"{one.op}: {shown.op}"
+        more = len(one.changes) - 1
+        path = printable(shown.path) + (f" and {more} more" if more else "")
+        version = "" if shown.version is None else str(shown.version)
+    session = hex(one.session) if one.session else "the server"
+    head = (time_text(one.header.time_ms), hex(one.header.zxid))
+    table.print_row(*head, session, op, str(one.size), version, one.result, path)
+    for change in changes:
+        if with_data and change.size is not None:
+            print(f"    {printable(change.path)}  {data_text(change.data)}")
 
 
-def _writes_data(change: Change) -> bool:
-    return change.data is not None or change.op in _WITH_DATA
-
-
-_WITH_DATA: Final = {
-    OP_LABELS[op]
-    for op in (
-        Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.SET_DATA, Op.RECONFIG,
-    )
-}  # fmt: skip
-
-
-def _result(one: Logged) -> str:
-    return code_name(one.error) if one.error else OK
-
-
-def _lines(found: Iterable[Logged], below: str | None, with_data: bool) -> Iterator[str]:
-    for one in found:
-        changes = [
-            change for change in one.changes if below is None or is_below(change.path, below)
-        ]
-        shown = _most_telling(changes, below)
-        op, path, version = one.op, "", ""
-        if shown is not None:
-            op = shown.op if shown.op == one.op else f"{one.op}: {shown.op}"
-            more = len(one.changes) - 1
-            path = printable(shown.path) + (f" and {more} more" if more else "")
-            version = "" if shown.version is None else str(shown.version)
-        session = hex(one.session) if one.session else "the server"
-        head = (stamp(one.time_s), hex(one.zxid), session, op, one.bytes, version)
-        yield _LINE.format(*head, _result(one), path).rstrip()
-        if with_data:
-            for change in filter(_writes_data, changes):
-                yield f"    {printable(change.path)}  {data_text(change.data)}"
-
-
-def _most_telling(changes: list[Change], below: str | None) -> Change | None:
-    """Of a multi: what it does last to the znode that was asked for, otherwise its first change."""
-    own = [one for one in changes if below is not None and one.path == (below.rstrip("/") or "/")]
+def _most_telling(changes: list[TxnChange], below: str | None) -> TxnChange | None:
+    """Return the change that stands for a multi: its last change of the znode that was asked for,
+    or else its first change."""
+    own = [one for one in changes if one.path == below]
     if own:
-        return next((one for one in reversed(own) if one.op != OP_LABELS[Op.CHECK]), own[-1])
+        return next((one for one in reversed(own) if one.type != Op.CHECK), own[-1])
     return changes[0] if changes else None
 
 
-def data_text(data: bytes | None) -> str:
-    """The data on one line: `data: ...`, or `data_base64: ...` if it is not text."""
-    ((key, value),) = data_object(data).items()
-    return "no data" if value is None else f"{key}: {printable(value)}"
-
-
-# -- stats -----------------------------------------------------------------------------------------
-
-
-class Tally:
-    """Counts any number of names exactly: what does not fit into memory is in a temporary file."""
-
-    def __init__(self) -> None:
-        self._db = apsw.Connection("")
-        self._db.execute("CREATE TABLE seen(name TEXT PRIMARY KEY, n INTEGER) WITHOUT ROWID")
-        self._held: Counter[str] = Counter()
-
-    def add(self, name: str) -> None:
-        self._held[name] += 1
-        if len(self._held) >= HELD:
-            self._store()
-
-    def _store(self) -> None:
-        with self._db:
-            self._db.executemany(
-                "INSERT INTO seen VALUES(?, ?) ON CONFLICT(name) DO UPDATE SET n = n + excluded.n",
-                self._held.items(),
-            )
-        self._held.clear()
-
-    def top(self) -> list[tuple[str, int]]:
-        """The names that were seen most often, with their numbers."""
-        self._store()
-        sql = "SELECT name, n FROM seen ORDER BY n DESC, name LIMIT ?"
-        rows: list[Any] = self._db.execute(sql, (TOP,)).fetchall()
-        return rows
-
-
-@dataclass(slots=True)
-class Stats:
-    """What is known of the transactions seen so far."""
-
-    first: Logged | None = None
-    last: Logged | None = None
-    transactions: int = 0
-    bytes: int = 0
-    operations: Counter[str] = field(default_factory=Counter)
-    errors: Counter[str] = field(default_factory=Counter)
-    paths: Tally = field(default_factory=Tally)
-    sessions: Tally = field(default_factory=Tally)
-
-    def add(self, one: Logged, below: str | None) -> None:
-        self.first = self.first or one
-        self.last = one
-        self.transactions += 1
-        self.bytes += one.bytes
-        self.operations[one.op] += 1
-        if one.error:
-            self.errors[code_name(one.error)] += 1
-            return
-        self.sessions.add(hex(one.session))
-        for change in one.changes:
-            if change.op != OP_LABELS[Op.CHECK] and (below is None or is_below(change.path, below)):
-                self.paths.add(change.path)
-
-    def as_object(self) -> dict[str, Any]:
-        """For JSON."""
-        seconds = self.last.time_s - self.first.time_s if self.first and self.last else 0.0
-        return {
-            "first": _end(self.first),
-            "last": _end(self.last),
-            "transactions": self.transactions,
-            "bytes": self.bytes,
-            "per_second": round(self.transactions / seconds, 3) if seconds > 0 else None,
-            "operations": dict(self.operations.most_common()),
-            "errors": dict(self.errors.most_common()),
-            "paths": [{"path": name, "writes": n} for name, n in self.paths.top()],
-            "sessions": [{"session": name, "writes": n} for name, n in self.sessions.top()],
-        }
-
-
-def _end(one: Logged | None) -> dict[str, str] | None:
-    return None if one is None else {"zxid": hex(one.zxid), "time": stamp(one.time_s)}
-
-
 @log.command()
-@which_transactions
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@options.server()
+@_which_transactions
+@options.as_json()
 def stats(
-    given: Path | None,
-    first: Place,
-    last: Place,
+    target: Target,
+    since: Moment | None,
+    until: Moment | None,
     path: str | None,
     session: int | None,
     as_json: bool,
 ) -> None:
     """Count the transactions of a log, by operation, path and session.
 
-    The arguments are those of `zkd log dump`. Exit status 1 if the log is damaged.
+    SERVER and the moments are the same as for `zkd log dump`. Exit status 1 if the log is damaged.
     """
     faults = Faults()
-    found = Stats()
-    with leaving_no_trace(), opened_log(given) as source:
-        for one in Wanted(first, last, path, session).transactions(source, faults.tell):
+    found = LogStatistics()
+    with opened_log(target) as source:
+        for one in Selection(since, until, path, session).transactions(source, faults.tell):
             found.add(one, path)
     shown = found.as_object()
     if as_json:
-        click.echo(json.dumps(shown | {"faults": faults.count}))
+        options.print_json(shown | {"faults": faults.count})
     else:
         _print_stats(shown)
     if faults.count:
@@ -329,7 +193,7 @@ def _print_stats(shown: dict[str, Any]) -> None:
     rate = "" if shown["per_second"] is None else f", {shown['per_second']} a second"
     print(f"transactions  {shown['transactions']}{rate}")
     print(f"bytes         {shown['bytes']}")
-    for title, name in (("Op", "operations"), ("Error", "errors")):
+    for title, name in (("Op", "by_operation"), ("Error", "errors")):
         if shown[name]:
             print()
             show((title, "Transactions"), shown[name].items())

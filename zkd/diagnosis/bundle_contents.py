@@ -23,11 +23,11 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.bus.queries import Part, Statistics
 from zkd.cli.files import folders_of
-from zkd.cli.requests import rows_of
 from zkd.config import Config, exposures
 from zkd.config.loader import examine
 from zkd.config.redaction import Redactor
 from zkd.diagnosis import log_ends
+from zkd.diagnosis.requests import rows_of
 from zkd.local import data_folders
 from zkd.local.processes import answers_at, folder_of_server
 from zkd.logs.event_file import FILE_NAME
@@ -181,7 +181,8 @@ def _add_answers(contents: Contents, config: Config, answers: dict[str, dict[str
     contents.add_json("top.json", asdict(top_lists(dumps)))
     frontends = {name: one for name, one in answers.items() if name.startswith("frontend")}
     with contents.part("requests.json"):
-        contents.add_json("requests.json", {"requests": list(map(asdict, rows_of(frontends)))})
+        rows = rows_of(frontends, lambda reason: contents.lacks("requests.json", reason))
+        contents.add_json("requests.json", {"requests": list(map(asdict, rows))})
     gathered = Gathered.of(answers, max((int(name.split()[1]) for name in frontends), default=1))
     for word in WORDS:
         with contents.part(f"words/{word}.txt"):

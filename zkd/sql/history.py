@@ -6,14 +6,15 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from zkd.archive.changes import CLOSED, EXPIRED, MULTI, REAPED, Change
+from zkd.archive.changes import HistoryEntry
 from zkd.archive.history import History, Moment
+from zkd.jute.changes import CLOSED, EXPIRED, MULTI, REAPED
 from zkd.sql.conditions import Condition, bounds, equal_text, in_ms, prefix
 from zkd.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View
 from zkd.sql.values import text_of, time_of
 from zkd.storage.schema import signed
 
-Row = tuple[Change, int]
+Row = tuple[HistoryEntry, int]
 """A change, and its number among the changes of its znode in its transaction."""
 
 

@@ -14,7 +14,7 @@ from typing import Final
 
 import apsw
 
-from zkd.cli import INTERRUPTED
+from zkd.base.errors import INTERRUPTED
 
 MEMORY_BYTES: Final = 256 << 20
 """For SQLite. Beyond its cache it sorts in files, which have no name and go with the process."""

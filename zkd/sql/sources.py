@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from zmq import ZMQError
@@ -13,9 +12,9 @@ from zmq import ZMQError
 from zkd.archive.callers import read_journal
 from zkd.base.errors import OperatorError
 from zkd.bus.queries import Statistics
-from zkd.cli.acknowledged import acknowledged_tree
+from zkd.client.target import Target
 from zkd.config import Config
-from zkd.local.histories import history_store, opened_history
+from zkd.local.histories import history_store
 from zkd.local.processes import ask, recent_callers
 from zkd.sql import history, sessions, znodes
 from zkd.sql.tables import Rows
@@ -25,22 +24,22 @@ from zkd.storage.database import leaving_no_trace
 
 @contextmanager
 def opened(
-    given: Path | None, config: Config | None, views: Collection[str]
+    target: Target, views: Collection[str], warn: Callable[[str], None]
 ) -> Iterator[dict[str, Rows]]:
-    """The rows of these views by name. `config` is the server that `given` names, None for a
-    backup. Raises OperatorError and apsw errors."""
+    """Open the rows of these views, by name. Raises OperatorError and apsw errors."""
     sources: dict[str, Rows] = {}
     with leaving_no_trace(), ExitStack() as stack:
         # The history is opened first: it looks whether the databases are in use, and that would
         # drop the lock of a read transaction that this process has begun.
         if history.VIEW.name in views:
-            found = stack.enter_context(opened_history(given))
+            found = stack.enter_context(target.history())
             sources[history.VIEW.name] = partial(history.rows, found)
         if znodes.NAME in views or sessions.VIEW.name in views:
-            if config is None:
+            if target.stored:
                 mend = "give a server's CONFIG or its dataDir; a backup has only the view history"
-                raise OperatorError("there is no data of a zkd server", str(given), mend)
-            tree = TreeIndex(stack.enter_context(closing(acknowledged_tree(config))))
+                raise OperatorError("there is no data of a zkd server", str(target.stored), mend)
+            config = target.files
+            tree = TreeIndex(stack.enter_context(closing(target.current_tree(warn))))
             sources[znodes.NAME] = partial(znodes.rows, tree)
             if sessions.VIEW.name in views:
                 callers = read_journal(history_store(config).path)
@@ -51,7 +50,7 @@ def opened(
 
 
 def _connections(config: Config) -> dict[int, dict[str, Any]]:
-    """The clients' connections by session; none if the server is stopped or does not answer."""
+    """Return the clients' connections by session; none if the server does not answer."""
     try:
         answers = ask(config, ("frontend",), Statistics(["connections"]))
     except (OperatorError, OSError, ZMQError):

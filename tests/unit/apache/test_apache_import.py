@@ -18,7 +18,8 @@ from tests.harness.small_disk import fill, mounted
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401
 from zkd.apache import importing as apache_import
 from zkd.base import failpoints
-from zkd.cli.snapshot_contents import opened_tree
+from zkd.client.target import Target
+from zkd.client.trees import opened_tree
 from zkd.jute import records as rec
 from zkd.jute import txn
 from zkd.jute.protocol import Op
@@ -78,8 +79,8 @@ def refused(zkd: RunZkd, *arguments: object) -> str:
 
 
 def tree(folder: str = "zkd-data") -> dict[str, Any]:
-    with opened_tree(Path(folder)) as found:
-        return {node.path: node for node in found.nodes}
+    with opened_tree(Target(given=folder), print) as found:
+        return {node.path: node for node in found.nodes()}
 
 
 def names(folder: str) -> list[str]:

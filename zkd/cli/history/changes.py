@@ -6,23 +6,22 @@ import json
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
-from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from zkd.archive.changes import OPERATIONS, Change
+from zkd.archive.changes import HistoryEntry
 from zkd.archive.history import Moment, time_text
 from zkd.archive.timeline import Span
 from zkd.base.escape import printable
-from zkd.cli import terminal
-from zkd.cli.history.arguments import MOMENT, which_history, znode_path
-from zkd.cli.history.members import with_callers
-from zkd.cli.log import data_text
-from zkd.cli.logged import session_id
+from zkd.cli import options, terminal
+from zkd.cli.rows import RowPrinter
+from zkd.cli.znodes import data_text
+from zkd.client.target import Target
 from zkd.client.text import data_object
 from zkd.config import Config
-from zkd.local.histories import opened_history, server_in
+from zkd.diagnosis.member_callers import with_callers
+from zkd.jute.names import OP_NAMES, ZNODE_WRITES, op_name
 
 _LINE: Final = "{:<24}  {:<11}  {:<7}  {:>7}  {:>7}  {:<17}  {:<21}  {:<16}  {}"
 _TITLES: Final = ("Time", "Zxid", "Op", "Version", "Bytes", "Session", "Client", "Identity", "Path")
@@ -30,27 +29,36 @@ _TABLE_COLUMNS: Final = 140
 """A narrower terminal gets each change in several lines."""
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("path", callback=znode_path)
-@which_history
-@click.option("-R", "--recursive", is_flag=True, help="Also the znodes below PATH.")
-@click.option("--since", type=MOMENT, help="Only changes from this moment on.")
-@click.option("--until", type=MOMENT, help="Only changes up to this moment.")
+class _Operation(click.Choice):  # type: ignore[type-arg]
+    """The name of an operation that changes a znode, in any spelling that zkd prints."""
+
+    def __init__(self) -> None:
+        super().__init__(sorted({OP_NAMES[op] for op in ZNODE_WRITES}))
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        name = op_name(value)
+        return super().convert(name if name in self.choices else value, param, ctx)
+
+
+@click.command()
+@click.argument("path", type=options.ZNODE)
+@options.server(data=False)
+@options.from_backup()
+@options.recursive()
+@options.since()
+@options.until()
 @click.option(
-    "--op",
-    "operations",
-    multiple=True,
-    type=click.Choice(sorted(set(OPERATIONS.values())), case_sensitive=False),
+    "--op", "operations", multiple=True, type=_Operation(),
     help="Only this operation; may be repeated.",
-)
-@click.option("--session", metavar="ID", callback=session_id, help="Only this session (0x...).")
-@click.option("--last", metavar="N", type=click.IntRange(min=1), help="Only the last N changes.")
+)  # fmt: skip
+@options.session()
+@options.last()
 @click.option("--ask", metavar="COMMAND", help="How to ask other members, in place of history.ask.")
-@click.option("--data", "with_data", is_flag=True, help="Also show the data that was written.")
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each, one a line.")
+@options.with_data("Also show the data that was written.")
+@options.as_json("Print a JSON object for each, one a line.")
 def history(
     path: str,
-    given: Path | None,
+    target: Target,
     from_backup: bool,
     recursive: bool,
     since: Moment | None,
@@ -64,15 +72,14 @@ def history(
 ) -> None:
     """List the changes of the znode PATH, the oldest first, and who made them.
 
-    It reads the history of the server of CONFIG or with the dataDir FOLDER, or the backup in
-    FOLDER. Without an argument it reads the default server's history.
+    SERVER may also be the directory of a backup.
 
     A moment is a zxid, an age like 15m, 2h or 3d, or a time like 2026-01-31T12:00:00Z, 02:00 (the
     latest one), yesterday (its start) or 'yesterday 14:30'. A time without a zone is in UTC.
     """
-    config = server_in(given)
-    with opened_history(given, from_backup=from_backup) as source:
-        found: Iterable[Change] = source.changes(
+    config = None if target.stored else target.files
+    with target.history(from_backup=from_backup) as source:
+        found: Iterable[HistoryEntry] = source.changes(
             path, recursive=recursive, since=since, until=until
         )
         if operations:
@@ -82,18 +89,18 @@ def history(
         if last is not None:
             found = deque(found, last)
         if config is not None and (command := ask or config.history_ask):
-            found = with_callers(found, config, command)
+            found = with_callers(found, config, command, terminal.tell)
         count = unknown = 0
-        room = terminal.columns()
+        table = RowPrinter(_LINE, _TITLES, _TABLE_COLUMNS)
         for change in found:
-            if not count and not as_json and not _is_narrow(room):
-                click.echo(click.style(_LINE.format(*_TITLES), bold=True))
+            if not count and not as_json:
+                table.print_titles()
             count += 1
             unknown += change.caller is None and not change.by_server
             if as_json:
                 print(json.dumps(as_object(change, with_data)))
             else:
-                print(_text(change, with_data, room))
+                _print(table, change, with_data)
         remarks = _limits(source.spans(), since or Moment(), found_any=count > 0)
     if unknown:
         remarks.append(_why_unknown(unknown, config, asked=bool(ask)))
@@ -103,17 +110,19 @@ def history(
         terminal.tell(remark)
 
 
-def as_object(change: Change, with_data: bool) -> dict[str, Any]:
-    """A change for JSON."""
+def as_object(change: HistoryEntry, with_data: bool) -> dict[str, Any]:
+    """Return a change as an object for JSON."""
     caller = change.caller
     shown = {
         "time": time_text(change.time_ms),
         "zxid": hex(change.zxid),
         "op": change.op,
+        "operation": change.op,
         "cause": change.cause or None,
         "path": change.path,
         "version": change.version,
         "bytes": change.size,
+        "data_bytes": change.size,
         "session": hex(change.session),
         "address": caller and caller.address,
         "identity": caller and caller.identity,
@@ -122,11 +131,7 @@ def as_object(change: Change, with_data: bool) -> dict[str, Any]:
     return shown | data_object(change.data) if with_data and change.size is not None else shown
 
 
-def _is_narrow(room: int | None) -> bool:
-    return room is not None and room < _TABLE_COLUMNS
-
-
-def _text(change: Change, with_data: bool, room: int | None) -> str:
+def _print(table: RowPrinter, change: HistoryEntry, with_data: bool) -> None:
     if change.caller is not None:
         who = printable(change.caller.address) or "-", printable(change.caller.identity) or "-"
     else:
@@ -135,22 +140,13 @@ def _text(change: Change, with_data: bool, room: int | None) -> str:
     session = hex(change.session) if change.session else "-"
     path = printable(change.path) + (f"  ({change.cause})" if change.cause else "")
     head = time_text(change.time_ms), hex(change.zxid), change.op
-    cells = *map(str, numbers), session, *who
-    line = _LINE.format(*head, *cells, path)
-    if room is not None and _is_narrow(room):
-        known = (pair for pair in zip(_TITLES[3:-1], cells, strict=True) if pair[1] != "-")
-        fields = terminal.record((), known, room - terminal.INDENT)
-        below = (" " * terminal.INDENT + one.lstrip() for one in fields.split("\n"))
-        line = "\n".join((terminal.record((*head, path), (), room), *below))
-    elif room is not None and terminal.width(line) > room:
-        line = terminal.record((line.removesuffix(path).rstrip(), path), (), room)
-    return (
-        f"{line}\n    {data_text(change.data)}" if with_data and change.size is not None else line
-    )
+    table.print_row(*head, *map(str, numbers), session, *who, path)
+    if with_data and change.size is not None:
+        print(f"    {data_text(change.data)}")
 
 
 def _limits(spans: Sequence[Span], since: Moment, *, found_any: bool) -> list[str]:
-    """What the reader has to know of where the history begins, and of its gaps."""
+    """Return remarks on where the history begins, and on its gaps."""
     if not spans:
         return ["the history is empty"]
     remarks = []

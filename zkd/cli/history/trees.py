@@ -4,84 +4,60 @@ from __future__ import annotations
 
 import difflib
 import sys
-import tempfile
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
-import apsw
 import click
 
 from zkd.archive.history import Moment, Point
-from zkd.archive.packing import Damaged
-from zkd.archive.replay import write_tree_at
+from zkd.archive.replay import no_such_znode
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.cli.files import bar
-from zkd.cli.history.arguments import BEFORE, MOMENT, which_history, which_timeline, znode_path
-from zkd.cli.log import data_text
+from zkd.cli import options
+from zkd.cli.progress import bar
 from zkd.cli.znodes import (
-    Counts,
+    data_text,
     difference_line,
-    differences,
     node_json,
     node_text,
     print_differences_json,
 )
-from zkd.local.histories import opened_history
-from zkd.plugins.api import SnapshotNode
+from zkd.client.target import Target
+from zkd.client.trees import past_tree, subtree_nodes
+from zkd.diagnosis.znodes import Counts, differences
 from zkd.storage.reader import TreeReader
-from zkd.storage.rows import subtree
-from zkd.storage.schema import join
 from zkd.system.termination import unwound_on_sigterm
-from zkd.tree.settings import TreeSettings
 
 LINES_COMPARED: Final = 5000
 """Longer texts are shown whole: comparing lines takes the square of their number at worst."""
 
 
 @contextmanager
-def tree_at(
-    point: Point, below: str, *, quiet: bool, settings: TreeSettings | None = None
-) -> Iterator[TreeReader]:
-    """The tree of a point, of which only the subtree `below` is right. It is a file in the folder
-    for temporary files meanwhile. Raises OperatorError."""
-    with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
+def _tree_at(point: Point, below: str, *, quiet: bool) -> Iterator[TreeReader]:
+    """Open a past tree with a progress bar, which ends before the output begins."""
+    with ExitStack() as stack:
         with bar(quiet) as progress:
-            where = point.timeline, point.zxid, Path(scratch)
-            path = write_tree_at(*where, settings or TreeSettings(), below=below, progress=progress)
-        try:
-            with closing(TreeReader(path)) as reader:
-                yield reader
-        except (apsw.CorruptError, UnicodeDecodeError) as error:
-            raise Damaged(f"the tree is damaged: {error}", point.timeline.store.where) from error
+            reader = stack.enter_context(past_tree(point, below, progress))
+        yield reader
 
 
-def no_such_znode(path: str, zxid: int) -> OperatorError:
-    """The error for a znode that did not exist at a moment."""
-    mend = f"`zkd history {path}` shows when it was created and deleted"
-    return OperatorError(f"this znode did not exist at 0x{zxid:x}", path, mend)
-
-
-def _nodes(reader: TreeReader, path: str) -> Iterator[SnapshotNode]:
-    return (SnapshotNode(join(row[0], row[1]), *row[2:]) for row in subtree(reader, path))
-
-
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("path", callback=znode_path)
-@which_history
-@click.option("--at", type=MOMENT, help="The moment; by default the last one.")
-@click.option("--before", type=BEFORE, help="The moment before this transaction.")
-@click.option("-R", "--recursive", is_flag=True, help="Also the znodes below PATH.")
-@which_timeline
+@click.command()
+@click.argument("path", type=options.ZNODE)
+@options.server()
+@options.from_backup()
+@options.at("The moment; by default the last one.")
+@options.before()
+@options.recursive()
+@options.timeline()
 @click.option("--raw", is_flag=True, help="Print only the bytes of the data.")
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each, one a line.")
+@options.as_json("Print a JSON object for each, one a line.")
 @unwound_on_sigterm()
 def show(
     path: str,
-    given: Path | None,
+    target: Target,
     from_backup: bool,
     at: Moment | None,
     before: Moment | None,
@@ -92,38 +68,39 @@ def show(
 ) -> None:
     """Print the znode PATH as it was at a moment: type, Stat, ACL and data.
 
-    CONFIG, FOLDER and moments are those of `zkd history`.
+    SERVER and the moments are the same as for `zkd history`.
     """
     if at and before:
         raise click.UsageError("give --at or --before, not both")
     if raw and (recursive or as_json):
         raise click.UsageError("--raw prints the data of one znode: leave out -R and --json")
-    with opened_history(given, from_backup=from_backup) as source:
+    with target.history(from_backup=from_backup) as source:
         point = source.find(at or before or Moment(), timeline)
-        with tree_at(point, path, quiet=as_json) as reader:
+        with _tree_at(point, path, quiet=as_json) as reader:
             if reader.node(path) is None:
                 raise no_such_znode(path, point.zxid)
-            for node in islice(_nodes(reader, path), None if recursive else 1):
+            for node in islice(subtree_nodes(reader, path), None if recursive else 1):
                 if raw:
                     sys.stdout.buffer.write(node.data or b"")
                 else:
                     print((node_json if as_json else node_text)(node, True))
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("a", metavar="A", type=MOMENT)
-@click.argument("b", metavar="B", type=MOMENT)
-@click.argument("path", default="/", callback=znode_path)
-@which_history
-@which_timeline
-@click.option("--data", "with_data", is_flag=True, help="Also show the lines of data that differ.")
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@click.command()
+@click.argument("a", metavar="A", type=options.MOMENT)
+@click.argument("b", metavar="B", type=options.MOMENT)
+@click.argument("path", default="/", type=options.ZNODE)
+@options.server(data=False)
+@options.from_backup()
+@options.timeline()
+@options.with_data("Also show the lines of data that differ.")
+@options.as_json()
 @unwound_on_sigterm()
 def diff(
     a: Moment,
     b: Moment,
     path: str,
-    given: Path | None,
+    target: Target,
     from_backup: bool,
     timeline: str | None,
     with_data: bool,
@@ -131,20 +108,20 @@ def diff(
 ) -> None:
     """Show which znodes differ at the moments A and B, at PATH and below it.
 
-    CONFIG, FOLDER and moments are those of `zkd history`; `now` is the last moment. Exit status 0:
-    the znodes are equal; 1: they differ; 2: an error.
+    SERVER and the moments are the same as for `zkd history`; `now` is the last moment. Exit status
+    0: the znodes are equal; 1: they differ; 2: an error.
     """
     counts = Counts()
-    with opened_history(given, from_backup=from_backup) as source:
+    with target.history(from_backup=from_backup) as source:
         points = [source.find(moment, timeline) for moment in (a, b)]
         with (
-            tree_at(points[0], path, quiet=as_json) as first,
-            tree_at(points[1], path, quiet=as_json) as second,
+            _tree_at(points[0], path, quiet=as_json) as first,
+            _tree_at(points[1], path, quiet=as_json) as second,
         ):
             if first.node(path) is None and second.node(path) is None:
                 mend = "PATH is that of a znode; CONFIG comes behind it: zkd diff A B / CONFIG"
                 raise OperatorError("this znode existed at neither moment", path, mend)
-            found = differences(_nodes(first, path), _nodes(second, path), counts)
+            found = differences(subtree_nodes(first, path), subtree_nodes(second, path), counts)
             if as_json:
                 where = Path(source.where)
                 trees = {"a": (where, first.zxid), "b": (where, second.zxid)}
@@ -160,12 +137,12 @@ def diff(
                     f"{counts.only_in_a} only in A (0x{first.zxid:x}), {counts.only_in_b} only in "
                     f"B (0x{second.zxid:x}), {counts.different} different, {counts.equal} equal"
                 )
-    if counts.only_in_a or counts.only_in_b or counts.different:
+    if counts.differ:
         raise click.exceptions.Exit(1)
 
 
 def data_lines(old: bytes | None, new: bytes | None) -> list[str]:
-    """The lines that were removed, behind `-`, and added, behind `+`, safe for a terminal."""
+    """Return the removed lines behind `-` and the added lines behind `+`, safe for a terminal."""
     if (old or b"") == (new or b""):
         return []
     try:

@@ -20,7 +20,7 @@ from zkd.sql.query import Row
 from zkd.sql.values import text_of
 
 AHEAD_BYTES: Final = 16 << 20
-"""About so much of a result is read before its first row is printed."""
+"""The approximate size of the part of a result that is read before its first row is printed."""
 CELL_BYTES: Final = 64
 """About what a value takes in memory beside its content."""
 WIDEST: Final = 80
@@ -31,8 +31,8 @@ _NUMBER: Final = re.compile(r"[-+]((\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?|inf)", re.
 
 
 def read_ahead(rows: Iterator[Row]) -> list[Row]:
-    """The first rows. For most queries these are all, so the server's files are closed before a
-    slow reader of the output can hold them open."""
+    """Return the first rows. For most queries these are all, so the server's files are closed
+    before a slow reader of the output can hold them open."""
     found, size = [], 0
     for row in rows:
         found.append(row)
@@ -43,7 +43,7 @@ def read_ahead(rows: Iterator[Row]) -> list[Row]:
 
 
 def print_table(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row]) -> None:
-    """One line for each row, with escapes for what is not printable. The first rows give the
+    """Print one line for each row, with escapes for what is not printable. The first rows give the
     columns their widths."""
     lines = [list(map(printable, columns)), *map(_cells, first)]
     widths = [
@@ -56,7 +56,7 @@ def print_table(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row
 
 
 def print_json(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row]) -> None:
-    """One object for each row. Bytes that are not UTF-8 are in base64, under NAME_base64."""
+    """Print one object for each row. Bytes that are not UTF-8 are in base64, under NAME_base64."""
     names: list[str] = []
     for at, name in enumerate(columns, 1):
         names.append(f"{name}:{at}" if name in names else name)
@@ -67,8 +67,8 @@ def print_json(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row]
 def print_csv(
     columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row], *, verbatim: bool = False
 ) -> None:
-    """The names and the rows as RFC 4180 has them; NULL is empty. A terminal gets escapes. Unless
-    `verbatim`, no cell is a formula in a spreadsheet."""
+    """Print the names and the rows as RFC 4180 has them; NULL is empty. A terminal gets escapes.
+    Unless `verbatim`, no cell is a formula in a spreadsheet."""
     plain, quoting = csv.writer(sys.stdout), csv.writer(sys.stdout, quoting=csv.QUOTE_ALL)
     shown = printable if sys.stdout.isatty() else str
     for row in chain([columns], first, rest):
@@ -81,7 +81,7 @@ def print_csv(
 
 
 def _inert(cell: str) -> str:
-    """The cell with an apostrophe in front if a spreadsheet could take it for a formula."""
+    """Return the cell with an apostrophe in front if a spreadsheet could take it for a formula."""
     return f"'{cell}" if _FORMULA.match(cell) and not _NUMBER.fullmatch(cell) else cell
 
 

@@ -47,15 +47,16 @@ def stored_subtree(files: Path, top: str) -> Iterator[tuple[int, Iterator[Snapsh
 
     `/zookeeper` is no part of `/`. Raises OperatorError, also if `top` does not exist.
     """
-    from zkd.cli.snapshot_contents import opened_tree
-    from zkd.storage.database import leaving_no_trace
+    from zkd.cli.terminal import tell
+    from zkd.client.target import Target
+    from zkd.client.trees import opened_tree
     from zkd.tree.paths import is_below
 
-    with leaving_no_trace(), opened_tree(files) as tree:
+    with opened_tree(Target(given=str(files)), tell) as tree:
 
         def nodes() -> Iterator[SnapshotNode]:
             found = False
-            for node in tree.nodes:
+            for node in tree.nodes():
                 if is_below(node.path, top) and not (
                     top == "/" and is_below(node.path, "/zookeeper")
                 ):

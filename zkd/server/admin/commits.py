@@ -1,18 +1,28 @@
-"""A log entry as commit observers see it. Pure."""
+"""Converts a transaction to the `Commit` that commit observers get. Pure."""
 
 from __future__ import annotations
 
 import struct
 from typing import Final
 
-from zkd.jute import records as rec
 from zkd.jute import txn
-from zkd.jute.codec import Reader
+from zkd.jute.changes import TxnChange, changes
 from zkd.jute.protocol import Op
-from zkd.plugins.api import Change, Commit
+from zkd.plugins.api import Change, ChangeKind, Commit
 from zkd.tree.acl import WORLD_ALL, compact, encode
 
-CREATES: Final = (rec.CreateTxn, rec.CreateContainerTxn, rec.CreateTTLTxn)
+KINDS: Final[dict[str, ChangeKind]] = {
+    "create": "create",
+    "delete": "delete",
+    "setData": "set_data",
+    "reconfig": "set_data",
+    "setAcl": "set_acl",
+    "check": "check",
+    "createSession": "create_session",
+    "closeSession": "close_session",
+    "error": "error",
+}
+"""How the plugin API spells the name of each operation."""
 _BEGINNING: Final = struct.Struct(">qiqqii")
 """The header, and the length of the path."""
 _INT: Final = struct.Struct(">i")
@@ -21,7 +31,7 @@ _COMMON: Final = frozenset({_SET_DATA, _DELETE, int(Op.CREATE), int(Op.CREATE2)}
 
 
 def decode(zxid: int, body: bytes) -> Commit:
-    """`body`: TxnHeader, record, optional digest. Raises Malformed."""
+    """Return the commit of a transaction: TxnHeader, record, optional digest. Raises Malformed."""
     try:
         return _decode_common(zxid, body) or decode_records(zxid, body)
     except (struct.error, UnicodeDecodeError):
@@ -29,7 +39,7 @@ def decode(zxid: int, body: bytes) -> Commit:
 
 
 def _decode_common(zxid: int, body: bytes) -> Commit | None:
-    """A setData, a delete, or a create with the open ACL, without records; otherwise None.
+    """Decode a setData, a delete, or a create with the open ACL directly; otherwise return None.
     Every server with metrics decodes each transaction, for the observer commit_counter."""
     session, cxid, _, time_ms, kind, length = _BEGINNING.unpack_from(body)
     at = _BEGINNING.size + length
@@ -52,48 +62,19 @@ def _decode_common(zxid: int, body: bytes) -> Commit | None:
 
 
 def decode_records(zxid: int, body: bytes) -> Commit:
-    """The same as `decode`, by the records of the protocol."""
+    """Return the same as `decode`, for any transaction, by way of its records."""
     entry = txn.decode(body)
-    header = entry.header
-    changes = _changes(header.type, header.session, entry.record)
-    return Commit(
-        zxid, header.time_ms, header.session, header.cxid, header.type, tuple(changes), body
-    )
+    header, found = entry.header, tuple(map(_public, changes(entry)))
+    return Commit(zxid, header.time_ms, header.session, header.cxid, header.type, found, body)
 
 
-def _changes(kind: int, session: int, record: rec.Record | None) -> list[Change]:
-    if kind == Op.CLOSE_SESSION:
-        paths = record.paths2Delete or () if isinstance(record, rec.CloseSessionTxn) else ()
-        deletes = [Change("delete", path, owner=session) for path in paths]
-        return [*deletes, Change("close_session", owner=session)]
-    if isinstance(record, rec.MultiTxn):
-        found: list[Change] = []
-        for part in record.txns or ():
-            inner = txn.decode_record(part.type, Reader(part.data or b""))
-            found += _changes(part.type, session, inner)
-        return found
-    return [_change(session, record)]
-
-
-def _list(acl: tuple[rec.ACL, ...] | None) -> bytes | None:
-    """As znodes keep it."""
-    return compact(encode((one.perms, one.id.scheme, one.id.id) for one in acl or ()))
-
-
-def _change(session: int, record: rec.Record | None) -> Change:
-    if isinstance(record, CREATES):
-        ephemeral = isinstance(record, rec.CreateTxn) and record.ephemeral
-        owner = session if ephemeral else 0
-        return Change("create", record.path, record.data, owner=owner, acl=_list(record.acl))
-    if isinstance(record, rec.DeleteTxn):
-        return Change("delete", record.path)
-    if isinstance(record, rec.SetDataTxn):
-        return Change("set_data", record.path, record.data, record.version)
-    if isinstance(record, rec.SetACLTxn):
-        return Change("set_acl", record.path, version=record.version, acl=_list(record.acl))
-    if isinstance(record, rec.CheckVersionTxn):
-        return Change("check", record.path, version=record.version)
-    if isinstance(record, rec.CreateSessionTxn):
-        return Change("create_session", owner=session)
-    assert isinstance(record, rec.ErrorTxn)
-    return Change("error", error=record.err)
+def _public(change: TxnChange) -> Change:
+    """Convert a change to the type of the plugin API."""
+    kind, header = KINDS[change.op], change.header
+    owned = change.ephemeral or header.type in (Op.CREATE_SESSION, Op.CLOSE_SESSION)
+    acl = None
+    if kind in ("create", "set_acl"):
+        acl = compact(encode((one.perms, one.id.scheme, one.id.id) for one in change.acl or ()))
+    version = None if kind == "create" else change.version
+    owner = header.session if owned else 0
+    return Change(kind, change.path or None, change.data, version, owner, change.error, acl)

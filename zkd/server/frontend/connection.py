@@ -17,6 +17,7 @@ from zkd.base.defects import DEFECTS
 from zkd.bus.messages import CLIENT_SESSION, GONE, NEW_SESSION, READ_ONLY
 from zkd.bus.txns import EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.jute.codec import Malformed, Reader
+from zkd.jute.names import OP_LABELS
 from zkd.jute.protocol import Err, Op
 from zkd.server.frontend import handshake, login_required, reads, replies, states, undecided
 from zkd.server.frontend.backlog import Backlog
@@ -545,7 +546,7 @@ class Connection(Client):
         self.out.append(reply)
         shared.counters.reply_sizes.append(len(reply) - 4)
         if err == Err.NO_AUTH:
-            shared.metrics.denied.add(replies.OP_LABELS.get(op, "NA"))
+            shared.metrics.denied.add(OP_LABELS.get(op, "NA"))
         took_ms = (now - asked) * 1000
         # A refused write counts as no operation, as in Apache ZooKeeper.
         if err and txn[RESULTS] is None:
@@ -680,7 +681,7 @@ class Connection(Client):
         head = data[at + 8 : at + REFUSED_HEAD_BYTES]
         if len(head) >= 4:
             op: int = read_i32_be(head, 0)
-            more["op"] = replies.OP_LABELS.get(op, "NA")
+            more["op"] = OP_LABELS.get(op, "NA")
             if path := path_of(op, head):
                 more["path"] = path
         self.refuse("frame.length", length=length, **more)

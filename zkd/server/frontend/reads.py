@@ -16,6 +16,7 @@ from zkd.audit.events import READS
 from zkd.base.defects import DEFECTS
 from zkd.bus.messages import READ_ONLY
 from zkd.jute.codec import Malformed, Reader, int_, int_at, text
+from zkd.jute.names import OP_LABELS
 from zkd.jute.protocol import Err, Op, Perm
 from zkd.server.frontend import login, replies, states
 from zkd.server.frontend.audit import Audit
@@ -86,7 +87,7 @@ def run(shared: Shared, client: Client, xid: int, op: int, frame: bytes) -> None
 
 def _denied(shared: Shared, client: Client, op: int, path: str) -> None:
     """An ACL has forbidden a read."""
-    shared.metrics.denied.add(replies.OP_LABELS.get(op, "NA"))
+    shared.metrics.denied.add(OP_LABELS.get(op, "NA"))
     if shared.audit is not None:
         shared.audit.read(client, op, path, Err.NO_AUTH)
 
@@ -440,7 +441,7 @@ def _beyond(shared: Shared, client: Client, key: str, limit: int) -> ClientRefus
     """The refusal of a multiRead that is beyond a limit; the log names its key."""
     shared.log.warning(
         "request.refused",
-        op=replies.OP_LABELS[Op.MULTI_READ],
+        op=OP_LABELS[Op.MULTI_READ],
         client=client.peer,
         session=hex(client.session),
         key=key,

@@ -9,6 +9,7 @@ from librt.strings import BytesWriter, write_i32_be, write_i64_be
 
 from zkd.bus.txns import EFFECTS, ERR, RESULTS, ZXID
 from zkd.jute.codec import int_, utf8
+from zkd.jute.names import OP_LABELS
 from zkd.jute.protocol import Op
 from zkd.tree.effects import CHANGED, CREATED
 from zkd.tree.settings import TreeSettings
@@ -21,23 +22,11 @@ MULTI_END: Final = _MULTI.pack(-1, True, -1)
 NULL: Final = b"\xff\xff\xff\xff"
 SYNC_CONNECTED: Final = 3
 CREATES_WITH_STAT: Final = frozenset({Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL})
-OP_LABELS: Final[dict[int, str]] = {
-    Op.NOTIFICATION: "NOTI", Op.CREATE: "CREA", Op.CREATE2: "CRE2", Op.CREATE_TTL: "CRET",
-    Op.CREATE_CONTAINER: "CREC", Op.DELETE: "DELE", Op.DELETE_CONTAINER: "DELC",
-    Op.EXISTS: "EXIS", Op.GET_DATA: "GETD", Op.SET_DATA: "SETD", Op.GET_ACL: "GETA",
-    Op.SET_ACL: "SETA", Op.GET_CHILDREN: "GETC", Op.GET_CHILDREN2: "GETC", Op.SYNC: "SYNC",
-    Op.PING: "PING", Op.CHECK: "CHEC", Op.MULTI: "MULT", Op.MULTI_READ: "MLTR",
-    Op.RECONFIG: "RECO", Op.CHECK_WATCHES: "CHKW", Op.REMOVE_WATCHES: "REMW",
-    Op.SET_WATCHES: "SETW", Op.SET_WATCHES2: "STW2", Op.ADD_WATCH: "ADDW",
-    Op.GET_EPHEMERALS: "GETE", Op.GET_ALL_CHILDREN_NUMBER: "GETACN", Op.WHO_AM_I: "HOMI",
-    Op.CLOSE_SESSION: "CLOS", Op.CREATE_SESSION: "SESS",
-}  # fmt: skip
-"""What logs, metrics and commands call an operation."""
 LAST_OPERATIONS: Final[dict[int, str]] = OP_LABELS | {
     Op.CREATE2: "CREA", Op.CREATE_TTL: "CREA", Op.CREATE_CONTAINER: "CREA",
     Op.DELETE_CONTAINER: "DELE",
 }  # fmt: skip
-"""What `cons` calls them, as Apache ZooKeeper does (FinalRequestProcessor.java)."""
+"""What `cons` calls the operations, as Apache ZooKeeper does (FinalRequestProcessor.java)."""
 
 
 def begin(out: BytesWriter, size: int, xid: int, zxid: int, err: int) -> None:

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.bus.messages import CLIENT_SESSION, NEW_SESSION
 from zkd.jute.codec import Malformed, Reader
 from zkd.jute.messages import REQUESTS
+from zkd.jute.names import OP_LABELS
 from zkd.jute.protocol import Op
 from zkd.jute.records import MultiHeader
 from zkd.metrics.top_keys import TopKeys, TopKeysLog, shortened
@@ -26,7 +27,6 @@ from zkd.server.frontend.client import Client
 from zkd.server.frontend.clients import Clients
 from zkd.server.frontend.counters import Counters
 from zkd.server.frontend.replica import Replica
-from zkd.server.frontend.replies import OP_LABELS
 from zkd.tree.errors import ClientRefusal
 
 if TYPE_CHECKING:

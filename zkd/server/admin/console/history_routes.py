@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from zkd.archive.changes import Change
+from zkd.archive.changes import HistoryEntry
 from zkd.archive.server import ServerTimeline
 from zkd.bus.queries import Applied
 from zkd.config.gate import UNKNOWN, Denied
@@ -36,7 +36,7 @@ def changes(call: Call) -> Json:
     node, after = _allowed(call, path)
     shows_callers = call.may_on_root(Perm.READ)
     deadline = time.monotonic() + LIST_WITHIN_S
-    found: list[Change] = []
+    found: list[HistoryEntry] = []
     cursor = None
     with past.opened(call.config, _committed(call)) as timeline:
         for step, low in past.backwards(timeline, path, after, upto):
@@ -61,16 +61,16 @@ def changes(call: Call) -> Json:
 def _readable(
     call: Call,
     timeline: ServerTimeline,
-    found: list[Change],
+    found: list[HistoryEntry],
     node: Znode | None,
     *,
     is_newest: bool,
-) -> list[Change]:
+) -> list[HistoryEntry]:
     """`found` without the changes that the ACL of their time or the last ACL of their znode
     hides. `is_newest`: the znode has no later change than these."""
     if call.caller.may_read(UNKNOWN):
         return found
-    lives: list[list[Change]] = []
+    lives: list[list[HistoryEntry]] = []
     for change in reversed(found):
         if not lives or change.op == "create":
             lives.append([])
@@ -87,7 +87,7 @@ def _readable(
 
 
 def _acls_of(
-    timeline: ServerTimeline, life: list[Change], node: Znode | None, *, is_newest: bool
+    timeline: ServerTimeline, life: list[HistoryEntry], node: Znode | None, *, is_newest: bool
 ) -> tuple[bytes | None, bytes | None]:
     """The ACL at the first of these changes of one znode, and its last ACL. The history is searched
     only if neither the changes nor the present znode have them."""
@@ -110,7 +110,7 @@ def _closed(path: str, *, is_known: bool = True) -> Denied:
     return Denied("no_auth", f"{text} The super user and `zkd history` can read it.")
 
 
-def _change(change: Change, *, shows_callers: bool) -> Json:
+def _change(change: HistoryEntry, *, shows_callers: bool) -> Json:
     caller = change.caller if shows_callers else None
     return {
         "zxid": values.hexadecimal(change.zxid),

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import apsw
 
-from zkd.archive.changes import Change, ChangeFinder
+from zkd.archive.changes import ChangeFinder, HistoryEntry
 from zkd.archive.segment import zxid_of
 from zkd.archive.server import ServerTimeline
 from zkd.base.errors import OperatorError
@@ -37,7 +37,7 @@ def opened(config: Config, committed: int) -> Iterator[ServerTimeline]:
 
 def backwards(
     timeline: ServerTimeline, path: str, after: int, upto: int
-) -> Iterator[tuple[list[Change], int]]:
+) -> Iterator[tuple[list[HistoryEntry], int]]:
     """The changes of a znode above the zxid `after` up to `upto`, in short steps. Each step has its
     changes, the newest first, and the zxid above which all has been searched. The steps end early
     where the history begins, or has a gap."""

@@ -12,7 +12,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from zkd.archive.changes import Change, ChangeFinder
+from zkd.archive.changes import ChangeFinder, HistoryEntry
 from zkd.archive.names import SnapshotFile
 from zkd.archive.packing import unpacked
 from zkd.archive.server import ServerTimeline
@@ -29,7 +29,7 @@ TREE_BYTES_MAX: Final = 128 << 20
 """A tree of the history is decompressed for a request only up to this size."""
 
 
-def set_by(change: Change) -> bytes:
+def set_by(change: HistoryEntry) -> bytes:
     """The ACL of a create or a setAcl."""
     if change.acl is None:
         return UNKNOWN

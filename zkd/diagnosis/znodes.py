@@ -1,0 +1,137 @@
+"""Describes stored znodes, and finds the differences between two trees."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from kazoo.protocol.serialization import stat_struct
+from kazoo.protocol.states import ZnodeStat
+
+from zkd.archive.history import time_text
+from zkd.base.escape import printable
+from zkd.client.text import permissions
+from zkd.plugins.api import SnapshotNode
+from zkd.storage.schema import unsigned
+from zkd.tree import acl as acls
+from zkd.tree import stat as stats
+from zkd.tree.ephemeral import CONTAINER, TTL, VOID, kind, ttl_ms
+from zkd.tree.settings import TreeSettings
+
+SETTINGS: Final = TreeSettings()
+TIMES: Final = ("ctime", "mtime")
+ZXIDS: Final = ("czxid", "mzxid", "pzxid")
+
+
+def type_text(node: SnapshotNode) -> str:
+    """Return the type of a znode: persistent, ephemeral, container, or ttl with its time."""
+    owner = stats.owner(node.stat)
+    found = kind(owner, SETTINGS)
+    if found == TTL:
+        return f"ttl {ttl_ms(owner)} ms"
+    return {VOID: "persistent", CONTAINER: "container"}.get(found, "ephemeral")
+
+
+def client_stat(node: SnapshotNode) -> ZnodeStat:
+    """Return the Stat of a znode as a client sees it."""
+    return ZnodeStat._make(stat_struct.unpack(stats.client_stat(node.stat, SETTINGS)))
+
+
+def acl_entries(node: SnapshotNode) -> list[dict[str, str]]:
+    """Return the entries of a znode's ACL with scheme, id and permissions."""
+    return [
+        {"scheme": scheme or "", "id": ident or "", "permissions": permissions(perms)}
+        for perms, scheme, ident in acls.parse(node.acl)
+    ]
+
+
+def acl_text(node: SnapshotNode) -> str:
+    """Return a znode's ACL as one printable line."""
+    return ",".join(printable(":".join(entry.values())) for entry in acl_entries(node))
+
+
+def field_text(name: str, value: int) -> str:
+    """Return a field of a Stat as text."""
+    if name in TIMES:
+        return time_text(value)
+    if name in ZXIDS or name == "ephemeralOwner":
+        return hex(unsigned(value))
+    return str(value)
+
+
+@dataclass(slots=True)
+class Counts:
+    """The numbers of znodes that a comparison has found."""
+
+    only_in_a: int = 0
+    only_in_b: int = 0
+    different: int = 0
+    equal: int = 0
+
+    @property
+    def differ(self) -> bool:
+        """Whether the trees differ."""
+        return bool(self.only_in_a or self.only_in_b or self.different)
+
+
+Difference = tuple[str, str | None, dict[str, tuple[str, str]]]
+"""The path; "a" or "b" if the znode is only there, else None and what differs, in A and in B."""
+
+
+def differences(
+    first: Iterator[SnapshotNode], second: Iterator[SnapshotNode], counts: Counts
+) -> Iterator[Difference]:
+    """Yield the differences of two trees that are sorted by parent and name; add to `counts`."""
+    one, other = next(first, None), next(second, None)
+    while one is not None or other is not None:
+        if other is None or (one is not None and _key(one) < _key(other)):
+            assert one is not None
+            counts.only_in_a += 1
+            yield one.path, "a", {}
+            one = next(first, None)
+        elif one is None or _key(other) < _key(one):
+            counts.only_in_b += 1
+            yield other.path, "b", {}
+            other = next(second, None)
+        else:
+            changed = _changed(one, other)
+            if changed:
+                counts.different += 1
+                yield one.path, None, changed
+            else:
+                counts.equal += 1
+            one, other = next(first, None), next(second, None)
+
+
+def _key(node: SnapshotNode) -> tuple[str, str]:
+    """Return the key by which the znodes of a tree are sorted."""
+    parent, _, name = node.path.rpartition("/")
+    return parent, name
+
+
+def _changed(one: SnapshotNode, other: SnapshotNode) -> dict[str, tuple[str, str]]:
+    """Return the fields in which two znodes differ, with both values as text."""
+    if one == other:
+        return {}
+    changed: dict[str, tuple[str, str]] = {}
+
+    def compared(name: str, show: Callable[[SnapshotNode], str]) -> None:
+        if show(one) != show(other):
+            changed[name] = show(one), show(other)
+
+    if one.data != other.data:
+        changed["data"] = _size(one.data), _size(other.data)
+    compared("acl", acl_text)
+    compared("type", type_text)
+    mine, its = client_stat(one)._asdict(), client_stat(other)._asdict()
+    for name, value in mine.items():
+        if value != its[name] and name != "dataLength":
+            changed[name] = field_text(name, value), field_text(name, its[name])
+    return changed
+
+
+def _size(data: bytes | None) -> str:
+    if data is None:
+        return "null"
+    return "1 byte" if len(data) == 1 else f"{len(data)} bytes"

@@ -1,0 +1,109 @@
+"""Runs one query within its limits, and turns its failures into errors for the operator."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager
+from typing import Final
+
+import apsw
+
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
+from zkd.client.target import Target
+from zkd.config.derived import tree_settings
+from zkd.config.kinds import show_ms
+from zkd.sql import history, sessions, sources, znodes
+from zkd.sql.limits import (
+    MEMORY_BYTES,
+    PROCESS_BYTES,
+    VALUE_BYTES,
+    TimeIsUp,
+    memory_limit,
+    time_limit,
+)
+from zkd.sql.query import SEE_VIEWS, WHERE, Query, Row
+from zkd.sql.tables import View
+from zkd.tree.settings import TreeSettings
+
+LONGEST_MS: Final = 365 * 86_400_000
+"""The timer of the system cannot count much further; a longer limit becomes this one."""
+
+
+def all_views(target: Target | None = None) -> Sequence[View]:
+    """Return the views, with the settings of the target's server if it has one."""
+    settings = TreeSettings() if target is None or target.stored else tree_settings(target.files)
+    return znodes.view(settings), sessions.VIEW, history.VIEW
+
+
+@contextmanager
+def executed(
+    text: str,
+    target: Target,
+    timeout_s: float,
+    warn: Callable[[str], None],
+    explain: Callable[[OperatorError], str],
+) -> Iterator[tuple[Sequence[str], Iterator[Row]]]:
+    """Run a query, and give its column names and its rows. Raises OperatorError.
+
+    The limits hold, and the server's files are open, until the last row is read. A `timeout_s` of 0
+    is no limit. `explain` words the last message of a process that has to end itself.
+    """
+    timeout_ms = math.ceil(min(timeout_s * 1000, LONGEST_MS))
+    too_late = _too_late(timeout_ms)
+    views = all_views(target)
+
+    @contextmanager
+    def limits() -> Iterator[None]:
+        with time_limit(timeout_ms / 1000, explain(too_late)), memory_limit():
+            yield
+
+    try:
+        with limits():
+            query = Query(text, views, lambda doubt: warn(f"zkd: warning: {printable(doubt)}"))
+        with closing(query), closing(_rows(query, target, limits(), warn)) as rows:
+            yield query.columns, rows
+    except TimeIsUp:
+        raise too_late from None
+    except (MemoryError, apsw.NoMemError) as error:
+        raise _too_large() from error
+
+
+def _rows(
+    query: Query, target: Target, limits: AbstractContextManager[None], warn: Callable[[str], None]
+) -> Generator[Row, None, None]:
+    try:
+        with limits, sources.opened(target, query.views, warn) as opened, closing(query):
+            yield from query.rows(opened)
+    except (MemoryError, apsw.NoMemError, apsw.TooBigError) as error:
+        raise _too_large() from error
+    except UnicodeDecodeError as error:
+        mend = "use the column text, which is NULL for such data, or hex(data)"
+        raise OperatorError("the query has made text that is not UTF-8", WHERE, mend) from error
+    except (apsw.SQLError, apsw.BindingsError, apsw.MismatchError, apsw.AuthError) as error:
+        raise OperatorError(f"the query has failed: {error}", WHERE, SEE_VIEWS) from error
+    except apsw.FullError as error:
+        mend = "free some space, or name another directory in TMPDIR"
+        raise OperatorError("the disk for the query's temporary files is full", "", mend) from error
+    except apsw.Error as error:
+        where = str(target.stored or target.files.data_dir)
+        mend = "run this as the user of the server or as root; see `zkd check`"
+        raise OperatorError(f"the server's data cannot be read: {error}", where, mend) from error
+
+
+def _too_late(timeout_ms: int) -> OperatorError:
+    return OperatorError(
+        f"the query and its output have taken longer than --timeout ({show_ms(timeout_ms)})",
+        WHERE,
+        "narrow it by path or time, or raise --timeout; the server's WAL grows meanwhile",
+    )
+
+
+def _too_large() -> OperatorError:
+    limits = (
+        f"{MEMORY_BYTES >> 20} MB in all, {VALUE_BYTES >> 20} MB for one value, "
+        f"{PROCESS_BYTES >> 20} MB with its output"
+    )
+    what = f"the query needs more memory than its limits allow: {limits}"
+    return OperatorError(what, WHERE, "select fewer or shorter values")
