@@ -9,12 +9,11 @@ from __future__ import annotations
 import math
 import re
 import shlex
-import socket
 import ssl
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +21,8 @@ from zkd import __version__
 from zkd.client.addresses import address_of, split
 from zkd.client.probe import HTTP, TLS, spoken_at
 from zkd.client.tls import Tls, WrongHost
+from zkd.client.words import REFUSED, values_in
+from zkd.client.words import ask as ask
 from zkd.diagnosis.problems import Symptoms, problems
 
 if TYPE_CHECKING:
@@ -36,7 +37,6 @@ PROBLEM = "Problem: "
 PATIENCE_S = 1.0
 """How long a client tries before the servers are asked why it gets no connection."""
 DIAGNOSIS_S = 1.0
-_REFUSED = "is not executed because it is not in the whitelist"
 _SILENT = "did not answer in time"
 _CLOSED = "the server closes the connection without an answer"
 _OWN_CERTIFICATE = {
@@ -81,26 +81,13 @@ class ServerStatus:
         return head | self.facts | {"processes": self.processes}
 
 
-def ask(host: str, port: int, word: str, timeout_s: float, tls: Tls | None = None) -> str:
-    """The server's whole answer to a four-letter word. Raises OSError."""
-    parts = []
-    with ExitStack() as stack:
-        connection = stack.enter_context(socket.create_connection((host, port), timeout_s))
-        if tls is not None:
-            connection = stack.enter_context(tls.wrap(connection, host, port))
-        connection.sendall(word.encode())
-        while part := connection.recv(65536):
-            parts.append(part)
-    return b"".join(parts).decode("utf-8", "replace")
-
-
 def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStatus:
     """Ask one server, "host:port"; whatever goes wrong is in the result."""
     status = ServerStatus(server)
     host, port = address_of(server)
     try:
         srvr = ask(host, port, "srvr", timeout_s, tls)
-        if _REFUSED in srvr:
+        if REFUSED in srvr:
             srvr = ""
             _by_isro(status, ask(host, port, "isro", timeout_s, tls))
         elif "Mode:" not in srvr:
@@ -112,7 +99,7 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
             return status
         mntr = ask(host, port, "mntr", timeout_s, tls)
         conf = ask(host, port, "conf", timeout_s, tls)
-        is_enough = _REFUSED not in mntr and _REFUSED not in conf
+        is_enough = REFUSED not in mntr and REFUSED not in conf
         info = "" if is_enough or not knows_info(srvr) else ask(host, port, "info", timeout_s, tls)
     except TimeoutError:
         _guess(status, tls, "no answer in time")
@@ -126,13 +113,13 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
     status.serving = True
     if srvr:
         status.facts |= parse_srvr(srvr)
-    if info and _REFUSED not in info:
+    if info and REFUSED not in info:
         status.facts |= parse_mntr(info)[0]
-    if _REFUSED not in mntr:
+    if REFUSED not in mntr:
         facts, status.processes = parse_mntr(mntr)
         status.facts |= facts
-    if _REFUSED not in conf:
-        values = dict(_pairs(conf, "="))
+    if REFUSED not in conf:
+        values = values_in(conf, "=")
         status.facts["data_dir"] = values.get("dataDir", "")
         status.facts["data_log_dir"] = values.get("dataLogDir", "")
         status.facts |= {name: int(values[key]) for name, key in _CONF.items() if key in values}
@@ -276,7 +263,7 @@ def _mend_exposed(facts: Mapping[str, Any]) -> str:
 def _symptoms(srvr: str, mntr: str, facts: Mapping[str, Any]) -> Symptoms:
     """Return the symptoms in a serving server's answers, apart from why writes wait."""
     metrics = {}
-    for name, value in _pairs(mntr, "\t"):
+    for name, value in values_in(mntr).items():
         with suppress(ValueError):
             if math.isfinite(number := float(value)):
                 metrics[name.removeprefix("zk_")] = number
@@ -288,14 +275,9 @@ def _symptoms(srvr: str, mntr: str, facts: Mapping[str, Any]) -> Symptoms:
     )
 
 
-def _pairs(text: str, separator: str) -> list[tuple[str, str]]:
-    split = (line.partition(separator) for line in text.splitlines() if separator in line)
-    return [(key.strip(), value.strip()) for key, _, value in split]
-
-
 def parse_srvr(text: str) -> dict[str, Any]:
     """The facts in an answer to `srvr`."""
-    values = dict(_pairs(text, ":"))
+    values = values_in(text, ":")
     least, average, greatest = values["Latency min/avg/max"].split("/")
     return {
         "version": values["Zookeeper version"],
@@ -314,7 +296,7 @@ def parse_srvr(text: str) -> dict[str, Any]:
 
 def parse_mntr(text: str) -> tuple[dict[str, Any], dict[str, dict[str, float]]]:
     """The facts in an answer to `mntr` or `info`, and the processes that it names."""
-    values = dict(_pairs(text, "\t"))
+    values = values_in(text)
     facts: dict[str, Any] = {
         name: int(float(values[key])) for name, key in _MNTR.items() if key in values
     }

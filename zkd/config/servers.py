@@ -64,6 +64,14 @@ class ServerLine:
         """Whether the line names a client port, with or without TLS."""
         return self.client is not None or self.secure_client is not None
 
+    def client_endpoint(self, *, secure: bool = False) -> Endpoint | None:
+        """Return the address at which other machines reach the client port (with TLS if `secure`),
+        or None if the line does not name that port."""
+        client = self.secure_client if secure else self.client
+        if client is None or (client.host and client.host not in WILDCARDS):
+            return client
+        return Endpoint(self.addresses[0].host, client.port)
+
     def __str__(self) -> str:
         hosts = sorted(self.addresses, key=lambda address: address.host)
         text = "|".join(map(str, hosts)) + ":" + self.role

@@ -8,19 +8,18 @@ does; client ports that the caller chose stay.
 
 from __future__ import annotations
 
-import re
-import socket
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from types import TracebackType
 from typing import Any, Self
 
+from zkd.client.words import ask, values_in
 from zkd.testing.ports import is_free, stable_ports
 from zkd.testing.throwaway import PORT_ATTEMPTS, READY_WITHIN_S, Server, ServerFailed
 
 _LOOK_AGAIN_S = 0.01
-_MODE = re.compile(r"^Mode: (leader|follower|observer)$", re.MULTILINE)
+_MODES = ("leader", "follower", "observer")
 DEFAULTS: dict[str, object] = {"tickTime": 500, "initLimit": 20, "syncLimit": 10}
 
 
@@ -47,15 +46,10 @@ class Member(Server):
     def mode(self) -> str:
         """ "leader", "follower" or "observer"; "" while it serves nobody."""
         try:
-            with socket.create_connection((self.host, self.port), 1.0) as connection:
-                connection.sendall(b"srvr")
-                parts = []
-                while part := connection.recv(4096):
-                    parts.append(part)
+            mode = values_in(ask(self.host, self.port, "srvr", 1.0), ":").get("Mode", "")
         except OSError:
             return ""
-        found = _MODE.search(b"".join(parts).decode("utf-8", "replace"))
-        return found.group(1) if found else ""
+        return mode if mode in _MODES else ""
 
 
 class Ensemble:

@@ -10,12 +10,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.config import gate
-from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membership
+from zkd.config.servers import PARTICIPANT, WILDCARDS, Endpoint, ServerLine, parse_membership
 from zkd.diagnosis.problems import RATE_LIMITS, Symptoms, problems
 from zkd.server.admin.console import series, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.members import WILDCARDS, client_endpoint
 from zkd.server.admin.console.runbooks import runbooks
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.metrics import lag
@@ -115,7 +114,7 @@ def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> J
 
 def _address(config: Config, line: ServerLine | None, *, is_own: bool) -> str:
     """The client port of a member, or only its host if the port is not known."""
-    if line is not None and (endpoint := client_endpoint(line)):
+    if line is not None and (endpoint := line.client_endpoint()):
         return str(endpoint)
     host = line.addresses[0].host if line is not None else config.listen_address
     host = socket.gethostname() if not host or host in WILDCARDS else host
