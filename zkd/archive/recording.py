@@ -29,7 +29,7 @@ class SnapshotTooLarge(OperatorError):
 
     def __init__(self, limits: Limits, where: str) -> None:
         super().__init__(
-            f"a packed tree may take {limits.tree_bytes} bytes of the history, and needs more",
+            f"a packed tree may take {limits.snapshot_bytes} bytes of the history, and needs more",
             where,
             "raise the size in history.retain or free disk space; until then `zkd show` and `zkd "
             "restore` begin at the snapshots in dataDir/snapshots",

@@ -89,7 +89,7 @@ def test_the_snapshot_of_a_stopped_member_is_not_the_last_state(site: Site) -> N
     ahead.write(site.clock)
     ahead.backup()
     site.clock.ms += HOUR
-    stopped.backup(serving=False, tree=True)
+    stopped.backup(serving=False, snapshot=True)
     assert restored(site.to) == ahead.version.names()
     assert restored(site.to, time_ms=missed.time_ms + 1) == missed.names()
     with pytest.raises(OperatorError, match="is not known"):
@@ -123,7 +123,7 @@ def test_a_member_that_is_behind_does_not_purge_the_last_state(site: Site) -> No
 def test_a_backup_with_a_clock_that_is_ahead_does_not_stay_the_last(site: Site) -> None:
     machine = site.backed_up(named(1))
     site.clock.ms += 30 * DAY
-    machine.backup(tree=True)
+    machine.backup(snapshot=True)
     site.clock.ms -= 30 * DAY
     machine.install(machine.version.all()[0], successor(machine, 2)).write(site.clock)
     machine.backup()

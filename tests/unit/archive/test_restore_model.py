@@ -137,7 +137,7 @@ class World:
     def backup(self, machine: Machine) -> None:
         self.wait()
         serving = machine not in self.stopped
-        done = machine.backup(serving=serving, tree=self.chance.random() < 0.25)
+        done = machine.backup(serving=serving, snapshot=self.chance.random() < 0.25)
         assert not (done.contenders and self.is_named and self.lives[machine] == self.life)
         base = self.bases.setdefault(done.timeline, machine.flushed)
         sent = machine.version.all()[len(base.all()) :]
