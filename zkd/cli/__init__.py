@@ -2,8 +2,7 @@
 
 `zkd serve` is dispatched here, before click, rich or kazoo are imported: all that the supervisor
 loads is shared by the processes it forks, and a test waits for each millisecond of it. Exit status:
-0 only when what was asked for is done, 1 when it failed, 2 when the command line or the operator's
-surroundings were wrong.
+0 if the command is done, 1 if it ran and its answer is no, 2 if it could not run.
 """
 
 from __future__ import annotations

@@ -1,17 +1,16 @@
 """The table of subcommands, as a click group whose members are imported when they are called.
 
 A subcommand is a click command in a module of its own; the table holds the line that `zkd --help`
-shows, so that help and completion import none of them. A module that is not installed is left out.
+shows, so that help and completion import none of them.
 """
 
 from __future__ import annotations
 
 import importlib
-import importlib.util
 import io
-import json
+import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
@@ -92,7 +91,7 @@ TABLE = {
     "users": Entry("zkd.cli.users", "users", "Add and remove users who log in by SASL."),
     "plugins": Entry("zkd.cli.plugins", "plugins", "List the plugins and whether they are used."),
     "bench": Entry("zkd.cli.bench", "bench", "Measure a server's speed."),
-    "version": Entry("zkd.cli.commands", "version", "Show the version of zkd."),
+    "version": Entry("zkd.cli.version", "version", "Show the version of zkd."),
     "help": Entry("zkd.cli.commands", "help_", "Show the help of zkd or of a command."),
 }
 
@@ -117,11 +116,11 @@ class Subcommands(click.Group):
     """The group of `TABLE`."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return [name for name, entry in TABLE.items() if _installed(entry.module)]
+        return list(TABLE)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         entry = TABLE.get(cmd_name)
-        if entry is None or not _installed(entry.module):
+        if entry is None:
             return None
         command = getattr(importlib.import_module(entry.module), entry.attribute)
         assert isinstance(command, click.Command), f"{entry.module}.{entry.attribute}"
@@ -135,11 +134,22 @@ class Subcommands(click.Group):
         name = " ".join(args[:2])
         if len(args) > 1 and name in TABLE and not _is_configuration(Path(args[1])):
             return name, self.get_command(ctx, name), args[2:]
-        if args[0] not in TABLE and not args[0].startswith("-") and not ctx.resilient_parsing:
-            similar = " or ".join(map(repr, get_close_matches(args[0].lower(), TABLE, 2, 0.7)))
-            hint = f" Did you mean {similar}?" if similar else ""
-            ctx.fail(f"No such command {args[0]!r}.{hint}")
+        if not ctx.resilient_parsing and not args[0].startswith("-"):
+            if args[0] not in TABLE:
+                ctx.fail(_no_such_command(args[0], _similar(args[0], TABLE)))
+            self._refuse_mistyped(ctx, *args[:2])
         return super().resolve_command(ctx, args)
+
+    def _refuse_mistyped(self, ctx: click.Context, first: str, second: str = "") -> None:
+        """Suggest a subcommand of `first`. Some commands also take a server in that place, so the
+        name of a file or of a host is no typing error."""
+        inner = [name.split()[1] for name in TABLE if name.startswith(f"{first} ")]
+        inner += getattr(self.get_command(ctx, first), "commands", ())
+        if second.isalpha() and second not in inner and (similar := _similar(second, inner)):
+            from zkd.client.addresses import is_host
+
+            if not os.path.lexists(second) and not is_host(second):
+                ctx.fail(_no_such_command(second, [f"{first} {name}" for name in similar]))
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the subcommand, and fit click's errors into the terminal."""
@@ -165,20 +175,27 @@ class Subcommands(click.Group):
                 formatter.write_dl([(name.ljust(widest), TABLE[name].help) for name in listed])
 
 
+def _similar(word: str, names: Iterable[str]) -> list[str]:
+    return get_close_matches(word.lower(), list(names), 2, 0.7)
+
+
+def _no_such_command(word: str, similar: list[str]) -> str:
+    hint = f" Did you mean {' or '.join(map(repr, similar))}?" if similar else ""
+    return f"No such command {word!r}.{hint}"
+
+
 def _is_configuration(path: Path) -> bool:
     if not path.is_file():
         return False
-    from zkd.cli.files import is_configuration
+    from zkd.local.server_files import is_configuration
 
     return is_configuration(path)
 
 
-def _installed(module: str) -> bool:
-    return importlib.util.find_spec(module) is not None
-
-
 def _show_version(context: click.Context, _: click.Parameter, wanted: bool) -> None:
     if wanted:
+        from zkd.cli.version import version
+
         context.invoke(version, as_json=False)
         context.exit()
 
@@ -206,32 +223,6 @@ def serve(context: click.Context) -> None:
 
 
 serve.get_help = lambda ctx: SERVE_USAGE  # type: ignore[method-assign]
-
-
-@click.command()
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-def version(as_json: bool) -> None:
-    """Show the version of zkd, the compatible version of ZooKeeper, the place of the manual, and
-    whether the modules that serve requests are compiled.
-    """
-    from zkd import installation
-    from zkd.status.environment import COMPATIBLE_WITH, zkd_version
-
-    plain = installation.plain()
-    if as_json:
-        found = {"zkd": zkd_version(), "zookeeper": COMPATIBLE_WITH, "compiled": plain is None}
-        found["manual"] = str(installation.manual())
-        if plain is not None:
-            found |= {"not_compiled_because": plain.reason, "to_compile": plain.mend}
-        click.echo(json.dumps(found))
-        return
-    click.echo(f"zkd {zkd_version()}, compatible with Apache ZooKeeper {COMPATIBLE_WITH}")
-    if plain is None:
-        click.echo("compiled to machine code")
-    else:
-        click.echo(f"not compiled, so each request takes more CPU time: {plain.reason}")
-        click.echo(f"to compile it: {plain.mend}")
-    click.echo(f"the manual (docs/) is in {installation.manual()}")
 
 
 @click.command("help")

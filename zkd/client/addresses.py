@@ -43,7 +43,11 @@ def config_in(server: str) -> Path | None:
     if path.is_file():
         return path
     if (path.is_dir() and not is_host(server)) or _LOOKS_LIKE_A_FILE.fullmatch(server):
-        what = "this folder has no data of a server" if path.is_dir() else "there is no such file"
+        what = (
+            "this is a folder without the data of a server"
+            if path.is_dir()
+            else "there is no such file"
+        )
         raise OperatorError(what, server, "give HOST:PORT, or the server's CONFIG or dataDir")
     return None
 

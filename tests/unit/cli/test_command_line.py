@@ -155,9 +155,9 @@ def test_an_unknown_subcommand_is_status_2(capsys: pytest.CaptureFixture[str]) -
 
 
 def test_every_subcommand_shows_its_help(capsys: pytest.CaptureFixture[str]) -> None:
-    from zkd.cli.commands import TABLE, _installed
+    from zkd.cli.commands import TABLE
 
-    for name in [name for name, entry in TABLE.items() if _installed(entry.module)]:
+    for name in TABLE:
         assert cli.main([name, "--help"]) == 0, name
         assert "Usage: zkd" in capsys.readouterr().out, name
 

@@ -1,0 +1,32 @@
+"""`zkd version`."""
+
+from __future__ import annotations
+
+import click
+
+from zkd import installation
+from zkd.cli import options
+from zkd.status.environment import COMPATIBLE_WITH, zkd_version
+
+
+@click.command()
+@options.as_json()
+def version(as_json: bool) -> None:
+    """Show the version of zkd, the compatible version of ZooKeeper, the place of the manual, and
+    whether the modules that serve requests are compiled.
+    """
+    plain = installation.plain()
+    if as_json:
+        found = {"zkd": zkd_version(), "zookeeper": COMPATIBLE_WITH, "compiled": plain is None}
+        found["manual"] = str(installation.manual())
+        if plain is not None:
+            found |= {"not_compiled_because": plain.reason, "to_compile": plain.mend}
+        options.print_json(found)
+        return
+    click.echo(f"zkd {zkd_version()}, compatible with Apache ZooKeeper {COMPATIBLE_WITH}")
+    if plain is None:
+        click.echo("compiled to machine code")
+    else:
+        click.echo(f"not compiled, so each request takes more CPU time: {plain.reason}")
+        click.echo(f"to compile it: {plain.mend}")
+    click.echo(f"the manual (docs/) is in {installation.manual()}")
