@@ -13,7 +13,7 @@ from tests.harness.trees import zxid_on_disk
 from tests.harness.waiting import until
 from zkd import cli, testing
 from zkd import config as configuration
-from zkd.cli.files import server_of
+from zkd.client.target import Target
 from zkd.container import health
 from zkd.local import own_port
 from zkd.testing.throwaway import Server, ServerFailed
@@ -97,10 +97,10 @@ def test_the_copy_has_no_claim_to_the_log_of_the_original(tmp_path: Path) -> Non
     with testing.server({"dataDir": data, "dataLogDir": log}):
         pass
     shutil.copytree(data, copy)
-    assert server_of(None, data, None).data_log_dir == log
-    assert server_of(None, copy, None).data_log_dir == copy
+    assert Target(data=data).files.data_log_dir == log
+    assert Target(data=copy).files.data_log_dir == copy
     shutil.rmtree(data)
-    assert server_of(None, copy, None).data_log_dir == log, "the directory was moved"
+    assert Target(data=copy).files.data_log_dir == log, "the directory was moved"
 
 
 def test_a_copy_that_lacks_the_end_of_the_log_starts_as_after_a_restore(tmp_path: Path) -> None:

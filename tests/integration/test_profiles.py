@@ -18,7 +18,6 @@ from tests.harness.certificates import Authority
 from tests.harness.waiting import until
 from zkd import cli
 from zkd import config as configuration
-from zkd.cli import default_server
 from zkd.client.probe import spoken_at
 from zkd.container.health import fault
 from zkd.sasl import users
@@ -128,7 +127,7 @@ def test_commands_find_the_service(
     closed: Closed, capsys: Capture, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(default_server, "SERVICE_CONFIG", Path(closed.config))
+    monkeypatch.setattr("zkd.client.target.SERVICE_CONFIG", Path(closed.config))
     for words in (
         "status", "shell ls /", "sessions", "timeline", "log stats", "check", "snapshot",
         "purge --plan", "backup --to backup", "doctor --bundle all.tar.gz",

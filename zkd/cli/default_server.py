@@ -18,8 +18,8 @@ import click
 from zkd.base.errors import OperatorError
 from zkd.client.addresses import DEFAULT_PORT, DEFAULT_TLS_PORT, address_of, split
 from zkd.client.profile import VARIABLE, Profile, read_profile
+from zkd.client.target import _has_data_here, _service_config
 
-SERVICE_CONFIG: Final = Path("/etc/zkd/zoo.cfg")
 Command = Callable[..., Any]
 _GIVEN: Final = "zkd.profile"
 
@@ -73,7 +73,7 @@ def config_if_any() -> Path | None:
     profile = named_profile() or Profile()
     if profile.config is not None:
         return profile.config
-    path = service_config()
+    path = _service_config()
     if path is not None and profile.servers is not None and _is_another(path, profile.servers):
         raise OperatorError(
             f"the profile does not name the server of {path}",
@@ -99,17 +99,3 @@ def _is_another(path: Path, servers: str) -> bool:
             if port in ports and local_addresses(host):
                 return False
     return True
-
-
-def service_config() -> Path | None:
-    """The CONFIG of the installed service, unless the current directory has a server's data."""
-    return SERVICE_CONFIG if os.access(SERVICE_CONFIG, os.F_OK) and not _has_data_here() else None
-
-
-def _has_data_here() -> bool:
-    from zkd import config as configuration
-
-    try:
-        return any(configuration.load(None, {}).data_dir.iterdir())
-    except OSError:  # also sudo -u zkd, in the home directory of another user
-        return False

@@ -1,24 +1,25 @@
 """What docs/commands.md says of each command, made from `--help`.
 
 `python -m zkd.cli.document docs/commands.md` writes it between the marks of the page. After the
-mark `<!-- commands -->` comes the table of all commands, after `<!-- zkd status -->` the usage of
-`zkd status`; both end at `<!-- end -->`.
+mark `<!-- zkd status -->` comes the usage of `zkd status`, and `_TABLES` has the other marks. Each
+part ends at `<!-- end -->`.
 """
 
 from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import click
 
+from zkd.cli import options
 from zkd.cli.commands import zkd
 from zkd.cli.serve import USAGE as SERVE_USAGE
 
 _END = "<!-- end -->"
-_MARKED = re.compile(rf"(<!-- (commands|zkd [a-z -]+) -->\n).*?(?={_END})", re.DOTALL)
+_MARKED = re.compile(rf"(<!-- ((?!end )[a-z -]+) -->\n).*?(?={_END})", re.DOTALL)
 _WIDE = 10_000
 
 
@@ -30,7 +31,7 @@ def filled(page: str) -> str:
 
 def marks(page: str) -> set[str]:
     """The commands of which the page shows the usage."""
-    return {mark[2] for mark in _MARKED.finditer(page)} - {"commands"}
+    return {mark[2] for mark in _MARKED.finditer(page)} - _TABLES.keys()
 
 
 def names() -> set[str]:
@@ -51,7 +52,7 @@ def _commands(group: click.Group, context: click.Context) -> Iterator[tuple[str,
 
 
 def _between(mark: str, commands: Mapping[str, click.Context]) -> str:
-    text = _table(commands) if mark == "commands" else _usage(commands[mark])
+    text = _TABLES[mark](commands) if mark in _TABLES else _usage(commands[mark])
     return f"\n{text}\n"
 
 
@@ -63,17 +64,44 @@ def _table(commands: Mapping[str, click.Context]) -> str:
     return "\n".join(rows) + "\n"
 
 
+def _older_spellings(commands: Mapping[str, click.Context]) -> str:
+    users: dict[tuple[str, str], list[str]] = {}
+    for name, context in commands.items():
+        for one in context.command.params:
+            if isinstance(one, options.Option) and one.old:
+                key = "`, `".join(one.old), one.visible[-1]
+                users.setdefault(key, []).append(name.removeprefix("zkd "))
+    rows = (f"| `{'`, `'.join(by)}` | `{old}` | `{now}` |" for (old, now), by in users.items())
+    return "\n".join(("| command | older spelling | today |", "|---|---|---|", *rows)) + "\n"
+
+
+def _common(connects: float | None) -> dict[str, str]:
+    """The options of `options.server`, but for --timeout, whose default depends on the command."""
+    command = click.command("any")(options.server(connects)(lambda target: None))
+    found = _options(click.Context(command))
+    return {names: text for names, text in found if "--timeout" not in names}
+
+
 def _usage(context: click.Context) -> str:
     usage = _help(context).partition("\n")[0].removeprefix("Usage: ")
     parts = [f"`{usage}`", *_paragraphs(context)]
-    options = [
-        f"| `{_cell(names)}` | {_cell(meaning)} |"
-        for names, meaning in _options(context)
-        if "--help" not in names
+    own = dict(_options(context))
+    links = [
+        f"[{kind} options](#{kind}-options)"
+        for kind, common in (("server", _SERVER), ("connection", _CONNECTION))
+        if common.keys() & own.keys()
     ]
-    if options:
-        parts.append("\n".join(("| option | |", "|---|---|", *options)))
+    own = {key: text for key, text in own.items() if key not in _SERVER | _CONNECTION}
+    if own:
+        parts.append(_option_table(own))
+    if links:
+        parts.append(f"The command takes the {' and the '.join(links)}.")
     return "\n\n".join(parts) + "\n"
+
+
+def _option_table(meanings: Mapping[str, str]) -> str:
+    rows = (f"| `{_cell(names)}` | {_cell(meaning)} |" for names, meaning in meanings.items())
+    return "\n".join(("| option | |", "|---|---|", *rows))
 
 
 def _help(context: click.Context) -> str:
@@ -91,7 +119,7 @@ def _options(context: click.Context) -> Iterator[tuple[str, str]]:
     if context.info_name == "serve":
         yield from re.findall(r"^  (--.+?)  +(.+)$", SERVE_USAGE, re.MULTILINE)
         return
-    for parameter in context.command.get_params(context):
+    for parameter in context.command.params:
         record = parameter.get_help_record(context)
         if record is not None and isinstance(parameter, click.Option):
             yield record
@@ -101,6 +129,15 @@ def _cell(text: str) -> str:
     """Text in a table of Markdown, where code, too, ends at a bar."""
     return " ".join(text.split()).replace("|", "\\|")
 
+
+_SERVER = _common(None)
+_CONNECTION = {key: text for key, text in _common(1).items() if key not in _SERVER}
+_TABLES: Mapping[str, Callable[[Mapping[str, click.Context]], str]] = {
+    "commands": _table,
+    "older spellings": _older_spellings,
+    "server options": lambda _: _option_table(_SERVER) + "\n",
+    "connection options": lambda _: _option_table(_CONNECTION) + "\n",
+}
 
 if __name__ == "__main__":
     _page = Path(sys.argv[1])

@@ -139,7 +139,7 @@ class Option(click.Option):
 
     def __init__(self, names: Sequence[str], old: Sequence[str] = (), **attributes: Any) -> None:
         super().__init__(names, **attributes)
-        self.visible = self.opts
+        self.visible, self.old = self.opts, old
         self.opts = [*self.visible, *old]
 
     def _shown(self) -> click.Option:

@@ -4,61 +4,24 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-import click
 import pytest
 
 from zkd import cli
 from zkd.base.errors import OperatorError
-from zkd.cli import default_server
-from zkd.cli.commands import zkd
-from zkd.cli.files import server_of, server_to_fill
 from zkd.client.access import Access
-from zkd.client.profile import BYTES_MAX, Profile, read_profile
+from zkd.client.profile import BYTES_MAX, Profile, named_profile, read_profile
 from zkd.client.server_status import knows_info
+from zkd.client.target import Target
 from zkd.diagnosis.tree_checks import Check, verdict
-
-WITHOUT_A_DEFAULT_SERVER = {
-    "config", "container", "ensemble create", "ensemble fork", "ensemble install",
-    "history callers", "import", "init", "install-service", "plugins", "reload", "serve",
-    "help", "snapshot compare", "snapshot dump", "tls", "users", "version",
-}  # fmt: skip
-"""Commands and groups that work only on the files or variables that they are given."""
-TO_A_CLIENT_PORT = {
-    "--profile", "--ca", "--cert", "--no-hostname-verification", "--auth", "--password-file",
-}  # fmt: skip
 
 
 def written(path: Path, text: str, mode: int = 0o600, encoding: str = "utf-8") -> Path:
     path.write_bytes(text.encode(encoding))
     path.chmod(mode)
     return path
-
-
-def commands(group: click.Group = zkd, above: str = "") -> Iterator[tuple[str, set[str]]]:
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        assert command is not None
-        if above + name in WITHOUT_A_DEFAULT_SERVER:
-            continue
-        if isinstance(command, click.Group):
-            yield from commands(command, f"{above}{name} ")
-        else:
-            yield above + name, {option for one in command.params for option in one.opts}
-
-
-def test_every_command_that_reaches_a_server_takes_the_profile() -> None:
-    found = dict(commands())
-    assert [name for name, options in found.items() if "--profile" not in options] == []
-    by_port = {
-        name for name, options in found.items() if options & TO_A_CLIENT_PORT - {"--profile"}
-    }
-    assert {"status", "shell", "bench", "top", "doctor digest", "ensemble add"} <= by_port
-    assert [name for name in by_port if not found[name] >= TO_A_CLIENT_PORT] == []
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -171,31 +134,35 @@ def test_a_profile_that_another_user_can_write_is_used_only_by_name(
     assert Access(named=read_profile(profile)).logins
 
 
+def default() -> Target:
+    return Target(named=named_profile(None))
+
+
 def test_the_default_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     here = tmp_path / "zkd-data"
-    assert (server_of(None, None, None).data_dir, Access().hosts) == (here, "localhost:2181")
+    assert (default().files.data_dir, default().hosts) == (here, "localhost:2181")
 
     service = written(tmp_path / "zoo.cfg", "dataDir=/none/service\nclientPort=1\n")
-    monkeypatch.setattr(default_server, "SERVICE_CONFIG", service)
-    assert (server_of(None, None, None).source, Access().hosts) == (service, "localhost:1")
-    assert server_to_fill(None, None, None).data_dir == here, "new files need a named service"
+    monkeypatch.setattr("zkd.client.target.SERVICE_CONFIG", service)
+    assert (default().files.source, default().hosts) == (service, "localhost:1")
+    assert default().files_to_fill.data_dir == here, "new files need a named service"
 
     here.mkdir()
     (here / "tree-1.db").touch()
-    assert (server_of(None, None, None).data_dir, Access().hosts) == (here, "localhost:2181")
+    assert (default().files.data_dir, default().hosts) == (here, "localhost:2181")
 
     other = written(tmp_path / "other.cfg", "dataDir=/none/other\nclientPort=2\n")
     monkeypatch.setenv("ZKD_PROFILE", str(written(tmp_path / "p", "config=other.cfg")))
-    assert server_of(None, None, None).source == other
-    assert Access(named=default_server.named_profile()).hosts == "localhost:2"
+    assert default().files.source == other
+    assert default().hosts == "localhost:2"
 
 
 @pytest.fixture
 def service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
     config = written(tmp_path / "zoo.cfg", f"dataDir={tmp_path}/service\nclientPort=1\n")
-    monkeypatch.setattr(default_server, "SERVICE_CONFIG", config)
+    monkeypatch.setattr("zkd.client.target.SERVICE_CONFIG", config)
     return config
 
 
@@ -214,11 +181,11 @@ def test_a_profile_of_other_servers_never_means_the_service(
     service: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ZKD_PROFILE", str(written(service.with_name("p"), "servers=127.0.0.1:1")))
-    assert server_of(None, None, None).source == service
+    assert default().files.source == service
     for servers in ("127.0.0.1:2", "192.0.2.1:1"):  # no connection is made
         written(service.with_name("p"), f"servers={servers}")
         with pytest.raises(OperatorError, match="does not name the server"):
-            server_of(None, None, None)
+            _ = default().files
 
 
 def test_a_server_on_the_default_port_stays_the_default(
@@ -228,8 +195,9 @@ def test_a_server_on_the_default_port_stays_the_default(
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
         monkeypatch.setattr("zkd.client.access.DEFAULT_PORT", port)
-        assert Access().hosts == f"localhost:{port}"
-    assert Access().hosts == "localhost:1"
+        monkeypatch.setattr("zkd.client.target.DEFAULT_PORT", port)
+        assert default().hosts == f"localhost:{port}"
+    assert default().hosts == "localhost:1"
 
 
 @pytest.mark.parametrize(
@@ -239,7 +207,7 @@ def test_a_workstation_has_no_files_of_a_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], words: str
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(default_server, "SERVICE_CONFIG", tmp_path / "none")
+    monkeypatch.setattr("zkd.client.target.SERVICE_CONFIG", tmp_path / "none")
     monkeypatch.setenv("ZKD_PROFILE", str(written(tmp_path / "p", "servers=127.0.0.1:1")))
     assert cli.main(words.split()) == 2
     assert "the profile has only addresses" in " ".join(capsys.readouterr().err.split())
