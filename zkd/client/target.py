@@ -161,10 +161,22 @@ class Target(Access):
         )
         return configuration.load(file, {**directories, **settings})
 
-    @cached_property
+    @property
     def source(self) -> tuple[Path | None, Mapping[str, str]]:
         """The CONFIG of `files`, if it has one, and the directories that override it. For a command
         that also has to work if the configuration cannot be loaded."""
+        file, directories = self.source_if_any
+        if self._profile.servers and not (file or directories or _has_data_here()):
+            raise OperatorError(
+                "this command needs the files of a server, but the profile has only addresses",
+                str(self._profile.path),
+                "run it on the machine of a server, or give that server's CONFIG",
+            )
+        return file, directories
+
+    @cached_property
+    def source_if_any(self) -> tuple[Path | None, Mapping[str, str]]:
+        """`source` for a command that also works on a machine without a server."""
         if not self.is_named:
             return self._default_source()
         path, directories = self.path, {}
@@ -193,12 +205,6 @@ class Target(Access):
                 f"the profile does not name the server of {service}",
                 str(profile.path),
                 "this command works on the machine of a server: run it there, or give a CONFIG",
-            )
-        if not _has_data_here():
-            raise OperatorError(
-                "this command needs the files of a server, but the profile has only addresses",
-                str(profile.path),
-                "run it on the machine of a server, or give that server's CONFIG",
             )
         return None, {}
 
