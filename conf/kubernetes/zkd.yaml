@@ -128,12 +128,12 @@ spec:
           # A member without a quorum is alive: a restart would not help it.
           # The process that answers has a low priority, so liveness waits two minutes.
           startupProbe:
-            exec: {command: [zkd, container, health, --live]}
+            exec: {command: [zkd, container, health, --liveness]}
             periodSeconds: 5
             timeoutSeconds: 10
             failureThreshold: 120
           livenessProbe:
-            exec: {command: [zkd, container, health, --live]}
+            exec: {command: [zkd, container, health, --liveness]}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6

@@ -217,7 +217,7 @@ def test_migration_from_apache_zookeeper_with_tls(hosts: Hosts, newer: Path) -> 
     desk, members = hosts["desk"], [hosts[name] for name in MEMBERS]
     everywhere(hosts.values(), ERASE)
     everywhere(members, f"{APT} purge zkd")
-    servers = " ".join(f"--server {name}={name}" for name in MEMBERS)
+    servers = " ".join(f"--member {name}={name}" for name in MEMBERS)
     shell(desk, f"zkd tls init main {servers} --client operator")
     for name in MEMBERS:
         shell(desk, f"scp -q main/{{ca,operator,{name}}}.pem {name}:")
@@ -226,6 +226,7 @@ def test_migration_from_apache_zookeeper_with_tls(hosts: Hosts, newer: Path) -> 
     assert modes(desk, access) == ["follower", "follower", "leader"]
     shell(desk, f"zkd shell {access} create /app hello")
     everywhere(members, f"{APT} install /tmp/{newer.name}; ! systemctl is-active zkd")
+    everywhere(members, "install -m 600 /root/ca.pem /root/operator.pem /etc/zkd/")
 
     sections = ["Prepare the configuration", "If Apache ZooKeeper uses TLS", "Move an ensemble"]
     typed = page("migration.md", *sections, changed=SECURED)

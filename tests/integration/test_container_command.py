@@ -63,5 +63,5 @@ def test_a_member_without_a_quorum_is_alive_and_not_ready(
         "ZOO_SERVERS", ",".join(f"127.0.0.1:{free_port()}:{free_port()}" for _ in "abc")
     )
     with running():
-        until(lambda: run_zkd("container", "health", "--live") == (0, "alive\n"))
+        until(lambda: run_zkd("container", "health", "--liveness") == (0, "alive\n"))
         assert run_zkd("container", "health")[0] == 1

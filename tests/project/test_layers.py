@@ -44,14 +44,10 @@ LAYERS = (
 
 EXCEPTIONS: dict[str, set[str]] = {
     "zkd.diagnosis.bundle_contents": {"zkd.cli.files"},
-    "zkd.ensemble.secured.contents": {"zkd.cli.tls"},
-    "zkd.ensemble.secured.old_data": {"zkd.cli.init"},
-    "zkd.ensemble.secured.starting": {"zkd.cli.install_service"},
     "zkd.local.histories": {
         "zkd.cli.default_server",
         "zkd.cli.files",
     },
-    "zkd.local.service_files": {"zkd.cli.install_service"},
 }
 """What is still imported upwards or sideways: the list may only shrink."""
 

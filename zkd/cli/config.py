@@ -12,17 +12,17 @@ import click
 from rich.console import Console
 from rich.text import Text
 
-from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.cli import terminal
+from zkd.cli import options, terminal
 from zkd.cli.tables import plain
-from zkd.config import memory, risks
+from zkd.client.target import Target
+from zkd.config import risks
 from zkd.config.document import markdown, sample
 from zkd.config.explain import KeyRow, rows
 from zkd.config.findings import Finding, Level
-from zkd.config.loader import Examination, examine
+from zkd.config.loader import Examination
 from zkd.config.model import Config
-from zkd.system.cgroup import ControlGroup
+from zkd.diagnosis.config_check import examine_here
 
 INDENT = 4
 _STYLES = {
@@ -39,41 +39,30 @@ def config() -> None:
 
 
 @config.command()
-@click.argument("file", type=click.Path(path_type=Path))
+@options.server(data=False)
 @click.option("--strict", is_flag=True, help="Refuse unknown keys.")
 @click.option("--all", "everything", is_flag=True, help="Also show the keys that are not set.")
-@click.option("--security", is_flag=True, help="Rate the security of FILE, from A to F.")
+@click.option("--security", is_flag=True, help="Rate the security, from A to F.")
 @click.option(
     "--measure", "measured", is_flag=True,
     help="Connect to the other servers, measure the tree, and recommend tickTime, initLimit "
          "and syncLimit.",
 )  # fmt: skip
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+@options.as_json()
 @click.option("-q", "--quiet", is_flag=True, help="Print only the faults and the verdict.")
-@click.option(
-    "--set",
-    "overrides",
-    multiple=True,
-    metavar="KEY=VALUE",
-    help="A key, as on the command line of `zkd serve`.",
-)
+@options.settings("A key, as on the command line of `zkd serve`.")
 def check(
-    file: Path,
-    strict: bool,
-    everything: bool,
-    security: bool,
-    measured: bool,
-    as_json: bool,
-    quiet: bool,
-    overrides: Sequence[str],
-) -> None:
-    """Explain each key of FILE and report its faults. Exit status 1 if there are errors."""
-    options = dict(_pair(override) for override in overrides)
-    examined = _with_memory(_with_data(_with_plugins(examine(file, options, strict=strict))))
-    examined = _with_permissions(examined)
-    examined = _with_own_address(examined)
-    if measured:
-        examined = _with_measurement(examined)
+    target: Target, strict: bool, everything: bool, security: bool, measured: bool, as_json: bool,
+    quiet: bool, settings: dict[str, str],
+) -> None:  # fmt: skip
+    """Explain each key of a server's CONFIG and report its faults.
+
+    Exit status 1 if there are errors.
+    """
+    file = target.config_file
+    if target.log_dir is not None:
+        settings["dataLogDir"] = str(target.log_dir)
+    examined = examine_here(file, settings, strict=strict, measured=measured)
     listed = rows(examined, everything=everything)
     if as_json:
         click.echo(json.dumps(_report(file, examined, listed), indent=2))
@@ -99,87 +88,6 @@ def sample_() -> None:
     click.echo(sample(), nl=False)
 
 
-def _with_plugins(examined: Examination) -> Examination:
-    """Add what the installed plugins say: one that the configuration names may be missing."""
-    from zkd.plugins.loader import check_required
-
-    if examined.config is None:
-        return examined
-    try:
-        check_required(examined.raw)
-    except OperatorError as error:
-        finding = Finding(Level.ERROR, error.where, error.what, error.where, error.mend)
-        return dataclasses.replace(examined, config=None, findings=(*examined.findings, finding))
-    return examined
-
-
-def _with_data(examined: Examination) -> Examination:
-    """Add a warning if the server would refuse to start because of what lies in its folders."""
-    from zkd.storage.apache_log import refuse_folders
-    from zkd.storage.files import find_log
-
-    config = examined.config
-    if config is None:
-        return examined
-    try:
-        if not find_log(config.data_log_dir).exists():
-            refuse_folders(config.data_dir, config.data_log_dir)
-    except OperatorError as error:
-        finding = Finding(Level.WARNING, "dataDir", error.what, error.where, error.mend)
-        return dataclasses.replace(examined, findings=(*examined.findings, finding))
-    except OSError:  # only the server's user may read its folders
-        pass
-    return examined
-
-
-def _with_permissions(examined: Examination) -> Examination:
-    """Add an error for each file that root can open, but the server's user cannot."""
-    from zkd.local.service_files import closed_files
-
-    if examined.config is None:
-        return examined
-    found = (
-        Finding(Level.ERROR, "permissions", one.what, str(one.path), one.command)
-        for one in closed_files(examined.config)
-    )
-    return dataclasses.replace(examined, findings=(*examined.findings, *found))
-
-
-def _with_memory(examined: Examination) -> Examination:
-    """Add a warning if the caches do not fit the memory limit of this command's control group."""
-    if examined.config is None:
-        return examined
-    found = memory.findings(examined.config, ControlGroup().memory())
-    return dataclasses.replace(examined, findings=(*examined.findings, *found))
-
-
-def _with_own_address(examined: Examination) -> Examination:
-    """Add a warning if a member's own name is a loopback address on its machine."""
-    from zkd.local.own_address import findings
-
-    if examined.config is None:
-        return examined
-    return dataclasses.replace(examined, findings=(*examined.findings, *findings(examined.config)))
-
-
-def _with_measurement(examined: Examination) -> Examination:
-    """Add what the network and the tree ask of an ensemble's times."""
-    from zkd.config.advice import advise
-    from zkd.diagnosis.measure import measure
-
-    if examined.config is None or not examined.config.distributed:
-        return examined
-    advice = tuple(advise(examined.config, measure(examined.config)))
-    return dataclasses.replace(examined, findings=(*examined.findings, *advice))
-
-
-def _pair(override: str) -> tuple[str, str]:
-    name, equals, value = override.partition("=")
-    if not equals or not name.strip():
-        raise click.BadParameter(f"'{override}' is not KEY=VALUE", param_hint="--set")
-    return name.strip(), value.strip()
-
-
 def _report(file: Path, examined: Examination, listed: Sequence[KeyRow]) -> dict[str, Any]:
     return {
         "file": str(file),
@@ -202,7 +110,7 @@ def _risks(config: Config) -> list[risks.Risk]:
 
 
 def _print_risks(found: Sequence[risks.Risk]) -> None:
-    """What to mend, the worst first, and the grade."""
+    """Print the risks, the worst first, and the grade."""
     console = Console(highlight=False)
     for risk in found:
         style = _STYLES[Level.ERROR if risk.grade in "DF" else Level.WARNING]
@@ -227,7 +135,7 @@ def _print(file: Path, examined: Examination, listed: Sequence[KeyRow]) -> None:
 
 
 def _print_row(console: Console, row: KeyRow) -> None:
-    """A key with its value, and the meaning below: that fits any width, with any key."""
+    """Print a key with its value, and its meaning below; that fits any width."""
     place = "default" if row.is_default else _line(row.where)
     style = "dim" if row.is_default else ""
     console.print()
@@ -247,7 +155,7 @@ def _fitted(console: Console, line: str) -> str:
 
 
 def _print_below(console: Console, text: Text) -> None:
-    """Indented; a terminal gets lines that end between words, a pipe one line."""
+    """Print an indented text: wrapped on a terminal, as one line in a pipe."""
     console.print(Text(_fitted(console, " " * INDENT + text.plain), text.style), soft_wrap=True)
 
 

@@ -1,244 +1,45 @@
-"""`zkd install-service`: have systemd keep the server of a configuration.
-
-The units are those of `systemd/`. What differs for a configuration (where it lies, where its data
-is) goes into a drop-in beside them, so that a newer zkd can replace the units and an operator's own
-drop-ins stay. If a package has installed the units, only the drop-ins are written: a copy in /etc
-would hide the package's unit and its upgrades.
-"""
+"""`zkd install-service`: have systemd run the server of a configuration."""
 
 from __future__ import annotations
 
-import json
-import re
-import shlex
-import sys
-import sysconfig
-from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import click
 
-from zkd import config as configuration
-from zkd.backup.destination import require_absolute
-from zkd.base.errors import OperatorError
-from zkd.config.loader import data_directories
-from zkd.storage.apache_log import refuse_folders
-
-SHIPPED_PROGRAM = "/usr/bin/zkd"
-CONFIGURATIONS = Path("/etc/zkd")
-STATE = Path("/var/lib/zkd")
-_UNITS = Path("/etc/systemd/system")
-_PACKAGE_UNITS = (Path("/lib/systemd/system"), Path("/usr/lib/systemd/system"))
-_OTHERS = {
-    "zkd.sysusers": Path("/etc/sysusers.d/zkd.conf"),
-    "zkd.tmpfiles": Path("/etc/tmpfiles.d/zkd.conf"),
-}
-HIDDEN = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
-"""What a hardened unit does not see (ProtectHome=, PrivateTmp=)."""
+from zkd.cli import options
+from zkd.local import units
 
 
-@dataclass(frozen=True, slots=True)
-class Service:
-    """One server as systemd knows it. All paths are those of the machine that runs it."""
-
-    config: Path
-    program: Path
-    data: tuple[Path, ...]
-    """Its folders that the units do not open by themselves."""
-    backs_up: bool = False
-    """Whether the configuration names a destination for backups."""
-    backup_folder: Path | None = None
-    is_packaged: bool = False
-    """Whether a package has installed units that run `program`."""
-
-    @property
-    def name(self) -> str:
-        """`zkd` for /etc/zkd/zoo.cfg, otherwise `zkd@NAME` for NAME.cfg."""
-        return "zkd" if self.config == CONFIGURATIONS / "zoo.cfg" else f"zkd@{self.config.stem}"
-
-    @property
-    def snapshots(self) -> str:
-        return f"zkd-snapshot@{self.config.stem}"
-
-    def files(self) -> Iterator[tuple[Path, str]]:
-        """Where each file goes, and its text."""
-        for source in () if self.is_packaged else sorted(shipped().iterdir()):
-            target = _OTHERS.get(source.name, _UNITS / source.name)
-            yield target, source.read_text().replace(SHIPPED_PROGRAM, str(self.program))
-        # With "-" the unit starts while the folder is missing, so the command can report that.
-        destination = [] if self.backup_folder is None else [f'"-{self.backup_folder}"']
-        for unit, command, writable in (
-            (self.name, "serve", []),
-            (self.snapshots, "snapshot --scheduled", []),
-            (f"zkd-backup@{self.config.stem}", "backup", destination),
-            (f"zkd-backup-follow@{self.config.stem}", "backup --follow", destination),
-            (f"zkd-backup-verify@{self.config.stem}", "backup verify", []),
-        ):
-            if text := self._drop_in(command, writable):
-                yield _UNITS / f"{unit}.service.d" / "configuration.conf", text
-
-    def write(self, root: Path) -> list[str]:
-        """Write the files below `root`, and return their paths. Raises OperatorError."""
-        written = []
-        for path, text in self.files():
-            _write(_below(root, path), text)
-            written.append(str(_below(root, path)))
-        return written
-
-    def _drop_in(self, command: str, writable: list[str]) -> str:
-        lines = []
-        if self.config.parent != CONFIGURATIONS:
-            lines += ["ExecStart=", f"ExecStart={self.program} {command} {self.config}"]
-        lines += [f"ReadWritePaths={folder}" for folder in (*self.data, *writable)]
-        head = f"# The settings that {self.config} needs. Written by zkd install-service."
-        return "\n".join([head, "[Service]", *lines, ""]) if lines else ""
-
-    def next_steps(self) -> list[str]:
-        """The commands that bring the service to life, for root's shell."""
-        config = shlex.quote(str(self.config))
-        steps = []
-        if not self.is_packaged:
-            steps.append(f"systemd-sysusers {_OTHERS['zkd.sysusers']}")
-            steps.append(f"systemd-tmpfiles --create {_OTHERS['zkd.tmpfiles']}")
-        steps.append(f"chgrp zkd {config} && chmod 640 {config}")
-        for folder in map(shlex.quote, map(str, self.data)):
-            steps.append(f"install -d -m 700 -o zkd -g zkd {folder} && chown -R zkd: {folder}")
-        if self.backup_folder is not None:
-            steps.append(f"install -d -m 700 -o zkd -g zkd {shlex.quote(str(self.backup_folder))}")
-        backups = [
-            f"systemctl enable --now zkd-backup-follow@{self.config.stem}",
-            f"systemctl enable --now zkd-backup-verify@{self.config.stem}.timer",
-        ]
-        return [
-            *steps,
-            "systemctl daemon-reload",
-            f"systemctl enable --now {self.name}",
-            f"systemctl enable --now {self.snapshots}.timer",
-            *(backups if self.backs_up else ()),
-        ]
-
-
-def shipped() -> Path:
-    """The folder of the units: in the package, or in the checkout that it runs from."""
-    package = Path(__file__).resolve().parents[1]
-    inside = package / "systemd"
-    return inside if inside.is_dir() else package.parent / "systemd"
-
-
-def plan(config: Path, program: Path | None, root: Path) -> Service:
-    """The service of a configuration that lies below `root`. Raises OperatorError."""
-    if not re.fullmatch(r"[\w.:-]+", config.stem, re.ASCII):
-        raise OperatorError(
-            "the service gets the name of the file, and systemd allows only letters, "
-            "digits, . : _ -",
-            str(config),
-            "rename the file",
-        )
-    data_dir, log_dir = data_directories(root / config.relative_to("/"))
-    # What is to be run next gives the folders to zkd's user.
-    refuse_folders(root / data_dir.relative_to("/"), root / log_dir.relative_to("/"))
-    data = dict.fromkeys((data_dir, log_dir))
-    if program is None:
-        program = Path(sysconfig.get_path("scripts")) / "zkd"
-        _refuse_hidden(
-            Path(sys.base_prefix), "the Python of zkd", "install zkd with another Python"
-        )
-    _refuse_hidden(program, "the program", "install zkd below /opt or /usr, or say --program")
-    _refuse_hidden(config, "the configuration", f"move it to {CONFIGURATIONS}")
-    for folder in data:
-        _refuse_hidden(folder, "the data", f"set dataDir below {STATE}")
-    own = STATE if config == CONFIGURATIONS / "zoo.cfg" else STATE / config.stem
-    others = (folder for folder in data if not folder.is_relative_to(own))
-    keys = configuration.examine(root / config.relative_to("/")).raw
-    backup_folder = Path(keys["backup.to"]) if keys.get("backup.to") else None
-    if backup_folder is not None:
-        require_absolute(backup_folder)
-        _refuse_hidden(backup_folder, "the backups", "set backup.to below /srv or /mnt")
-    backs_up = backup_folder is not None or bool(keys.get("backup.put"))
-    is_packaged = _is_packaged(program, root)
-    return Service(config, program, tuple(others), backs_up, backup_folder, is_packaged)
-
-
-def _is_packaged(program: Path, root: Path) -> bool:
-    """Whether the units of a package lie below `root`, and run this program."""
-    has_units = any((_below(root, folder) / "zkd.service").is_file() for folder in _PACKAGE_UNITS)
-    link = _below(root, Path(SHIPPED_PROGRAM))
-    if link.is_symlink() and (target := link.readlink()).is_absolute():
-        link = _below(root, target)
-    is_same = str(program) == SHIPPED_PROGRAM or link.resolve() == _below(root, program).resolve()
-    return has_units and is_same
-
-
-def _hiding(service: Service, root: Path) -> list[str]:
-    """The files in /etc that hide the package's units, without the links of masked units."""
-    names = sorted(source.name for source in shipped().iterdir()) if service.is_packaged else []
-    copies = (_below(root, _OTHERS.get(name, _UNITS / name)) for name in names)
-    return [str(path) for path in copies if path.is_file() and not path.is_symlink()]
-
-
-def _removal(hiding: list[str], root: Path) -> list[str]:
-    """The commands that remove these files. An enabled unit has a link to its file, which
-    `systemctl reenable` points to the package's unit."""
-    links = sorted(_below(root, _UNITS).glob("*.wants/zkd*"))
-    enabled = [
-        link.name
-        for link in links
-        if link.is_symlink() and str(_below(root, link.parent / link.readlink())) in hiding
-    ]
-    reenable = [f"systemctl reenable {shlex.join(enabled)}"] if enabled else []
-    return [f"rm {shlex.join(hiding)}", "systemctl daemon-reload", *reenable]
-
-
-def _below(root: Path, path: Path) -> Path:
-    return root / path.relative_to("/")
-
-
-def _refuse_hidden(path: Path, what: str, mend: str) -> None:
-    if any(path.is_relative_to(hidden) for hidden in HIDDEN):
-        raise OperatorError(f"a service has no access to {what} in this place", str(path), mend)
-
-
-def _write(path: Path, text: str) -> None:
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text)
-    except OSError as error:
-        raise OperatorError(
-            f"cannot be written: {error.strerror}", str(path), "run this as root, or use --root"
-        ) from None
-
-
-@click.command("install-service", context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("file", metavar="CONFIG", type=click.Path(path_type=Path))
+@click.command("install-service")
+@click.argument("file", metavar="CONFIG", type=options.FILE)
 @click.option(
     "--root", type=click.Path(path_type=Path, file_okay=False),
     default=Path("/"),
-    help="Write below this folder, to build a package. CONFIG is read from there, too.",
+    help="Write below this directory, to build a package. CONFIG is read from there, too.",
 )  # fmt: skip
 @click.option(
     "--program",
-    type=click.Path(path_type=Path),
+    type=options.FILE,
     help="The zkd program that the service runs. [default: this one]",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@options.as_json()
 def install_service(file: Path, root: Path, program: Path | None, as_json: bool) -> None:
     """Write the systemd units for the server of CONFIG, and show the next commands.
 
     /etc/zkd/zoo.cfg becomes the service `zkd`, any other NAME.cfg becomes `zkd@NAME`. If the Debian
     package has installed the units, only their drop-ins are written.
     """
-    service = plan(file.absolute(), program, root.absolute())
+    service = units.plan(file.absolute(), program, root.absolute())
     written = service.write(root.absolute())
-    if hiding := _hiding(service, root.absolute()):
+    if removal := units.unhiding_steps(service, root.absolute()):
         click.echo(
             "warning: these files hide the package's units; remove them unless you have edited "
-            "them:" + "".join(f"\n    {step}" for step in _removal(hiding, root.absolute())),
+            "them:" + "".join(f"\n    {step}" for step in removal),
             err=True,
         )
     if as_json:
         result = {"service": service.name, "written": written, "next": service.next_steps()}
-        click.echo(json.dumps(result))
+        options.print_json(result)
         return
     for name in written:
         click.echo(f"wrote {name}")

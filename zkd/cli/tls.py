@@ -1,138 +1,112 @@
-"""`zkd tls`: certificates for an ensemble and its clients, and what is wrong with those there are.
-
-The folder that `init` makes holds an authority (ca.pem, ca.key) and one PEM file with key and
-certificate for each server and client. `renew` issues again what ends soon, with the same key and
-names; running servers take new files by themselves.
-"""
+"""`zkd tls`: create, renew and check the certificates of an ensemble and its clients."""
 
 from __future__ import annotations
 
-import datetime
 import json
-from collections.abc import Iterable
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from zkd import config as configuration
-from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.config import Config
-from zkd.ensemble.secured import names
-from zkd.ensemble.secured.names import CA_CERTIFICATE, CA_KEY
-from zkd.local.service_files import closed_stores
-from zkd.system import rights, textfiles
-from zkd.system.ownership import adopt, make_folder
-from zkd.tls import authority
-from zkd.tls.authority import Identity
-from zkd.tls.examine import Finding, examine, names_of
-from zkd.tls.sets import Set, sets_of
+from zkd.cli import options
+from zkd.client.target import Target
+from zkd.ensemble.secured.directory import certificates_in
+from zkd.local.service_files import store_findings
+from zkd.tls import ca_directory
+from zkd.tls.authority import DAYS
+from zkd.tls.ca_directory import CA_CERTIFICATE, CA_KEY
+from zkd.tls.examine import Finding
 
-CA_DAYS = 3650
-DAYS = 397
-RENEW_DAYS = 60
-_HELP = {"help_option_names": ["-h", "--help"]}
-_FOLDER = click.argument("folder", type=click.Path(path_type=Path, file_okay=False))
-_DAYS = click.option(
-    "--days", default=DAYS, show_default=True, help="How long the certificates are valid."
-)
+_DAY_S = 86400
+_DIRECTORY = click.argument("directory", type=click.Path(path_type=Path, file_okay=False))
 
 
-@click.group(context_settings=_HELP)
+@click.group()
 def tls() -> None:
     """Create and check certificates for TLS."""
 
 
 @tls.command()
-@_FOLDER
+@_DIRECTORY
 @click.option(
-    "--config",
-    type=click.Path(path_type=Path),
-    help="Configuration whose server lines name the hosts.",
+    "--config", type=options.FILE, help="Configuration whose server lines name the hosts."
 )
-@click.option("--server", "servers", multiple=True, metavar="NAME=HOST,...", help="One server.")
+@options.option(
+    "--member", "members", old=["--server"], multiple=True, metavar="NAME=HOST,...",
+    help="One server.",
+)  # fmt: skip
 @click.option("--client", "clients", multiple=True, metavar="NAME", help="One client.")
-@_DAYS
-@rights.private()
+@options.days(default=DAYS)
+@options.as_json()
 def init(
-    folder: Path,
-    config: Path | None,
-    servers: tuple[str, ...],
-    clients: tuple[str, ...],
-    days: int,
-) -> None:
-    """Create an authority in FOLDER, if it has none, and certificates signed by it.
+    directory: Path, config: Path | None, members: Sequence[str], clients: Sequence[str], days: int,
+    as_json: bool,
+) -> None:  # fmt: skip
+    """Create a CA in DIRECTORY, if it has none, and certificates signed by it.
 
     \b
-    zkd tls init certs --server zk1=zk1.example,10.0.0.1 --server zk2=zk2.example --client app
+    zkd tls init certs --member zk1=zk1.example,10.0.0.1 --member zk2=zk2.example --client app
     """
-    wanted = dict(_parsed(server) for server in servers)
+    wanted = dict(map(_parsed, members))
     if config is not None:
-        wanted |= _servers_of(configuration.load(config))
+        for line in configuration.load(config).membership.servers.values():
+            wanted[f"server.{line.id}"] = [place.host for place in line.addresses]
     if not wanted and not clients:
-        wanted = {"server": ["localhost", "127.0.0.1", "::1"]}
-        clients = ("client",)
-    make_folder(folder)
-    ca = _authority(folder)
+        wanted, clients = {"server": ["localhost", "127.0.0.1", "::1"]}, ["client"]
+    certificate = directory / CA_CERTIFICATE
+    if ca_directory.create_ca(directory):
+        keep = f"keep {directory / CA_KEY} on a machine that runs no server"
+        click.echo(f"created the authority {certificate}; {keep}", err=as_json)
+    ca, written = ca_directory.read_ca(directory), []
     for name, hosts in [*wanted.items(), *((client, []) for client in clients)]:
-        path = folder / f"{name}.pem"
-        if path.exists():
-            raise OperatorError("the file already exists", str(path), "`zkd tls renew` replaces it")
-        subject = authority.subject(name)
-        _write(path, authority.issue(ca, subject, hosts, _now(), days, serves=bool(hosts)))
-        click.echo(f"wrote {path}" + (f" for {', '.join(hosts)}" if hosts else ""))
-    if wanted:
-        _tell_keys(folder, next(iter(wanted)))
+        path = ca_directory.issue(ca, directory, name, hosts, days)
+        written.append({"file": str(path), "hosts": hosts})
+        if not as_json:
+            click.echo(f"wrote {path}" + (f" for {', '.join(hosts)}" if hosts else ""))
+    if as_json:
+        options.print_json({"ca": str(certificate), "certificates": written})
+    elif wanted:
+        _tell_keys(directory, next(iter(wanted)))
 
 
 @tls.command()
-@_FOLDER
+@_DIRECTORY
 @click.option(
-    "--within",
-    default=RENEW_DAYS,
-    show_default=True,
-    help="Renew certificates that expire within so many days.",
-)
-@_DAYS
-@rights.private()
-def renew(folder: Path, within: int, days: int) -> None:
-    """Replace certificates that expire soon, in a FOLDER of `zkd tls init` or `zkd ensemble
+    "--within", type=options.Duration(bare="d", zero=True), default="60d", show_default=True,
+    help="Renew certificates that expire within this time; a bare number means days.",
+)  # fmt: skip
+@options.days(default=DAYS)
+@options.as_json()
+def renew(directory: Path, within: float, days: int, as_json: bool) -> None:
+    """Replace certificates that expire soon, in a DIRECTORY of `zkd tls init` or `zkd ensemble
     create`. Keys and names stay the same.
     """
-    ca, now = _authority(folder, make=False), _now()
-    for path in _certificates_in(folder):
-        old = _read(path)
-        left = (old.certificate.not_valid_after_utc - now).days
-        if left > within and old.certificate.not_valid_before_utc <= now:
-            click.echo(f"{path} is valid for {left} more days")
-            continue
-        hosts = [name for _, name in names_of(old.certificate)]
-        subject, serves = old.certificate.subject, authority.is_for_servers(old.certificate)
-        _write(path, authority.issue(ca, subject, hosts, now, days, key=old.key, serves=serves))
-        click.echo(f"{path} is now valid for {days} days")
+    ca, found = ca_directory.read_ca(directory), []
+    for path in certificates_in(directory):
+        renewed, left = ca_directory.renew(ca, path, within / _DAY_S, days)
+        found.append({"file": str(path), "renewed": renewed, "days_left": left})
+        if not as_json:
+            text = f"now valid for {left} days" if renewed else f"valid for {left} more days"
+            click.echo(f"{path} is {text}")
+    if as_json:
+        options.print_json({"certificates": found})
 
 
 @tls.command()
-@click.argument("config", type=click.Path(path_type=Path))
+@options.server(data=False)
 @click.option(
-    "--host",
-    "hosts",
-    multiple=True,
+    "--host", "hosts", multiple=True,
     help="A host name that clients use; the certificate must have it.",
-)
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-def check(config: Path, hosts: tuple[str, ...], as_json: bool) -> None:
-    """Report faults of the key and trust stores that CONFIG names.
+)  # fmt: skip
+@options.as_json()
+def check(target: Target, hosts: tuple[str, ...], as_json: bool) -> None:
+    """Report faults of the key and trust stores that a server's CONFIG names.
 
     Exit status 1 if something does not work.
     """
-    sets = sets_of(server := configuration.load(config))
-    if not sets:
-        raise OperatorError("TLS is not used with this configuration", str(config))
-    found = {one.prefix: examine(_with(one, hosts), _now()) for one in sets}
-    for one in sets:
-        closed = closed_stores(server, one)
-        found[one.prefix][:0] = [Finding(True, c.what, str(c.path), c.command) for c in closed]
+    found = store_findings(configuration.load(target.config_file), hosts)
     wrong = any(finding.wrong for findings in found.values() for finding in findings)
     if as_json:
         listed = {prefix: [vars(one) for one in findings] for prefix, findings in found.items()}
@@ -144,21 +118,7 @@ def check(config: Path, hosts: tuple[str, ...], as_json: bool) -> None:
         raise click.exceptions.Exit(1)
 
 
-def _certificates_in(folder: Path) -> list[Path]:
-    """The files with a key and a certificate. An ensemble's directory has them below it, too."""
-    patterns = ["*.pem"]
-    if (folder / names.TEMPLATE).exists():
-        patterns += ["*/*.pem", f"{names.USERS}/*/*.pem"]
-    found = (path for pattern in patterns for path in sorted(folder.glob(pattern)))
-    return [path for path in found if path.name != CA_CERTIFICATE]
-
-
-def _with(one: Set, hosts: tuple[str, ...]) -> Set:
-    return one if one.mutual else Set(one.prefix, one.settings, hosts)
-
-
-def _print(prefix: str, findings: Iterable[Finding]) -> None:
-    findings = list(findings)
+def _print(prefix: str, findings: Sequence[Finding]) -> None:
     click.echo(f"{prefix}*: {'no faults' if not findings else ''}".rstrip())
     for finding in findings:
         click.echo(f"  {'fault' if finding.wrong else 'warning'}: {printable(finding.what)}")
@@ -169,60 +129,12 @@ def _parsed(server: str) -> tuple[str, list[str]]:
     name, _, hosts = server.partition("=")
     found = [host.strip() for host in (hosts or name).split(",") if host.strip()]
     if not name or "/" in name or not found:
-        raise click.BadParameter(f"{server} is not NAME=HOST,...", param_hint="--server")
+        raise click.BadParameter(f"{server} is not NAME=HOST,...", param_hint="--member")
     return name, found
 
 
-def _servers_of(config: Config) -> dict[str, list[str]]:
-    """A certificate for each server line, for all of its addresses."""
-    lines = config.membership.servers.values()
-    return {f"server.{line.id}": [place.host for place in line.addresses] for line in lines}
-
-
-def _authority(folder: Path, *, make: bool = True) -> Identity:
-    certificate, key = folder / CA_CERTIFICATE, folder / CA_KEY
-    if key.exists():
-        return _read(key, certificate)
-    if not make:
-        raise OperatorError(
-            f"there is no {CA_KEY}", str(folder), "give a folder that `zkd tls init` has written"
-        )
-    ca = authority.new_authority(authority.subject("zkd CA"), _now(), CA_DAYS)
-    key.write_bytes(ca.key_pem())
-    certificate.write_bytes(ca.certificate_pem())
-    certificate.chmod(0o644)
-    adopt(certificate)
-    click.echo(f"created the authority {certificate}; keep {key} on a machine that runs no server")
-    return ca
-
-
-def _read(*paths: Path) -> Identity:
-    try:
-        return authority.read_identity(b"".join(textfiles.pem(one.read_bytes()) for one in paths))
-    except (OSError, ValueError) as e:
-        what = f"cannot read a key and its certificate: {e}"
-        raise OperatorError(what, ", ".join(map(str, paths)), "see `zkd tls init`") from None
-
-
-def _write(path: Path, identity: Identity) -> None:
-    """In one step: a running server may read it at any moment. The server's user can read its
-    file when root writes it; the key of a client stays root's."""
-    new = path.with_suffix(".new")
-    with new.open("wb") as file:
-        if path.exists():
-            rights.keep_access(file.fileno(), path.stat())
-        elif names_of(identity.certificate):
-            adopt(new)
-        file.write(identity.key_pem() + identity.certificate_pem())
-    new.replace(path)
-
-
-def _tell_keys(folder: Path, name: str) -> None:
+def _tell_keys(directory: Path, name: str) -> None:
     click.echo("\nin zoo.cfg of that server:")
     for prefix in ("ssl.", "ssl.quorum."):
-        click.echo(f"  {prefix}keyStore.location={(folder / f'{name}.pem').absolute()}")
-        click.echo(f"  {prefix}trustStore.location={(folder / CA_CERTIFICATE).absolute()}")
-
-
-def _now() -> datetime.datetime:
-    return datetime.datetime.now(datetime.UTC)
+        click.echo(f"  {prefix}keyStore.location={(directory / f'{name}.pem').absolute()}")
+        click.echo(f"  {prefix}trustStore.location={(directory / CA_CERTIFICATE).absolute()}")

@@ -26,7 +26,7 @@ def address_of(server: str, port: int = DEFAULT_PORT) -> tuple[str, int]:
     return match[1] or match[2], int(match[3] or port)
 
 
-def joined(host: str, port: int) -> str:
+def joined(host: str, port: int | str) -> str:
     """The text that `address_of` reads."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 

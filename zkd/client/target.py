@@ -192,6 +192,16 @@ class Target(Access):
             directories["dataLogDir"] = str(self.log_dir)
         return path, directories
 
+    @property
+    def config_file(self) -> Path:
+        """The CONFIG, for a command that needs more of it than the directories. It is not read."""
+        is_address = self.path is None and ":" in (self.given or "")
+        file = self.source[0] if self.given is None else Path(self.given)
+        if file is None or is_address or file.is_dir():
+            what = "this command needs the configuration file of the server"
+            raise OperatorError(what, self.given or "", "give the server's CONFIG")
+        return file
+
     def _default_source(self) -> tuple[Path | None, Mapping[str, str]]:
         profile, service = self._profile, _service_config()
         if profile.config is not None or profile.servers is None:

@@ -12,7 +12,7 @@ CONTROL_GROUP = Path("/sys/fs/cgroup")
 _ORIGIN = "the container's limits"
 _CACHE_DEFAULT = 256 * 1024**2
 _CACHE_SHARE = 4
-"""The caches get at most one of so many parts of the memory."""
+"""The caches get at most the memory divided by this number."""
 
 
 def fitting(cores: int, cpu_max: str, memory_max: str) -> list[GivenKey]:

@@ -1,4 +1,4 @@
-"""What `zkd config check --measure` measures: how far the other servers are, how large the tree."""
+"""Measures the round trips to the other servers and the size of the tree."""
 
 from __future__ import annotations
 

@@ -1,15 +1,38 @@
-"""The configuration with which a new server starts before it is a member. Pure."""
+"""The configuration with which a new server starts before it is a member."""
 
 from __future__ import annotations
 
+import os
+import shutil
 from dataclasses import replace
+from pathlib import Path
 
-from zkd.client.addresses import ANY_HOST
+from zkd.base.errors import OperatorError
+from zkd.client.addresses import ANY_HOST, config_in
 from zkd.config import dynamic_files, properties
 from zkd.config.servers import OBSERVER, WILDCARDS, Endpoint, Membership, ServerLine
 from zkd.ensemble.changes import as_listed
 
 _CLIENT_KEYS = ("clientport", "clientportaddress", "secureclientport", "secureclientportaddress")
+
+
+def source_for(file: Path, server: str) -> Path:
+    """Return the CONFIG from which `file` is made. Raises OperatorError if it cannot be made."""
+    if (source := config_in(server)) is None:
+        raise OperatorError("--write needs the CONFIG of a member in -s")
+    if file.exists():
+        raise OperatorError("there is such a file already", str(file), "choose another name")
+    if not os.access(where := file.absolute().parent, os.W_OK):
+        raise OperatorError("no file can be written here", str(where), "choose another directory")
+    return source
+
+
+def write(file: Path, source: Path, membership: Membership, line: ServerLine) -> None:
+    """Write the new server's configuration with the mode of the member's configuration."""
+    text = properties.decode(source.read_bytes())
+    file.touch(0o600)  # there may be secrets in it
+    shutil.copymode(source, file)
+    file.write_text(for_new_server(text, membership, line))
 
 
 def for_new_server(text: str, membership: Membership, line: ServerLine) -> str:

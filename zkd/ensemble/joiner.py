@@ -33,7 +33,7 @@ class Reached:
 
 @dataclass(slots=True)
 class Joiner:
-    """The line that it shall have, what it answers to clients, and its ports."""
+    """A joining server: its future line, its answer on the client port, and its other ports."""
 
     line: ServerLine
     member: Member
@@ -65,7 +65,7 @@ class Joiner:
 
 
 def faults(joiner: Joiner) -> Iterator[str]:
-    """What keeps it from joining, each fault a sentence with the way out. Pure."""
+    """Yield the reasons why a server cannot join, each with its remedy. Pure."""
     number, member = joiner.line.id, joiner.member
     for one in joiner.reached:
         if one.unknown:
@@ -87,7 +87,7 @@ def faults(joiner: Joiner) -> Iterator[str]:
 
 
 def still_there(old: ServerLine, timeout_s: float) -> Iterator[str]:
-    """That a member whose number another server shall get runs still, as a sentence."""
+    """Yield a refusal if a member still runs whose number another server is to get."""
     for address in old.addresses:
         if reach(address, timeout_s).election == OPEN:
             yield (
@@ -128,7 +128,7 @@ def _does_not_serve(joiner: Joiner) -> str:
 
 
 def taken(old: ServerLine, new: ServerLine, timeout_s: float) -> Iterator[str]:
-    """New ports of a member at which something listens already, each as a sentence."""
+    """Yield a refusal for each new port of a member that is already in use."""
     own = {port for one in old.addresses for port in (one.quorum_port, one.election_port)}
     for address in new.addresses:
         for port in (address.quorum_port, address.election_port):

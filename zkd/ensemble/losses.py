@@ -13,7 +13,7 @@ from zkd.zab.quorum import verifier_of
 @dataclass(frozen=True, slots=True)
 class Held:
     """The last transaction that a server has on its disk. `time_s`: when it was made, if that is
-    known. What `place` has is this server's data, another folder or an address."""
+    known. `place`: the server's dataDir or address."""
 
     place: str
     epoch: int
@@ -30,6 +30,27 @@ class Held:
             "epoch": self.epoch,
             "zxid": f"0x{self.zxid:x}",
             "time": self.time_s,
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class Losses:
+    """What a recovery on `server` gives up. `others`: the other old members. `held`: the data that
+    are left, the server's own first. `refused`: the reasons against the recovery."""
+
+    server: int
+    others: list[int]
+    running: list[int]
+    held: list[Held]
+    refused: list[str]
+
+    def as_object(self) -> dict[str, Any]:
+        return {
+            "server": self.server,
+            "members": sorted([self.server, *self.others]),
+            "running": self.running,
+            "held": [one.as_object() for one in self.held],
+            "refused": self.refused,
         }
 
 

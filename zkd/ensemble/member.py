@@ -33,7 +33,7 @@ class Member:
 
     @property
     def name(self) -> str:
-        """How messages call it."""
+        """The member's name in messages."""
         address = self.status.server
         return address if self.line is None else f"server {self.line.id} ({address})"
 
@@ -128,11 +128,11 @@ class Ensemble:
 
     @property
     def leaders(self) -> list[Member]:
-        """One, unless the members have different lists of servers."""
+        """The members that lead: several only if their lists of servers differ."""
         return [one for one in self.members if one.mode == "leader"]
 
     def usable(self) -> frozenset[int]:
-        """The numbers of those where clients can read and write."""
+        """The numbers of the members where clients can read and write."""
         return frozenset(ids(one for one in self.members if one.status.usable))
 
     def member(self, sid: int) -> Member | None:

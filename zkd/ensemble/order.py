@@ -33,7 +33,6 @@ def hindrances(ensemble: Ensemble) -> Iterator[str]:
 
 
 def irreplaceable(ensemble: Ensemble, members: Collection[Member]) -> list[Member]:
-    """Those of the members while whose restart clients would have to wait: without one of them the
-    voters that serve are no quorum."""
+    """Return the members without each of which the serving voters are not a quorum."""
     alone = needed(ensemble.membership, ensemble.usable())
     return [one for one in members if one.line is not None and one.line.id in alone]

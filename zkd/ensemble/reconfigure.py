@@ -77,8 +77,8 @@ class Plan:
 def plain_change(
     make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool
 ) -> MembershipChange:
-    """Raises OperatorError for a mistake in the question itself. `allow_plain`: a new line may have
-    a port without TLS although no member has one."""
+    """Return the change, or raise OperatorError if it is invalid in itself. `allow_plain`: a new
+    line may have a port without TLS although no member has one."""
     try:
         change = make(ensemble.membership, plain_port(ensemble, access))
     except ValueError as error:
@@ -157,7 +157,7 @@ def _version_now(plan: Plan, access: Access) -> int | None:
 
 
 def wait_for_all(plan: Plan, access: Access) -> list[str]:
-    """Until the members serve in their new roles; what hinders them after some time."""
+    """Wait until the members serve in their new roles, and return any remaining hindrances."""
     known = [*plan.ensemble.members, *(one.member for one in plan.joiners)]
     staying = [one.status.server for one in known if one.id in plan.change.after.servers]
     end = time.monotonic() + SERVE_WITHIN_S

@@ -12,12 +12,12 @@ from typing import Any
 
 from zkd.base.errors import OperatorError
 from zkd.client.access import Access
-from zkd.ensemble.member import Ensemble, Member
+from zkd.ensemble.member import Ensemble, Member, ids
 from zkd.ensemble.operator_command import failure_of
-from zkd.ensemble.order import hindrances, order
+from zkd.ensemble.order import hindrances, irreplaceable, order
 from zkd.ensemble.stop_watch import StopWatch
-from zkd.ensemble.survey import look_again
-from zkd.ensemble.template import filled
+from zkd.ensemble.survey import look_again, members_of
+from zkd.ensemble.template import check, filled
 from zkd.local.listeners import local_addresses
 
 HERE = "systemctl restart zkd"
@@ -25,6 +25,7 @@ SSH = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10"
 """It fails instead of asking for a password, and if the host is silent for 30 seconds."""
 BY_SSH = f"{SSH} {{host}} {HERE}"
 COMMAND_TIMEOUT_S = 900.0
+WAIT_S = 300.0
 STOPS_WITHIN_S = 60.0
 """How long a command that has ended may leave the server running: some only order its restart."""
 _LOOK_AGAIN_S = 0.1
@@ -59,23 +60,44 @@ class Restarted:
 
 @dataclass(slots=True)
 class Rolling:
-    """`install` is a command that runs before the restart, if there is one. `run` restarts; without
-    it the systemd service does, by ssh unless the member is `here`. `undo` takes back what the
-    restart was for. `done`: members that are left out, and those that have restarted."""
+    """A rolling restart. The command `run` restarts a member; the default is systemctl, by ssh
+    unless the member is `here`. `install` runs before it, and `undo` if the member does not return.
+    `done`: the members that are left out or have restarted."""
 
     access: Access
     run: str | None
     install: str | None = None
     undo: str | None = None
     here: int | None = None
-    wait_s: float = 300.0
-    tell: Callable[[str], None] = print
+    wait_s: float = WAIT_S
+    tell: Callable[[str], None] = lambda _: None
     done: set[int] = field(default_factory=set)
     restarted: list[Restarted] = field(default_factory=list)
     command_timeout_s: float = COMMAND_TIMEOUT_S
 
+    def templates(self) -> dict[str, str]:
+        """Return the operator's commands by their options."""
+        given = {"--install": self.install, "--run": self.run, "--rollback": self.undo}
+        return {option: command for option, command in given.items() if command is not None}
+
+    def prepare(self) -> tuple[Ensemble, list[Member], list[str]]:
+        """Return the ensemble, the members to restart in order, and the reasons not to begin."""
+        for option, command in self.templates().items():
+            check(command, option)
+        access = self.access
+        ensemble, reasons = settled(members_of(access.server, access), access, access.timeout_s)
+        if self.run is None:
+            self.here = on_this_machine(ensemble.members)
+        left, faults = order(ensemble, self.done), list(reasons)
+        for sid in sorted(self.done - set(ids(ensemble.members))):
+            faults.append(f"--done names server {sid}, which is no member")
+        for one in irreplaceable(ensemble, left):
+            why = "clients would have to wait while it restarts"
+            faults.append(f"without {one.name} there is no quorum: {why}")
+        return ensemble, left, faults
+
     def commands(self, member: Member) -> list[str]:
-        """What will run for this member. Raises OperatorError."""
+        """Return the commands that will run for a member. Raises OperatorError."""
         run = self.run
         if run is None:
             run = HERE if member.id == self.here else BY_SSH
@@ -158,7 +180,7 @@ def _change(before: Member, after: Member) -> str:
 
 
 def settled(ensemble: Ensemble, access: Access, within_s: float) -> tuple[Ensemble, Sequence[str]]:
-    """The members as soon as nothing hinders a restart, or after this time with what does."""
+    """Wait until nothing hinders a restart; return the ensemble and the remaining hindrances."""
     end = time.monotonic() + within_s
     while reasons := list(hindrances(ensemble)):
         if time.monotonic() >= end:

@@ -52,7 +52,7 @@ def survey(given: str, access: Access) -> Ensemble:
 
 
 def members_of(given: str, access: Access) -> Ensemble:
-    """The same of an ensemble that serves. Raises OperatorError if this is none."""
+    """Return the `survey` of an ensemble that serves. Raises OperatorError otherwise."""
     found = survey(given, access)
     if not found.current:
         said = "; ".join(f"{one.name}: {one.status.error}" for one in found.members)
@@ -105,7 +105,7 @@ def asked_alone(line: ServerLine, ensemble: Ensemble, access: Access) -> Member:
 
 
 class _Asking:
-    """Each address is asked once."""
+    """Asks servers for their status, each address only once."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
@@ -123,7 +123,7 @@ class _Asking:
         return [self._asked[one] for one in addresses]
 
     def membership(self, servers: Iterable[ServerStatus]) -> Membership | None:
-        """What the first says that knows it; empty for a server alone."""
+        """Return the members that the first serving server names; none for a standalone server."""
         for one in servers:
             if one.serving and one.facts.get("mode") != "read-only":
                 found = membership_at(one.server, self._access)
@@ -162,7 +162,7 @@ def _place(line: ServerLine, port: int, others: Sequence[str], *, secure: bool) 
 
 
 def _checked(line: ServerLine, status: ServerStatus) -> ServerStatus:
-    """The answer, unless it is that of another member."""
+    """Return the status, or an error if another member than the line's has answered."""
     found = status.facts.get("server_id", line.id)
     if found == line.id:
         return status
@@ -203,7 +203,7 @@ def _membership_by_session(server: str, access: Access) -> Membership | None:
 
 
 def _compare_with_leader(ensemble: Ensemble, access: Access) -> None:
-    """Whoever keeps up has by now what the leader had applied when it was asked."""
+    """Set each member's epoch and lag. A member that seems to lag is asked a second time."""
     leader = ensemble.leader
     if leader is None or leader.zxid is None:
         return

@@ -25,10 +25,15 @@ FORMER_DISTRIBUTION = "zkd"
 PACKAGE = Path(__file__).parents[1]
 
 
+def shipped(name: str) -> Path:
+    """Return a directory that comes with zkd: in the installed package, or in the checkout."""
+    inside = PACKAGE / name
+    return inside if inside.is_dir() else PACKAGE.parent / name
+
+
 def manual() -> Path:
-    """The directory that messages call docs/: in the installed package, or in the checkout."""
-    inside = PACKAGE / "docs"
-    return inside if inside.is_dir() else PACKAGE.parent / "docs"
+    """Return the directory that messages call docs/."""
+    return shipped("docs")
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING
 
-from zkd.cli.install_service import HIDDEN
+from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.exposures import Exposure
+from zkd.local.units import HIDDEN, STATE
 from zkd.system import service_user
 from zkd.tls.sets import Set, sets_of
 
-STATE_DIRECTORY: Final = Path("/var/lib/zkd")
-"""systemd gives this directory to the service's user at each start, if it is root's."""
+if TYPE_CHECKING:
+    from zkd.tls.examine import Finding
 
 
 def closed_files(config: Config) -> list[Exposure]:
@@ -30,11 +31,10 @@ def closed_files(config: Config) -> list[Exposure]:
         *(store for one in sets_of(config) for store in _stores(one)),
     ]
     written = {"dataDir": config.data_dir, "dataLogDir": config.data_log_dir}
-    if STATE_DIRECTORY.exists() and STATE_DIRECTORY.stat().st_uid == 0:
-        read = [(key, path) for key, path in read if path and STATE_DIRECTORY not in path.parents]
-        written = {
-            k: path for k, path in written.items() if not path.is_relative_to(STATE_DIRECTORY)
-        }
+    # systemd gives this directory to the service's user at each start, if it is root's.
+    if STATE.exists() and STATE.stat().st_uid == 0:
+        read = [(key, path) for key, path in read if path and STATE not in path.parents]
+        written = {key: path for key, path in written.items() if not path.is_relative_to(STATE)}
     return _closed(config, [*written.items(), *read])
 
 
@@ -48,9 +48,20 @@ def _is_draft(config: Config) -> bool:
     return user is not None and user.name == service_user.SERVICE_NAME
 
 
-def closed_stores(config: Config, stores: Set) -> list[Exposure]:
-    """The files of one set of TLS stores that the server's user cannot read."""
-    return _closed(config, list(_stores(stores)))
+def store_findings(config: Config, hosts: tuple[str, ...]) -> dict[str, list[Finding]]:
+    """Return the faults of each set of TLS stores, by the prefix of its keys. `hosts`: the names
+    that clients use. Raises OperatorError if the server uses no TLS."""
+    from zkd.tls import authority, examine  # cryptography is slow to import
+
+    found = {}
+    for one in sets_of(config):
+        closed = _closed(config, list(_stores(one)))
+        found[one.prefix] = [examine.Finding(True, c.what, str(c.path), c.command) for c in closed]
+        named = one if one.mutual else Set(one.prefix, one.settings, hosts)
+        found[one.prefix] += examine.examine(named, authority.now())
+    if not found:
+        raise OperatorError("TLS is not used with this configuration", str(config.source))
+    return found
 
 
 def _stores(one: Set) -> Iterator[tuple[str, Path | None]]:

@@ -13,7 +13,7 @@ A hash is as good as the password for logging in here, and for nothing else: the
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -85,10 +85,11 @@ def _keys(user: str, said: Any, group: str, path: Path) -> Keys:
             hashes = []
         if 1 <= len(hashes) <= 2 and all(len(one) == _KEY_BYTES for one in hashes):
             return hashes[0], hashes[-1]
+    option = " --for-servers" if group == "servers" else ""
     raise OperatorError(
         f"{group}: {user} has neither a password in quotes nor its hash",
         str(path),
-        f"set a password with `zkd users add {path} {user}{' --server' * (group == 'servers')}`",
+        f"set a password with `zkd users add {path} {user}{option}`",
     )
 
 
@@ -96,6 +97,28 @@ def hashed(user: str, group: str, password: str) -> dict[str, str]:
     """What the file keeps of a password: two hashes if it is not ASCII (see digest.Keys)."""
     found = dict.fromkeys(digest.keys(user, GROUPS[group].realm, password))
     return {"ha1": " ".join(one.hex() for one in found)}
+
+
+def set_password(path: Path, group: str, name: str, ask: Callable[[], str]) -> bool:
+    """Store the password that `ask` returns, and return whether the user existed. OperatorError."""
+    if not name.isprintable() or not name:
+        raise OperatorError("a user name must consist of printable characters", repr(name))
+    data = document(path) if path.exists() else {}
+    members = data[group] = data.get(group) or {}
+    existed = members.pop(name, None) is not None
+    members[name] = hashed(name, group, ask())
+    write(path, data)
+    return existed
+
+
+def remove(path: Path, group: str, name: str) -> None:
+    """Remove a user from the file. Raises OperatorError if there is no such user."""
+    data = document(path)
+    if (data.get(group) or {}).pop(name, None) is None:
+        raise OperatorError(f"there is no {name} in {group}", str(path))
+    if data.get("login") == name and group == "servers":
+        del data["login"]
+    write(path, data)
 
 
 def write(path: Path, data: Mapping[str, Any]) -> None:

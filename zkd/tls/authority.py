@@ -16,6 +16,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+CA_DAYS = 3650
+DAYS = 397
+"""The default lifetimes of a CA and of the certificates that it signs."""
 BEFORE = datetime.timedelta(hours=1)
 """Certificates are valid from a little earlier on: clocks differ."""
 
@@ -36,6 +39,11 @@ class Identity:
 
     def certificate_pem(self) -> bytes:
         return self.certificate.public_bytes(serialization.Encoding.PEM)
+
+
+def now() -> datetime.datetime:
+    """Return the present time in UTC, as certificates have it."""
+    return datetime.datetime.now(datetime.UTC)
 
 
 def read_identity(pem: bytes) -> Identity:

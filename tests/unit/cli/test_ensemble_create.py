@@ -179,7 +179,7 @@ def test_a_certificate_from_a_wrong_clock_is_refused_until_it_is_renewed(
     before = contents("etc")
     wrong = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
     with monkeypatch.context() as clock:
-        clock.setattr("zkd.cli.tls._now", lambda: wrong)
+        clock.setattr("zkd.tls.authority.now", lambda: wrong)
         assert cli.main(["tls", "renew", "main", "--within", "1000"]) == 0
     said = " ".join(run("install", member, "--start", "no", status=2).split())
     assert why in said

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from zkd import cli
-from zkd.cli.install_service import shipped
+from zkd.installation import shipped
 
 UNITS = Path("etc/systemd/system")
 
@@ -33,7 +33,9 @@ def test_the_usual_configuration_needs_the_units_alone(
     assert told["service"] == "zkd"
     assert "systemctl enable --now zkd" in told["next"]
     units = {path.name for path in (tmp_path / UNITS).iterdir()}
-    assert units == {path.name for path in shipped().iterdir() if path.suffix[1:] in UNIT_KINDS}
+    assert units == {
+        path.name for path in shipped("systemd").iterdir() if path.suffix[1:] in UNIT_KINDS
+    }
     text = (tmp_path / UNITS / "zkd.service").read_text()
     assert "ExecStart=/opt/zkd/bin/zkd serve /etc/zkd/zoo.cfg\n" in text
     assert (tmp_path / "etc/sysusers.d/zkd.conf").read_text().startswith("# ")

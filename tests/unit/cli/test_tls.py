@@ -117,3 +117,19 @@ def test_faults_are_found(ca: Authority, tmp_path: Path) -> None:
     assert "No such file" in first(tmp_path / "nowhere.pem", ca.trusted)
     assert "the password does not open the key" in first(to_jks(good), ca.trusted)
     assert not [f for f in found(good, other.trusted, mutual=False) if f.wrong]
+
+
+def test_init_and_renew_print_json(tmp_path: Path) -> None:
+    words = ["init", str(tmp_path), "--member", "zk1=zk1,::1", "--client", "app", "--json"]
+    assert json.loads(CliRunner().invoke(tls, words).stdout) == {
+        "ca": f"{tmp_path}/ca.pem",
+        "certificates": [
+            {"file": f"{tmp_path}/zk1.pem", "hosts": ["zk1", "::1"]},
+            {"file": f"{tmp_path}/app.pem", "hosts": []},
+        ],
+    }
+    for within, expected in (("395", (False, 396)), ("9600h", (True, 9))):
+        found = json.loads(run("renew", tmp_path, "--within", within, "--days", 9, "--json"))
+        assert [(one["renewed"], one["days_left"]) for one in found["certificates"]] == [
+            expected
+        ] * 2

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
-from zkd.cli.ensemble.table import TITLES, as_object, remarks, row, short_size
+from zkd.cli.ensemble.table import TITLES, as_object, print_table, remarks, row, short_size
 from zkd.client.server_status import ServerStatus
 from zkd.config.servers import parse_membership
 from zkd.ensemble.member import Ensemble, Member, behind, short_version
@@ -118,3 +120,15 @@ def test_apaches_folder_is_counted_once() -> None:
 )
 def test_short_sizes(count: int, text: str) -> None:
     assert short_size(int(count)) == text
+
+
+def test_the_table_fits_80_columns_with_long_names(monkeypatch, capsys):
+    monkeypatch.setenv("FORCE_COLOR", "1")  # rich then writes as to a terminal
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setenv("COLUMNS", "80")
+    facts = {"version": "3.9.5-zkd-0.10.0", "connections": 30000, "latency_avg_ms": 123.4}
+    hosts = [f"zookeeper-{n}.zookeeper.production.example.com:2281" for n in range(3)]
+    print_table(ensemble(*(answered(one, "follower", "0x12300abcdef", **facts) for one in hosts)))
+    shown = re.sub(r"\x1b\[\d+m", "", capsys.readouterr().out)
+    assert max(map(len, shown.splitlines()[:-1])) <= 80
+    assert [shown.count(one) for one in ("0x12300abcdef", "zkd 0.10.0", "30000")] == [3] * 3

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -106,6 +107,14 @@ def test_users_are_added_listed_and_removed(tmp_path: Path) -> None:
     run("users", "remove", "--server", path, "member")
     listed = run("users", "list", "--json", path)
     assert listed == '{"clients": ["j\\u00f6rg"], "servers": [], "login": null}\n'
+
+
+def test_changes_of_users_print_json(tmp_path: Path) -> None:
+    words = ("--json", "--for-servers", tmp_path / "users.yaml", "member")
+    member = {"name": "member", "group": "servers"}
+    for added in (True, False):
+        assert json.loads(run("users", "add", *words, said="x\n")) == member | {"added": added}
+    assert json.loads(run("users", "remove", *words)) == member
 
 
 @pytest.mark.parametrize(

@@ -170,7 +170,7 @@ def test_a_lease_that_is_no_number_is_refused():
         key_values.parse(b'{"kvs": [{"key": "YQ==", "lease": "none"}]}', "etcd", "file")
 
 
-@pytest.mark.parametrize(("group", "option"), [("clients", ""), ("servers", " --server")])
+@pytest.mark.parametrize(("group", "option"), [("clients", ""), ("servers", " --for-servers")])
 def test_the_advice_for_a_user_without_a_password_is_a_whole_command(tmp_path, group, option):
     (tmp_path / "users").write_text(f"{group}:\n  bob:\n")
     with pytest.raises(OperatorError) as refused:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import socket
 import sys
@@ -11,6 +10,7 @@ import click
 
 from zkd import config as configuration
 from zkd.base.escape import printable
+from zkd.cli import options
 from zkd.container import dropped, files
 from zkd.container.health import fault
 
@@ -19,10 +19,9 @@ _ID_FROM_HOSTNAME = click.option(
     is_flag=True,
     help="The id is the number at the end of the host name plus one: pod zkd-0 is server 1.",
 )
-_JSON = click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def container() -> None:
     """Run a server by the environment variables of ZooKeeper's images."""
 
@@ -42,7 +41,7 @@ def run(id_from_hostname: bool) -> None:
 
 @container.command()
 @_ID_FROM_HOSTNAME
-@_JSON
+@options.as_json()
 def prepare(id_from_hostname: bool, as_json: bool) -> None:
     """Write the files that `zkd container run` would write, and print the path of zoo.cfg.
 
@@ -50,14 +49,15 @@ def prepare(id_from_hostname: bool, as_json: bool) -> None:
     """
     source = _prepared(id_from_hostname)
     found = {"config": str(source.file), "mounted": source.mounted}
-    click.echo(json.dumps(found) if as_json else printable(str(source.file)))
+    options.print_json(found) if as_json else printable(str(source.file))
 
 
 @container.command()
-@click.option(
-    "--live", is_flag=True, help="Check only that the server runs, even without a quorum."
-)
-@_JSON
+@options.option(
+    "--liveness", "live", old=["--live"], is_flag=True,
+    help="Check only that the server runs, even without a quorum.",
+)  # fmt: skip
+@options.as_json()
 @click.pass_context
 def health(context: click.Context, live: bool, as_json: bool) -> None:
     """Check that the server of this container is ready for clients.
@@ -70,7 +70,7 @@ def health(context: click.Context, live: bool, as_json: bool) -> None:
     else:
         reason = f"the server has not started: there is no {source.file}"
     if as_json:
-        click.echo(json.dumps({"healthy": not reason, "reason": reason or None}))
+        options.print_json({"healthy": not reason, "reason": reason or None})
     else:
         click.echo(printable(reason) or ("alive" if live else "ready"))
     context.exit(1 if reason else 0)

@@ -2,134 +2,92 @@
 
 from __future__ import annotations
 
-import json
-import os
 import shlex
-import shutil
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import click
 
-from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.cli.connecting import asking
-from zkd.client.access import Access
-from zkd.client.addresses import config_in
-from zkd.config import properties
-from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, ServerLine
-from zkd.ensemble import changes
+from zkd.cli import options
+from zkd.client.target import Target
+from zkd.config.servers import OBSERVER, PARTICIPANT, Membership
+from zkd.ensemble import changes, first_configuration
 from zkd.ensemble.changes import MembershipChange, Place
 from zkd.ensemble.client_ports import ALLOW_PLAIN
-from zkd.ensemble.first_configuration import for_new_server
 from zkd.ensemble.member import Member
 from zkd.ensemble.reconfigure import Make, Plan, carry_out, plain_change, plan_of, wait_for_all
 from zkd.ensemble.strength import strength_of
 from zkd.ensemble.survey import members_of
 from zkd.tls.sets import sets_of
 
-Command = Callable[..., Any]
 _LINE = "HOST:QUORUM_PORT:ELECTION_PORT[:observer][;CLIENT_PORT]"
-
-
-def _changing(command: Command) -> Command:
-    """The options that all of these commands have."""
-    for option in (
-        click.option("--json", "as_json", is_flag=True, help="Print a JSON object."),
-        click.option(
-            "--plan", "only_plan", is_flag=True,
-            help="Show quorum, ports and lag, and what is wrong with the change; change nothing.",
-        ),
-        asking,
-        click.option(
-            "-s", "--server", "servers",
-            metavar="HOST:PORT,...|CONFIG",
-            help="One member or more.",
-        ),
-    ):  # fmt: skip
-        command = option(command)
-    return command
-
-
+_changing = options.together(
+    options.server(options.ANSWER_S, argument=False),
+    options.plan("Show quorum, ports and lag, and what is wrong with the change; change nothing."),
+    options.as_json(),
+)
 _allow_plain = click.option(
     ALLOW_PLAIN, "allow_plain", is_flag=True,
     help="Let the new server have a client port without TLS, although no member has one.",
 )  # fmt: skip
+_in_group = options.together(
+    click.option("--group", type=int, help="Its group, if the ensemble has groups."),
+    click.option("--weight", type=click.IntRange(0), help="Its weight in the group."),
+)
+_write = options.Shared("--write", name="file", type=options.FILE, metavar="FILE")
 
 
-def _in_group(command: Command) -> Command:
-    """The options of new voters."""
-    for option in (
-        click.option("--weight", type=click.IntRange(0), help="Its weight in the group."),
-        click.option("--group", type=int, help="Its group, if the ensemble has groups."),
-    ):
-        command = option(command)
-    return command
-
-
-_SETTINGS = {"help_option_names": ["-h", "--help"]}
-
-
-@click.command(context_settings=_SETTINGS)
+@click.command()
 @click.argument("lines", metavar=f"N={_LINE}...", nargs=-1, required=True)
-@click.option(
-    "--write", "file", type=click.Path(path_type=Path), metavar="FILE",
-    help="Write the configuration with which the new server has to start, made of the CONFIG in "
+@_write(
+    "Write the configuration with which the new server has to start, made of the CONFIG in "
     "--server; add nothing yet.",
-)  # fmt: skip
+)
 @_allow_plain
 @_in_group
 @_changing
-@click.pass_context
-def add(
-    context: click.Context, /, lines: tuple[str, ...], file: Path | None, **options: Any
-) -> None:
+def add(lines: tuple[str, ...], file: Path | None, **given: Any) -> None:
     """Add servers that run and are up to date.
 
     Start a new server first, with the configuration that --write makes: as an observer it gets all
     data. This command then gives it its role. Quote a line with a semicolon.
     """
-    place = Place(options.pop("group"), options.pop("weight"))
+    place = Place(given.pop("group"), given.pop("weight"))
 
     def make(before: Membership, port: int | None) -> MembershipChange:
         return changes.add(before, [changes.read_line(one, port) for one in lines], place)
 
-    if file is not None:
-        if len(lines) != 1:
-            raise click.UsageError("--write needs one new server")
-        _write_first(file, make, options["access"], allow_plain=options["allow_plain"])
-        return
-    context.exit(_run(make, **options))
+    if file is None:
+        _run(make, **given)
+    elif len(lines) != 1:
+        raise click.UsageError("--write needs one new server")
+    else:
+        _write_first(file, make, **given)
 
 
-@click.command(context_settings=_SETTINGS)
+@click.command()
 @click.argument("numbers", metavar="N...", type=click.IntRange(0, 255), nargs=-1, required=True)
 @_changing
-@click.pass_context
-def remove(context: click.Context, /, numbers: tuple[int, ...], **options: Any) -> None:
+def remove(numbers: tuple[int, ...], **given: Any) -> None:
     """Remove servers from the ensemble.
 
     Stop them afterwards. If the leader is among them, another server takes over.
     """
-    context.exit(_run(lambda before, _: changes.remove(before, numbers), **options))
+    _run(lambda before, _: changes.remove(before, numbers), **given)
 
 
-@click.command(context_settings=_SETTINGS)
+@click.command()
 @click.argument("number", metavar="N", type=click.IntRange(0, 255))
 @click.argument("line", metavar=f"[N=]{_LINE}")
-@click.option(
-    "--write", "file", type=click.Path(path_type=Path), metavar="FILE",
-    help="Write the configuration with which the new server has to start, made of the CONFIG in "
+@_write(
+    "Write the configuration with which the new server has to start, made of the CONFIG in "
     "--server. If it shall have the number N on another host, server N, which is lost, leaves now.",
-)  # fmt: skip
+)
 @_allow_plain
 @_in_group
 @_changing
-@click.pass_context
-def replace(
-    context: click.Context, /, number: int, line: str, file: Path | None, **options: Any
-) -> None:
+def replace(number: int, line: str, file: Path | None, **given: Any) -> None:
     """Put another server in the place of server N.
 
     A new server with a number of its own runs already, as for `zkd ensemble add`: then this is one
@@ -138,7 +96,7 @@ def replace(
     On another host a new server can get the number N if server N is lost. --write lets server N
     leave, and shows the command with which the new one joins.
     """
-    place = Place(options.pop("group"), options.pop("weight"))
+    place = Place(given.pop("group"), given.pop("weight"))
 
     def make(before: Membership, port: int | None) -> MembershipChange:
         new = changes.read_line(line, port, number)
@@ -147,118 +105,81 @@ def replace(
         return changes.substitute(before, number, new, place)
 
     if file is None:
-        context.exit(_run(make, **options))
-    context.exit(_write_successor(file, make, **options))
+        _run(make, **given)
+    else:
+        _write_first(file, make, **given)
 
 
-@click.command(context_settings=_SETTINGS)
+@click.command()
 @click.argument("number", metavar="N", type=click.IntRange(0, 255))
 @_in_group
 @_changing
-@click.pass_context
-def promote(context: click.Context, /, number: int, **options: Any) -> None:
+def promote(number: int, **given: Any) -> None:
     """Give an observer a vote."""
-    place = Place(options.pop("group"), options.pop("weight"))
-    context.exit(
-        _run(
-            lambda before, port: changes.give_role(before, number, PARTICIPANT, port, place),
-            **options,
-        )
+    place = Place(given.pop("group"), given.pop("weight"))
+    _run(
+        lambda before, port: changes.give_role(before, number, PARTICIPANT, port, place),
+        **given,
     )
 
 
-@click.command(context_settings=_SETTINGS)
+@click.command()
 @click.argument("number", metavar="N", type=click.IntRange(0, 255))
 @_changing
-@click.pass_context
-def demote(context: click.Context, /, number: int, **options: Any) -> None:
+def demote(number: int, **given: Any) -> None:
     """Make a voter an observer. If it leads, another server takes over."""
-    context.exit(
-        _run(lambda before, port: changes.give_role(before, number, OBSERVER, port), **options)
-    )
+    _run(lambda before, port: changes.give_role(before, number, OBSERVER, port), **given)
 
 
-def _write_first(file: Path, make: Make, access: Access, *, allow_plain: bool) -> None:
-    """Write the first configuration of the server that joins by this change. OperatorError."""
-    source = _source(file, access.target)
-    change = plain_change(make, members_of(access.target, access), access, allow_plain=allow_plain)
-    _write(file, source, change.before, change.joining[0])
-    click.echo(printable(f"wrote {file}: start server {change.joining[0].id} with it, then add it"))
-    if access.config is not None:
-        host = change.joining[0].addresses[0].host
-        for path in dict.fromkeys(
-            one.settings.key_store_location for one in sets_of(access.config)
-        ):
-            click.echo(printable(f"it needs a certificate for {host} in {path}"))
-
-
-def _write_successor(file: Path, make: Make, **options: Any) -> int:
-    """The same for `replace`. A member that is lost leaves if the new server shall have its number
-    on another host."""
-    access: Access = options["access"]
-    servers = access.target
-    source = _source(file, servers)
-    allow_plain = options["allow_plain"]
-    change = plain_change(make, members_of(servers, access), access, allow_plain=allow_plain)
+def _write_first(
+    file: Path, make: Make, target: Target, allow_plain: bool, plan: bool, as_json: bool
+) -> None:
+    """Write the first configuration of the server that joins by a change. A lost member leaves
+    first if the new server gets its number on another host."""
+    source = first_configuration.source_for(file, target.server)
+    change = plain_change(make, members_of(target.server, target), target, allow_plain=allow_plain)
     if change.successor is None:
-        _write_first(file, make, access, allow_plain=allow_plain)
-        return 0
+        line = change.joining[0]
+        first_configuration.write(file, source, change.before, line)
+        click.echo(printable(f"wrote {file}: start server {line.id} with it, then add it"))
+        stores = sets_of(target.config) if target.config is not None else []
+        for path in dict.fromkeys(one.settings.key_store_location for one in stores):
+            click.echo(printable(f"it needs a certificate for {line.addresses[0].host} in {path}"))
+        return
+    _run(make, target, plan, as_json, allow_plain)
+    if plan:
+        return
     line, place = change.successor
-    status = _run(make, **options)
-    if status or options["only_plan"]:
-        return status
-    _write(file, source, change.after, line)
-    words = ["zkd", "ensemble", "add", f"{line.id}={line}", *access.options()]
+    first_configuration.write(file, source, change.after, line)
+    words = ["zkd", "ensemble", "add", f"{line.id}={line}", *target.options()]
     words += [ALLOW_PLAIN] if allow_plain else []
     for name, value in (("--group", place.group), ("--weight", place.weight)):
         words += [] if value is None else [name, str(value)]
     text = f"wrote {file}: start the new server {line.id} with it, then: {shlex.join(words)}"
-    click.echo(printable(text), err=options["as_json"])
-    return 0
+    click.echo(printable(text), err=as_json)
 
 
-def _source(file: Path, servers: str) -> Path:
-    """The configuration of which the first one of a new server is made."""
-    source = config_in(servers)
-    if source is None:
-        raise click.UsageError("--write needs the CONFIG of a member in -s")
-    if file.exists():
-        raise OperatorError("there is such a file already", str(file), "choose another name")
-    if not os.access(file.absolute().parent, os.W_OK):
-        where = str(file.absolute().parent)
-        raise OperatorError("no file can be written here", where, "choose another folder")
-    return source
-
-
-def _write(file: Path, source: Path, membership: Membership, line: ServerLine) -> None:
-    text = properties.decode(source.read_bytes())
-    file.touch(0o600)  # there may be secrets in it
-    shutil.copymode(source, file)
-    file.write_text(for_new_server(text, membership, line))
-
-
-def _run(make: Make, **options: Any) -> int:
-    access: Access = options["access"]
-    only_plan, as_json = options["only_plan"], options["as_json"]
-    allow_plain = options.get("allow_plain", True)  # other commands keep the ports of a line
-    plan = plan_of(make, members_of(access.target, access), access, allow_plain=allow_plain)
-    found = plan.as_object()
+def _run(make: Make, target: Target, plan: bool, as_json: bool, allow_plain: bool = True) -> None:
+    """Show a change and make it, or exit with status 1. Commands without the option for
+    `allow_plain` keep the ports of a line."""
+    planned = plan_of(make, members_of(target.server, target), target, allow_plain=allow_plain)
+    found = planned.as_object()
     if not as_json:
-        _show(plan)
-    if not only_plan and not plan.refused:
-        version = carry_out(plan, access)
-        found["version"] = f"{version:x}"
-        late = wait_for_all(plan, access)
-        found["late"] = late
+        _show(planned)
+    if not plan and not planned.refused:
+        version = carry_out(planned, target)
+        late = wait_for_all(planned, target)
+        found |= {"version": f"{version:x}", "late": late}
         if not as_json:
             click.echo(f"done: the configuration has version {version:x}")
-            for text in (*late, *_afterwards(plan.change)):
+            for text in (*late, *_afterwards(planned.change)):
                 click.echo(printable(text))
-    elif plan.refused and not as_json:
+    elif planned.refused and not as_json:
         click.echo("nothing was changed", err=True)
     if as_json:
-        click.echo(json.dumps(found))
-    return 1 if plan.refused else 0
+        options.print_json(found)
+    if planned.refused:
+        raise click.exceptions.Exit(1)
 
 
 def _show(plan: Plan) -> None:
@@ -286,7 +207,7 @@ def _state(member: Member) -> str:
 
 
 def _afterwards(change: MembershipChange) -> list[str]:
-    """What is left to do for the operator."""
+    """Return the steps that remain for the operator."""
     gone = ", ".join(map(str, change.leaving))
     new = [line.id for line in change.joining if line.id not in change.before.servers]
     if change.successor is not None:

@@ -29,7 +29,7 @@ class _StatusByDefault(click.Group):
         return super().parse_args(ctx, args)
 
 
-@click.group(cls=_StatusByDefault, context_settings={"help_option_names": list(_HELP)})
+@click.group(cls=_StatusByDefault)
 def ensemble() -> None:
     """Create an ensemble; show, restart and change its members.
 

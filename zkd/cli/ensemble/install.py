@@ -1,56 +1,24 @@
-"""`zkd ensemble install`: make a machine the member that a directory describes.
-
-Each step first looks at what is there, so the command can be repeated after any failure.
-"""
+"""`zkd ensemble install`: make a machine the member that a directory describes."""
 
 from __future__ import annotations
 
-import json
-import os
-import pwd
-import subprocess
-import time
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import click
 
-from zkd import config as configuration
-from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.cli import init
-from zkd.client.access import Access, session
-from zkd.client.server_status import inquire
-from zkd.config import Config
-from zkd.config.risks import grade, risks
-from zkd.config.servers import ServerLine
-from zkd.ensemble.member import Member
-from zkd.ensemble.secured import member_files, names, old_data, starting
-from zkd.ensemble.secured.directory import read_text, reporting
-from zkd.ensemble.secured.member_files import MemberFiles
-from zkd.local import listeners
-from zkd.sasl import users
-from zkd.storage.files import is_locked
-from zkd.system import rights
-from zkd.system.ownership import ROOT, give_to_owner
-from zkd.tls.examine import share_a_ca
-from zkd.zab.quorum import verifier_of
-
-_LOOK_AGAIN_S = 0.2
+from zkd.cli import options
+from zkd.ensemble.secured import installation
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.command()
 @click.argument("directory", type=click.Path(path_type=Path, file_okay=False, exists=True))
 @click.option("--start", type=click.Choice(["systemd", "background", "no"]),
               help="How the server is started. [default: systemd for root on a machine with "
               "systemd, otherwise background]")  # fmt: skip
-@click.option("--empty", is_flag=True,
-              help="Move aside the data of another server. `zkd restore --undo` brings them "
-              "back.")  # fmt: skip
-@click.option("-w", "--wait", type=click.FloatRange(0), default=120.0, show_default=True,
-              metavar="SECONDS", help="How long the server may take to serve.")  # fmt: skip
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object at the end.")
+@options.empty("Move aside the data of another server. `zkd restore --undo` brings them back.")
+@options.wait("How long the server may take to serve.", type=options.DURATION_OR_0, default="2m")
+@options.as_json("Print a JSON object at the end.")
 def install(directory: Path, start: str | None, empty: bool, wait: float, as_json: bool) -> None:
     """Install a member's DIRECTORY of `zkd ensemble create` on this machine, and start the server.
 
@@ -61,162 +29,7 @@ def install(directory: Path, start: str | None, empty: bool, wait: float, as_jso
     def say(text: str) -> None:
         click.echo(printable(text), err=as_json)
 
-    member = member_files.read(directory)
-    shares_machine = names.is_loopback(member.host)
-    if start is None:
-        start = "systemd" if starting.has_systemd() and not shares_machine else "background"
-    elif start == "systemd" and not starting.has_systemd():
-        raise OperatorError("--start systemd needs root, and a machine that runs systemd")
-    by_systemd = start == "systemd"
-    _refuse_unwritable(member)
-    with reporting(directory):
-        _refuse_links(member)
-        own_user = shares_machine and not by_systemd
-        if by_systemd or not (own_user or starting.service_user(create=False) is None):
-            old_data.refuse_unrelated(member)
-        for text in _clear(member, empty=empty, by_systemd=by_systemd):
-            say(text)
-        user = None if own_user else starting.service_user(create=by_systemd)
-        is_update = member_files.is_installed(member)
-        _prepare_data(member, user)
-        for text in member_files.put(member, user, is_update=is_update):
-            say(text)
-        config = configuration.load(member.config)
-        process = None
-        if is_update and is_locked(member.data_dir):
-            say("the server runs already")
-        elif by_systemd:
-            say(f"the service {starting.start_service(member.config)} runs")
-        elif start == "background":
-            log = member.data_dir / starting.LOG_NAME
-            process = starting.start_process(member.config, log, user)
-            say(f"started process {process.pid}, which a reboot ends; its log is {log}")
-        runs = start != "no" or is_locked(member.data_dir)
-    if not runs:
-        say(f"start `zkd serve {member.config}`; repeat this command when a quorum runs")
-    serving = runs and _finish(member, config, process, wait, say)
-    mark = grade(risks(config, share_a_ca))
-    say(f"Grade {mark}")
+    installed = installation.install(directory, start, wait, say, empty=empty)
+    say(f"Grade {installed.grade}")
     if as_json:
-        result = {"id": member.id, "config": str(member.config), "serving": serving, "grade": mark}
-        click.echo(json.dumps(result | {"pid": process and process.pid}))
-
-
-def _refuse_unwritable(member: MemberFiles) -> None:
-    for directory in (member.config_dir, member.data_dir, member.log_dir):
-        existing = next(one for one in (directory, *directory.parents) if os.access(one, os.F_OK))
-        if not os.access(existing, os.W_OK | os.X_OK):
-            raise OperatorError("this user may not write here", str(existing), "run this as root")
-
-
-def _refuse_links(member: MemberFiles) -> None:
-    """Root gives directories to the server's user, so that user must not choose them."""
-    for directory in (member.config_dir, member.data_dir, member.log_dir):
-        for path in (directory, *directory.parents):
-            if path.is_symlink() and path.lstat().st_uid not in (ROOT, os.geteuid()):
-                mend = "check where it leads; to accept it, change its owner with chown -h"
-                raise OperatorError("this is a symbolic link of another user", str(path), mend)
-
-
-def _clear(member: MemberFiles, *, empty: bool, by_systemd: bool) -> Iterator[str]:
-    """Stop another server that has the member's place, and move its data aside."""
-    if member_files.is_installed(member) and member_files.stored_id(member) is not None:
-        return
-    if not empty:
-        old_data.refuse_used(member)
-    if by_systemd:
-        starting.stop_service(member.config)
-    if old_data.has_data(member):
-        with rights.private():
-            moved = init.put_data_aside(member.data_dir, member.log_dir)
-        for directory in moved:
-            yield f"the old data are in {directory}"
-
-
-def _prepare_data(member: MemberFiles, user: pwd.struct_passwd | None) -> None:
-    """Create the data directories and myid, for the server's user."""
-    directories = dict.fromkeys((member.data_dir, member.log_dir))
-    for directory in directories:
-        member_files.make_directory(directory)
-        if user is not None:
-            os.chown(directory, user.pw_uid, user.pw_gid)
-    if member_files.stored_id(member) != str(member.id):
-        path = member.data_dir / names.MYID
-        path.unlink(missing_ok=True)
-        with rights.private(), path.open("x") as file:
-            file.write(f"{member.id}\n")
-    for directory in directories:
-        give_to_owner(directory)
-
-
-def _finish(
-    member: MemberFiles,
-    config: Config,
-    process: subprocess.Popen[bytes] | None,
-    wait_s: float,
-    say: Callable[[str], None],
-) -> bool:
-    """Wait for the server, and set the first ACLs if a quorum runs. Returns whether it serves."""
-    from zkd.client.session import ZkError
-    from zkd.ensemble.secured import acls
-
-    access = _operator(member.config_dir)
-    line = config.membership.servers.get(member.id) or member.members.servers[member.id]
-
-    def asked(line: ServerLine) -> Member:
-        address = names.with_port(line.addresses[0].host, config.secure_listen_port)
-        return Member(line, inquire(address, access.timeout_s, access.context()))
-
-    end = time.monotonic() + wait_s
-    while not (own := asked(line)).status.usable:
-        if process is not None and process.poll() is not None:
-            log = member.data_dir / starting.LOG_NAME
-            last = " ".join(read_text(log).splitlines()[-2:])
-            raise OperatorError(f"the server has ended: {last}", str(log))
-        if own.waits:
-            with ThreadPoolExecutor() as threads:
-                voters = list(threads.map(asked, config.membership.voters()))
-            running = {one.id or 0 for one in voters if one.waits or one.status.serving}
-            if not verifier_of(config.membership).contains_quorum(running):
-                absent = ", ".join(one.host for one in voters if one.id not in running)
-                say(f"server {member.id} waits for a quorum; no answer yet from {absent}")
-                return False
-        if time.monotonic() >= end:
-            raise OperatorError(
-                f"server {member.id} does not serve after {wait_s:g} s: {own.status.error}",
-                own.status.server,
-                _advice(member.host),
-            )
-        time.sleep(_LOOK_AGAIN_S)
-    if member.id in configuration.load(member.config).membership.servers:
-        say(f"server {member.id} serves as {own.mode}")
-    else:
-        say(f"server {member.id} serves, and becomes a member by `zkd ensemble add`")
-    logins = users.read(member.config_dir / names.USERS_FILE).groups["clients"]
-    try:
-        with session(own.status.server, access) as client:
-            for text in acls.set_first(client, logins):
-                say(text)
-    except ZkError as error:
-        what = f"the ACLs could not be set: {error}"
-        raise OperatorError(what, own.status.server, "repeat this command") from None
-    return True
-
-
-def _operator(config_dir: Path) -> Access:
-    password = read_text(config_dir / names.OPERATOR_PASSWORD).strip()
-    return Access(
-        ca=str(config_dir / names.CA_CERTIFICATE),
-        cert=str(config_dir / names.SERVER_CERTIFICATE),
-        auth=(f"sasl:{names.OPERATOR}:{password}",),
-    )
-
-
-def _advice(host: str) -> str:
-    try:
-        is_here = bool(listeners.local_addresses(host))
-    except OperatorError:
-        return f"{host} has no address: add it to DNS or /etc/hosts, then repeat this command"
-    if not is_here:
-        return f"{host} is not an address of this machine: is this another member's directory?"
-    return "see the server's log, then repeat this command"
+        options.print_json(installed)

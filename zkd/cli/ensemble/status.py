@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import json
-
 import click
 
-from zkd.cli.connecting import asking, from_any_member
+from zkd.cli import options
 from zkd.cli.ensemble.table import as_object, print_table
-from zkd.client.access import Access
+from zkd.client.target import Target
 from zkd.ensemble.survey import survey
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@from_any_member
-@asking
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@click.command()
+@options.server(options.ANSWER_S)
+@options.as_json()
 @click.pass_context
-def status(context: click.Context, access: Access, as_json: bool) -> None:
+def status(context: click.Context, target: Target, as_json: bool) -> None:
     """Show all members of the ensemble to which a server belongs.
 
     One address is enough. If the members have different client ports that their server.N lines do
@@ -26,9 +23,9 @@ def status(context: click.Context, access: Access, as_json: bool) -> None:
     Exit status 0: clients can read and write at every member. 1: they cannot; the reasons are below
     the table.
     """
-    found = survey(access.target, access)
+    found = survey(target.server, target)
     if as_json:
-        click.echo(json.dumps(as_object(found)))
+        options.print_json(as_object(found))
     else:
         print_table(found)
     context.exit(0 if all(one.status.usable for one in found.members) else 1)

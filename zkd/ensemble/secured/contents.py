@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 import secrets
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -10,7 +9,7 @@ from typing import Any, Final
 
 import yaml
 
-from zkd.cli.tls import CA_DAYS
+from zkd.client.addresses import joined
 from zkd.config.servers import Membership, ServerLine
 from zkd.ensemble.secured import names, texts
 from zkd.sasl import users
@@ -48,7 +47,7 @@ def new_secrets(ensemble: str) -> Secrets:
     name = authority.subject(
         f"zkd CA {ensemble}".encode()[:_COMMON_NAME_MAX].decode(errors="ignore")
     )
-    ca = authority.new_authority(name, _now(), CA_DAYS)
+    ca = authority.new_authority(name, authority.now(), authority.CA_DAYS)
     made = Secrets(ca, f"{_secret()}\n".encode(), _secret(), {})
     made.add_user(names.OPERATOR, made.operator_password)
     made.add_user(_MEMBER_LOGIN, _secret(), "servers")
@@ -107,10 +106,6 @@ class Contents:
         files = self._client(user, password) | {"jaas.conf": texts.jaas(user, password).encode()}
         return _below(f"{names.USERS}/{user}", files)
 
-    def client_address(self, line: ServerLine) -> str:
-        """HOST:PORT of a member's client port."""
-        return self._address(line, "secureClientPort")
-
     def _client(self, user: str, password: str) -> Files:
         return {
             names.CA_CERTIFICATE: self.secrets.ca.certificate_pem(),
@@ -120,16 +115,16 @@ class Contents:
         }
 
     def _servers(self) -> list[str]:
-        return list(map(self.client_address, texts.membership(self.template).servers.values()))
+        lines = texts.membership(self.template).servers.values()
+        return [self._address(line, "secureClientPort") for line in lines]
 
     def _address(self, line: ServerLine, key: str) -> str:
         own = texts.values(texts.member_config(self.template, Membership(), line))
-        return names.with_port(line.addresses[0].host, own.get(key, ""))
+        return joined(line.addresses[0].host, own.get(key, ""))
 
     def _certificate(self, name: str, hosts: Iterable[str] = ()) -> bytes:
-        made = authority.issue(
-            self.secrets.ca, authority.subject(name), hosts, _now(), self.days, serves=bool(hosts)
-        )
+        ca, subject = self.secrets.ca, authority.subject(name)
+        made = authority.issue(ca, subject, hosts, authority.now(), self.days, serves=bool(hosts))
         return made.key_pem() + made.certificate_pem()
 
 
@@ -139,7 +134,3 @@ def _below(directory: str, files: Files) -> Files:
 
 def _secret() -> str:
     return secrets.token_hex(_SECRET_BYTES)
-
-
-def _now() -> datetime.datetime:
-    return datetime.datetime.now(datetime.UTC)

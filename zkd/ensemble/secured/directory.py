@@ -58,6 +58,15 @@ def read_secrets(directory: Path) -> Secrets:
     return Secrets(ca, session_key, password, users.document(directory / names.USERS_FILE))
 
 
+def certificates_in(directory: Path) -> list[Path]:
+    """Return the files with a key and a certificate in the directory of a CA or an ensemble."""
+    patterns = ["*.pem"]
+    if (directory / names.TEMPLATE).exists():
+        patterns += ["*/*.pem", f"{names.USERS}/*/*.pem"]
+    found = (path for pattern in patterns for path in sorted(directory.glob(pattern)))
+    return [path for path in found if path.name != names.CA_CERTIFICATE]
+
+
 def checked(text: str, my_id: int, where: str) -> Config:
     """The configuration of a member that is not installed; its dataDir is a temporary one.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 import itertools
 import os
 import pwd
@@ -18,6 +17,7 @@ from zkd.ensemble.secured import names, texts
 from zkd.ensemble.secured.directory import checked, read_text, reporting
 from zkd.sasl import digest, users
 from zkd.system import textfiles
+from zkd.tls import authority
 from zkd.tls.examine import certificates, dates
 
 _FOR_THE_SERVER: Final = (
@@ -94,7 +94,7 @@ def _refuse_invalid(path: Path, data: bytes) -> None:
         chain = []
     if not chain:
         raise OperatorError("this file has no readable certificate", str(path), "copy it again")
-    now = datetime.datetime.now(datetime.UTC)
+    now = authority.now()
     wrong = [found for found in dates(chain, path, now) if found.wrong]
     is_ca = path.name == names.CA_CERTIFICATE
     if wrong and not (is_ca and len(wrong) < len(chain)):  # an old CA may stay beside its successor

@@ -8,12 +8,13 @@ from collections.abc import Iterable
 from typing import Final
 
 from zkd.base.errors import OperatorError
+from zkd.tls import ca_directory
 
 TEMPLATE: Final = "template.cfg"
 CONFIG: Final = "zoo.cfg"
 MYID: Final = "myid"
-CA_CERTIFICATE: Final = "ca.pem"
-CA_KEY: Final = "ca.key"
+CA_CERTIFICATE: Final = ca_directory.CA_CERTIFICATE
+CA_KEY: Final = ca_directory.CA_KEY
 SERVER_CERTIFICATE: Final = "server.pem"
 SESSION_KEY: Final = "session.key"
 USERS_FILE: Final = "users.yaml"
@@ -97,8 +98,3 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
-
-
-def with_port(host: str, port: int | str) -> str:
-    """HOST:PORT, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

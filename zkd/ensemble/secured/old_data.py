@@ -9,12 +9,12 @@ from pathlib import Path
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.cli.init import data_in
 from zkd.ensemble.secured import texts
 from zkd.ensemble.secured.directory import read_text
 from zkd.ensemble.secured.member_files import MemberFiles, stored_id
 from zkd.jute.protocol import Op
 from zkd.jute.txn import TxnHeader
+from zkd.local.first_directories import data_in
 from zkd.storage import schema
 from zkd.storage.files import MEMBERS_NAME, find_log
 from zkd.storage.log import LogReader

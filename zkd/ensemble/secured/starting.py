@@ -10,10 +10,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
-from zkd.cli import install_service
+from zkd.installation import shipped
+from zkd.local import units
 from zkd.system.ownership import ROOT
+from zkd.system.service_user import SERVICE_NAME
 
-SERVICE_USER: Final = "zkd"
 LOG_NAME: Final = "zkd.log"
 
 
@@ -27,26 +28,26 @@ def service_user(*, create: bool) -> pwd.struct_passwd | None:
     if os.geteuid() != ROOT:
         return None
     if create and _user() is None:
-        _run(["systemd-sysusers", str(install_service.shipped() / "zkd.sysusers")])
+        _run(["systemd-sysusers", str(shipped("systemd") / "zkd.sysusers")])
     return _user()
 
 
 def _user() -> pwd.struct_passwd | None:
     try:
-        return pwd.getpwnam(SERVICE_USER)
+        return pwd.getpwnam(SERVICE_NAME)
     except KeyError:
         return None
 
 
 def stop_service(config: Path) -> None:
     """Stop the service of a configuration, if there is one."""
-    name = install_service.Service(config, Path(), ()).name
+    name = units.Service(config, Path(), ()).name
     subprocess.run(["systemctl", "stop", name], capture_output=True, check=False)
 
 
 def start_service(config: Path) -> str:
     """Install, enable and start the units of a configuration; the name of the service."""
-    service = install_service.plan(config, None, Path("/"))
+    service = units.plan(config, None, Path("/"))
     service.write(Path("/"))
     subprocess.run(["systemctl", "reset-failed", service.name], capture_output=True, check=False)
     for step in service.next_steps():

@@ -89,12 +89,13 @@ class Choices:
     client_port: int
     metrics_port: int
     admin_port: int
-    loopback: bool
+    quorum_port: int
+    election_port: int
     settings: Mapping[str, str]
 
 
-def template(choices: Choices) -> str:
-    """The template of a new ensemble, without server lines."""
+def template(choices: Choices, *, loopback: bool) -> str:
+    """Return a new ensemble's template without server lines. `loopback`: on a single machine."""
     text = _SETTINGS.format(
         config=_escaped(choices.config_dir),
         data=_escaped(choices.data_dir),
@@ -103,7 +104,7 @@ def template(choices: Choices) -> str:
         admin_port=choices.admin_port,
         scraper=names.PROMETHEUS,
     )
-    text += _SHARED_MACHINE if choices.loopback else _OWN_MACHINE
+    text += _SHARED_MACHINE if loopback else _OWN_MACHINE
     text = dynamic_files.without_members(text, [key.lower() for key in choices.settings])
     text += "".join(f"{key}={_escaped(value)}\n" for key, value in choices.settings.items())
     return f"{_TEMPLATE_HEAD}{text}\n"

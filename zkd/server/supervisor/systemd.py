@@ -9,28 +9,57 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import signal
 import socket
 import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
+from zkd.base.errors import OperatorError
 from zkd.server.supervisor.workers import Worker
 
 QUICK_DEATHS_MAX: Final = 10
-"""A process that has died so often soon after its start does not live."""
+"""A process counts as dead after this number of exits soon after its start."""
 STATUS_EVERY_S: Final = 5.0
 EXTENSION_S: Final = 60
-"""While the processes that start are heard of, systemd waits so much longer for READY=1."""
+"""The time by which each report of a starting process extends the wait for READY=1."""
+RELOAD_WITHIN_S: Final = 30.0
+_LOOK_AGAIN_S: Final = 0.02
 
 _DATAGRAM: Final = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
-"""Whoever reads no more must not hold the supervisor."""
+"""A receiver that has stopped reading must not block the supervisor."""
 
 
-def reload_answer(environ: Mapping[str, str]) -> Path | None:
+def _reload_answer(environ: Mapping[str, str]) -> Path | None:
     """The file in which `zkd reload` finds the result; None outside of a unit."""
     directory = environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]
     return Path(directory, "reload.json") if directory else None
+
+
+def request_reload(pid: int, environ: Mapping[str, str]) -> dict[str, Any]:
+    """Have the server `pid` reload, and return its answer. Raises OperatorError if it refuses."""
+    answer = _reload_answer(environ)
+    if answer is None:
+        mend = "run `systemctl reload zkd`; without systemd, send SIGHUP to the server"
+        raise OperatorError("this command works only within the server's unit", "", mend)
+    answer.unlink(missing_ok=True)
+    try:
+        os.kill(pid, signal.SIGHUP)
+    except ProcessLookupError:
+        raise OperatorError("no such process", str(pid), "start the server") from None
+    end = time.monotonic() + RELOAD_WITHIN_S
+    while not answer.exists():
+        if time.monotonic() > end:
+            what = f"the server has not answered within {RELOAD_WITHIN_S:.0f} s"
+            mend = "look for reload.done in its log; servers before zkd 0.4 do not answer"
+            raise OperatorError(what, "", mend)
+        time.sleep(_LOOK_AGAIN_S)
+    result: dict[str, Any] = json.loads(answer.read_text())
+    if refused := result.get("refused"):
+        what = f"the server keeps its settings: {refused['what']}"
+        raise OperatorError(what, refused["where"], refused["mend"])
+    return result
 
 
 class Systemd:
@@ -45,7 +74,7 @@ class Systemd:
         """A third of the watchdog's limit."""
         self._feed_at = self._status_at = self._extend_at = 0.0
         self._status = ""
-        self._reload_answer = reload_answer(environ)
+        self._reload_answer = _reload_answer(environ)
 
     def tell(self, state: str) -> None:
         """Lines of sd_notify(3); nobody may listen."""

@@ -324,5 +324,5 @@ def _nobody(key: str, what: str) -> OperatorError:
     return OperatorError(
         f"{key}=true, but {what}",
         "sasl.users, sasl.keytab, java.security.auth.login.config",
-        "`zkd users add --server FILE NAME` and sasl.users=FILE, the same on all servers",
+        "`zkd users add --for-servers FILE NAME` and sasl.users=FILE, the same on all servers",
     )

@@ -1,0 +1,213 @@
+"""Writes the directory of a secured ensemble, and adds members and users to it."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from zkd.base.errors import OperatorError
+from zkd.config import dynamic_files
+from zkd.config.reader import is_dynamic
+from zkd.config.risks import grade, risks
+from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
+from zkd.ensemble.secured import directory as files_in
+from zkd.ensemble.secured import names, texts
+from zkd.ensemble.secured.contents import Contents, Files, new_secrets
+from zkd.ensemble.secured.texts import Choices
+from zkd.local.units import STATE
+from zkd.sasl import users as users_file
+from zkd.system.service_user import SERVICE_CONFIGS
+
+_ID_MAX = 255
+
+
+@dataclass(slots=True)
+class Written:
+    """The result of one run. `joiners`: members of `members` that the ensemble does not know.
+    `changed`: the files that were replaced in the directories of members."""
+
+    is_new: bool
+    members: list[ServerLine] = field(default_factory=list)
+    joiners: list[ServerLine] = field(default_factory=list)
+    users: list[str] = field(default_factory=list)
+    changed: list[Path] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+
+def roles_of(voters: Sequence[str], observers: Sequence[str]) -> dict[str, str]:
+    """Return the role of each host by its canonical name. Raises OperatorError."""
+    hosts = [names.host_name(host) for host in (*voters, *observers)]
+    names.refuse_duplicates(hosts)
+    return {host: PARTICIPANT if n < len(voters) else OBSERVER for n, host in enumerate(hosts)}
+
+
+def user_names(users: Sequence[str]) -> list[str]:
+    """Return the checked names of the applications. Raises OperatorError."""
+    names.refuse_duplicates(users)
+    return [names.user_name(user) for user in users]
+
+
+def begin(
+    directory: Path, roles: Mapping[str, str], users: Sequence[str], choices: Choices, days: int
+) -> Written:
+    """Write a new ensemble. Raises OperatorError."""
+    if PARTICIPANT not in roles.values():
+        raise OperatorError("a new ensemble needs the HOST of at least one voter")
+    ports = [choices.client_port, choices.metrics_port, choices.admin_port]
+    ports += [choices.quorum_port, choices.election_port]
+    if twice := next((port for port in ports if ports.count(port) > 1), None):
+        raise OperatorError(f"port {twice} is given for two purposes")
+    for key, value in choices.settings.items():
+        if not (key + value).isprintable():
+            raise OperatorError("give KEY=VALUE on one line", "--set")
+        if is_dynamic(key):
+            raise OperatorError(f"{key} is made from the hosts", "--set")
+    ports_of = PeerAddress("", choices.quorum_port, choices.election_port)
+    lines = _new_lines(Membership(), roles, ports_of)
+    shared = names.is_loopback(next(iter(roles)))
+    own = directory.resolve() / names.INSTALLED / "{id}"
+    conf, data = (own / "conf", own / "data") if shared else (SERVICE_CONFIGS, STATE)
+    several = shared and len(roles) > 1
+    choices = replace(
+        choices,
+        config_dir=_path("--config-dir", choices.config_dir or str(conf), several=several),
+        data_dir=_path("--data-dir", choices.data_dir or str(data), several=several),
+    )
+    template = texts.with_lines(texts.template(choices, loopback=shared), lines)
+    name = directory.resolve().name
+    contents = Contents(name, template, new_secrets(name), days)
+    members = texts.membership(template)
+    files: Files = {}
+    for user in users:
+        files |= contents.application(user)
+    for line in lines:
+        files |= contents.member(members, line) | contents.target(line)
+    written = Written(True, lines, users=list(users))
+    written.warnings += _warnings(files, lines, members, "the options")
+    files_in.add(directory, files | contents.shared())
+    return written
+
+
+def extend(directory: Path, roles: Mapping[str, str], users: Sequence[str], days: int) -> Written:
+    """Write the members and users that an existing ensemble directory does not have."""
+    source = directory / names.TEMPLATE
+    before = files_in.read_text(source)
+    members = _members_in(before, source)
+    known = {line.addresses[0].host: line for line in members.servers.values()}
+    further = {host: role for host, role in roles.items() if host not in known}
+    joiners = _new_lines(members, further, next(iter(known.values())).addresses[0])
+    again = [known[host] for host in roles if host in known and not (directory / host).exists()]
+    template = texts.with_lines(before, joiners)
+    secrets = files_in.read_secrets(directory)
+    contents = Contents(directory.resolve().name, template, secrets, days)
+    written = Written(False, [*again, *joiners], joiners)
+    written.users = [user for user in users if user not in (secrets.users.get("clients") or {})]
+    files: Files = {}
+    for user in written.users:
+        files |= contents.application(user)
+    for line in written.members:
+        first = replace(line, role=OBSERVER) if line in joiners else line
+        files |= contents.member(members, first)
+        targets = contents.target(line).items()
+        files |= {name: data for name, data in targets if not (directory / name).exists()}
+    if written.members:
+        after = _members_in(template, source)
+        written.warnings += _warnings(files, written.members, after, str(source))
+    files_in.add(directory, files)
+    if joiners:
+        with files_in.reporting(source):
+            dynamic_files.replace_file(source, template.encode(), source)
+    if written.users:
+        users_file.write(directory / names.USERS_FILE, secrets.users)
+    copies = (directory / host / names.USERS_FILE for host in known)
+    for copy in filter(Path.exists, copies):
+        if users_file.document(copy) != secrets.users:
+            users_file.write(copy, secrets.users)
+            written.changed.append(copy)
+    passwords = (directory / host / names.OPERATOR_PASSWORD for host in known)
+    for copy in filter(Path.exists, passwords):
+        if files_in.read_text(copy).strip() != secrets.operator_password:
+            with files_in.reporting(copy):
+                dynamic_files.replace_file(copy, f"{secrets.operator_password}\n".encode(), copy)
+            written.changed.append(copy)
+    return written
+
+
+def _path(option: str, path: str, *, several: bool) -> str:
+    """Check the path of a member's directory. `several`: members share one machine."""
+    if not Path(path).is_absolute() or not path.isprintable():
+        raise OperatorError(f"{path!r} is not an absolute path", option)
+    if several and "{id}" not in path and "{host}" not in path:
+        what = "members on one machine need a directory each: put {id} into the path"
+        raise OperatorError(what, option)
+    return str(Path(path))
+
+
+def _members_in(template: str, source: Path) -> Membership:
+    try:
+        members = texts.membership(template)
+    except ValueError as error:
+        raise OperatorError(str(error), str(source)) from None
+    if not members.voters():
+        raise OperatorError("there is no server line of a voter", str(source))
+    return members
+
+
+def _new_lines(
+    before: Membership, roles: Mapping[str, str], ports: PeerAddress
+) -> list[ServerLine]:
+    """Return lines for new hosts, with the numbers after the highest present one."""
+    hosts = [*(line.addresses[0].host for line in before.servers.values()), *roles]
+    if local := [host for host in hosts if names.is_loopback(host)]:
+        if len(local) < len(hosts):
+            what = "members on other machines cannot reach a loopback address"
+            raise OperatorError(what, local[0], "give the name of that machine in the network")
+        if "localhost" in local and len(local) > 1:
+            what = "members on one machine need an address each"
+            raise OperatorError(what, "localhost", "give 127.0.0.1 127.0.0.2 127.0.0.3")
+    first = max(before.servers, default=0) + 1
+    if first + len(roles) - 1 > _ID_MAX:
+        raise OperatorError(f"the number of a server can be at most {_ID_MAX}")
+    return [
+        ServerLine(number, (replace(ports, host=host),), role)
+        for number, (host, role) in enumerate(roles.items(), first)
+    ]
+
+
+def _warnings(
+    files: Files, lines: Sequence[ServerLine], members: Membership, where: str
+) -> list[str]:
+    """Check the new members' configurations. Raises OperatorError if one could not start."""
+    found = []
+    for line in lines:
+        text = files[f"{line.addresses[0].host}/{names.CONFIG}"].decode()
+        config = files_in.checked(text, line.id, where)
+        if config.secure_listen_port <= 0:
+            raise OperatorError("the profiles need a secureClientPort", where)
+        found += [f"grade {grade([risk])}: {risk.key}: {risk.what}" for risk in risks(config)]
+    voters = len(members.voters())
+    if voters == 1:
+        found.append("an ensemble with one voter stops when that voter fails")
+    elif voters % 2 == 0:
+        found.append(f"{voters} voters tolerate no more failures than {voters - 1}")
+    return list(dict.fromkeys(found))
+
+
+def next_steps(directory: Path, written: Written) -> Iterator[str]:
+    """Yield the commands that install what was written."""
+    hosts = [line.addresses[0].host for line in written.members]
+    for host in dict.fromkeys((*(path.parent.name for path in written.changed), *hosts)):
+        if names.is_loopback(host):
+            yield shlex.join(["zkd", "ensemble", "install", str(directory / host)])
+        else:
+            place = f"[{host}]" if ":" in host else host
+            yield shlex.join(["scp", "-qr", str(directory / host), f"{place}:"])
+            yield shlex.join(["ssh", host, "zkd", "ensemble", "install", host])
+    profile = ["--profile", str(directory / names.PROFILE)]
+    for line in written.joiners:
+        value = str(line).removesuffix(f":{PARTICIPANT}")
+        yield shlex.join(["zkd", "ensemble", "add", f"{line.id}={value}", *profile])
+    if written.is_new:
+        yield shlex.join(["zkd", "status", *profile])

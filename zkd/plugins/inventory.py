@@ -1,0 +1,79 @@
+"""The installed plugins: where each runs, and why it is not used if it is not."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from zkd.base.errors import OperatorError
+from zkd.plugins import loader
+from zkd.plugins.api import Config
+from zkd.plugins.guard import Provenance
+from zkd.plugins.loader import KINDS_OF_ROLE, Role
+
+_PROCESSES: dict[Role, str] = {
+    "frontend": "front-ends",
+    "peer": "peer",
+    "admin": "admin",
+    "snapshot": "zkd snapshot",
+    "traces": "admin",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One plugin. `state`: used, off (by the configuration), refused. `offers`: names of what it
+    gives (schemes, observers, formats, exporters, sinks). `reason`: of a refusal."""
+
+    plugin: str
+    kind: str
+    distribution: str
+    version: str
+    shipped: bool
+    processes: tuple[str, ...]
+    state: str
+    offers: tuple[str, ...] = ()
+    reason: str = ""
+
+
+def rows(config: Config) -> list[Row]:
+    """Import the plugins, and return all that are installed or configured, in loading order."""
+    offers: dict[str, list[str]] = {}
+    refused: dict[str, str] = {}
+    missing: list[Row] = []
+    installed = loader.installed(config)
+    known = {plugin.source for plugin in installed}
+    demands = {key: value for key, value in config.items() if key.startswith("authProvider.")}
+    others = {key: value for key, value in config.items() if key not in demands}
+    for key, value in demands.items():
+        try:
+            loader.load({**others, key: value}, "peer")
+        except OperatorError as error:
+            missing.append(Row(key, "auth", value, "-", False, (), "refused", (), error.what))
+    for role in _PROCESSES:
+        loaded = loader.load(others, role)
+        for kind in KINDS_OF_ROLE[role]:
+            for one in loaded.of_kind(kind):
+                names = offers.setdefault(str(one.source), [])
+                name = one.item.scheme if kind == "auth" else one.item.name
+                if name not in names:
+                    names.append(name)
+        for refusal in loaded.refused:
+            refused.setdefault(str(refusal.source), refusal.reason)
+            if refusal.source not in known:
+                known.add(refusal.source)
+                kind = refusal.source.plugin.partition(".")[0]
+                row = _row(refusal.source, kind, "refused", (), refusal.reason)
+                missing.append(replace(row, shipped=False))
+    found = []
+    for plugin in installed:
+        reason = refused.get(str(plugin.source), "")
+        state = "refused" if reason else "used" if plugin.enabled else "off"
+        offered = tuple(offers.get(str(plugin.source), ()))
+        found.append(_row(plugin.source, plugin.kind, state, offered, reason))
+    return found + missing
+
+
+def _row(source: Provenance, kind: str, state: str, offers: tuple[str, ...], reason: str) -> Row:
+    processes = tuple(text for role, text in _PROCESSES.items() if kind in KINDS_OF_ROLE[role])
+    origin = (source.distribution, source.version, source.shipped)
+    return Row(source.plugin, kind, *origin, processes, state, offers, reason)
