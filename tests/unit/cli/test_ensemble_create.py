@@ -13,7 +13,7 @@ import pytest
 
 from zkd import cli, testing
 from zkd.config import load
-from zkd.ensemble.secured import starting, texts
+from zkd.ensemble.secured import old_data, starting, texts
 from zkd.local.own_address import findings
 from zkd.sasl import users
 from zkd.tls import authority
@@ -236,6 +236,39 @@ def test_a_link_of_another_user_is_not_followed(run, member, monkeypatch):
         monkeypatch.setattr(os, "geteuid", lambda: 4321)
     assert "link of another user" in run("install", member, "--start", "no", status=2)
     assert not list(Path("target").iterdir())
+
+
+@pytest.mark.parametrize("name", ["data", "etc/ca.pem"])
+def test_a_link_that_appears_during_the_installation_is_not_followed(
+    run, tmp_path, monkeypatch, name
+):
+    run("create", "main", "zk1", "--config-dir", tmp_path / "etc", "--data-dir", tmp_path / "data")
+    Path("etc").mkdir()
+    target = tmp_path / "target"
+    target.mkdir() if name == "data" else shutil.copy("main/ca.pem", target)
+    is_root = os.geteuid() == 0
+    user = pwd.getpwnam("nobody") if is_root else pwd.getpwuid(os.geteuid())
+    monkeypatch.setattr(starting, "service_user", lambda create: user)
+
+    def after_the_check(member):
+        Path(name).symlink_to(target)
+        if is_root:
+            os.lchown(name, user.pw_uid, -1)
+        else:
+            monkeypatch.setattr(os, "geteuid", lambda: 4321)
+
+    monkeypatch.setattr(old_data, "refuse_used", after_the_check)
+    before = target.stat()
+    assert "link of another user" in run("install", "main/zk1", "--start", "no", status=2)
+    assert target.stat().st_ctime_ns == before.st_ctime_ns
+
+
+def test_an_own_link_is_followed(run, member):
+    Path("disk/zkd").mkdir(parents=True)
+    Path("volume").symlink_to(Path("disk").absolute())
+    Path("data").symlink_to("volume/zkd")
+    run("install", member, "--start", "no")
+    assert Path("disk/zkd/myid").read_text() == "1\n"
 
 
 def test_a_data_directory_with_unrelated_files_is_not_taken_over(run, tmp_path, monkeypatch):

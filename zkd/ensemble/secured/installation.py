@@ -11,6 +11,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -25,13 +26,14 @@ from zkd.config.servers import ServerLine
 from zkd.ensemble.member import Member
 from zkd.ensemble.secured import member_files, names, old_data, starting
 from zkd.ensemble.secured.directory import read_text, reporting
+from zkd.ensemble.secured.handover import make_directory, pinned
 from zkd.ensemble.secured.member_files import MemberFiles
 from zkd.local import listeners
 from zkd.local.first_directories import put_data_aside
 from zkd.sasl import users
 from zkd.storage.files import is_locked
 from zkd.system import rights
-from zkd.system.ownership import ROOT, give_to_owner
+from zkd.system.ownership import give_to_owner
 from zkd.tls.examine import share_a_ca
 from zkd.zab.quorum import verifier_of
 
@@ -80,7 +82,8 @@ def install(
         if is_update and is_locked(member.data_dir):
             say("the server runs already")
         elif by_systemd:
-            say(f"the service {starting.start_service(member.config)} runs")
+            assert user is not None
+            say(f"the service {starting.start_service(member.config, user)} runs")
         elif start == "background":
             log = member.data_dir / starting.LOG_NAME
             process = starting.start_process(member.config, log, user)
@@ -101,12 +104,10 @@ def _refuse_unwritable(member: MemberFiles) -> None:
 
 
 def _refuse_links(member: MemberFiles) -> None:
-    """Root gives directories to the server's user, so that user must not choose them."""
+    """Refuse a link of another user before anything is changed."""
     for directory in (member.config_dir, member.data_dir, member.log_dir):
-        for path in (directory, *directory.parents):
-            if path.is_symlink() and path.lstat().st_uid not in (ROOT, os.geteuid()):
-                mend = "check where it leads; to accept it, change its owner with chown -h"
-                raise OperatorError("this is a symbolic link of another user", str(path), mend)
+        with suppress(FileNotFoundError), pinned(directory):
+            pass
 
 
 def _clear(member: MemberFiles, *, empty: bool, by_systemd: bool) -> Iterator[str]:
@@ -128,14 +129,12 @@ def _prepare_data(member: MemberFiles, user: pwd.struct_passwd | None) -> None:
     """Create the data directories and myid, for the server's user."""
     directories = dict.fromkeys((member.data_dir, member.log_dir))
     for directory in directories:
-        member_files.make_directory(directory)
-        if user is not None:
-            os.chown(directory, user.pw_uid, user.pw_gid)
+        make_directory(directory, user)
     if member_files.stored_id(member) != str(member.id):
-        path = member.data_dir / names.MYID
-        path.unlink(missing_ok=True)
-        with rights.private(), path.open("x") as file:
-            file.write(f"{member.id}\n")
+        with pinned(member.data_dir) as same, rights.private():
+            (same / names.MYID).unlink(missing_ok=True)
+            with (same / names.MYID).open("x") as file:
+                file.write(f"{member.id}\n")
     for directory in directories:
         give_to_owner(directory)
 

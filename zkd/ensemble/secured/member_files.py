@@ -15,6 +15,7 @@ from zkd.config import dynamic_files, properties
 from zkd.config.servers import Membership
 from zkd.ensemble.secured import names, texts
 from zkd.ensemble.secured.directory import checked, read_text, reporting
+from zkd.ensemble.secured.handover import make_directory, set_access
 from zkd.sasl import digest, users
 from zkd.system import textfiles
 from zkd.tls import authority
@@ -129,11 +130,10 @@ def put(member: MemberFiles, user: pwd.struct_passwd | None, *, is_update: bool)
     if not member.config_dir.exists():
         make_directory(member.config_dir)
         if user is not None:
-            os.chown(member.config_dir, -1, user.pw_gid)
-            member.config_dir.chmod(0o750)
+            set_access(member.config_dir, 0o750, group=user.pw_gid)
     for name in (*_FOR_THE_SERVER, *_FOR_THE_OPERATOR, names.CONFIG):
         path, data = member.config_dir / name, member.files[name]
-        group = None if user is None or name in _FOR_THE_OPERATOR else user.pw_gid
+        group = -1 if user is None or name in _FOR_THE_OPERATOR else user.pw_gid
         if path.exists() and path.read_bytes() == data:
             _restrict(path, group)
         elif is_update and path.exists() and name in (names.CONFIG, names.PROFILE):
@@ -148,15 +148,7 @@ def _settings(data: bytes) -> dict[str, str]:
     return texts.values(dynamic_files.without_members(properties.decode(data)))
 
 
-def make_directory(path: Path) -> None:
-    """Create a private directory; missing parents let the server's user pass."""
-    for missing in reversed([one for one in path.parents if not one.exists()]):
-        missing.mkdir()
-        missing.chmod(0o755)
-    path.mkdir(0o700, exist_ok=True)
-
-
-def _replace(path: Path, data: bytes, group: int | None) -> Iterator[str]:
+def _replace(path: Path, data: bytes, group: int) -> Iterator[str]:
     """Write a file in one step, because a running server may read it, and keep the old one."""
     new = path.with_name(f".{path.name}.new")
     new.unlink(missing_ok=True)
@@ -188,7 +180,5 @@ def _clients(path: Path) -> set[str]:
         return set()
 
 
-def _restrict(path: Path, group: int | None) -> None:
-    if group is not None:
-        os.chown(path, -1, group)
-    path.chmod(0o600 if group is None else 0o640)
+def _restrict(path: Path, group: int) -> None:
+    set_access(path, 0o600 if group == -1 else 0o640, group=group)

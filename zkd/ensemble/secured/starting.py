@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
+from zkd.ensemble.secured.handover import make_directory, pinned, set_access
 from zkd.installation import shipped
 from zkd.local import units
-from zkd.system.ownership import ROOT
+from zkd.system.ownership import ROOT, give_to_owner
 from zkd.system.service_user import SERVICE_NAME
 
 LOG_NAME: Final = "zkd.log"
@@ -45,12 +46,18 @@ def stop_service(config: Path) -> None:
     subprocess.run(["systemctl", "stop", name], capture_output=True, check=False)
 
 
-def start_service(config: Path) -> str:
-    """Install, enable and start the units of a configuration; the name of the service."""
+def start_service(config: Path, user: pwd.struct_passwd) -> str:
+    """Install, enable and start the units of a configuration, and return the service's name."""
     service = units.plan(config, None, Path("/"))
     service.write(Path("/"))
     subprocess.run(["systemctl", "reset-failed", service.name], capture_output=True, check=False)
-    for step in service.next_steps():
+    # The operator's commands in `next_steps` would follow the links of the server's user.
+    set_access(config, 0o640, group=user.pw_gid)
+    for directory in filter(None, (*service.data, service.backup_folder)):
+        make_directory(directory, user)
+    for directory in service.data:
+        give_to_owner(directory)
+    for step in (*service.user_steps(), *service.starting_steps()):
         _run(["sh", "-c", step], f"see `journalctl -u {service.name}`, then repeat this command")
     return service.name
 
@@ -60,7 +67,9 @@ def start_process(
 ) -> subprocess.Popen[bytes]:
     """Start a server that outlives this command and its terminal. Raises OSError."""
     as_user: dict[str, Any] = {}
-    descriptor = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    with pinned(log.parent) as same:
+        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW
+        descriptor = os.open(same / log.name, flags, 0o600)
     with os.fdopen(descriptor, "ab") as output:
         if user is not None:
             os.fchown(descriptor, user.pw_uid, user.pw_gid)
