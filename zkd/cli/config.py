@@ -39,7 +39,7 @@ def config() -> None:
 
 
 @config.command()
-@options.server(data=False)
+@options.server()
 @click.option("--strict", is_flag=True, help="Refuse unknown keys.")
 @click.option("--all", "everything", is_flag=True, help="Also show the keys that are not set.")
 @click.option("--security", is_flag=True, help="Rate the security, from A to F.")

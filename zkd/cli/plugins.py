@@ -17,7 +17,7 @@ from zkd.plugins.inventory import Row, rows
 
 
 @click.command()
-@options.server(data=False)
+@options.server()
 @options.as_json("Print a JSON array.")
 @click.option(
     "--json-object", is_flag=True, help="Print a JSON object that contains this array as `plugins`."

@@ -95,7 +95,7 @@ def renew(directory: Path, within: float, days: int, as_json: bool) -> None:
 
 
 @tls.command()
-@options.server(data=False)
+@options.server()
 @click.option(
     "--host", "hosts", multiple=True,
     help="A host name that clients use; the certificate must have it.",

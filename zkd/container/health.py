@@ -8,6 +8,8 @@ from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
+from zkd.client.addresses import joined
+from zkd.client.words import ask
 from zkd.config import Config
 from zkd.local.own_port import is_abandoned
 
@@ -62,11 +64,10 @@ def _by_http(host: str, port: int, path: str) -> str:
 
 
 def _by_words(host: str, port: int, tls: Tls | None, *, live: bool) -> str:
-    from zkd.client.server_status import ask, inquire  # slow to import, and probes are frequent
+    from zkd.client.server_status import inquire  # slow to import, and probes are frequent
 
     if not live:
-        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        return inquire(address, WITHIN_S, tls).error or ""
+        return inquire(joined(host, port), WITHIN_S, tls).error or ""
     try:  # any answer will do, also that the word is not allowed
         return "" if ask(host, port, "ruok", WITHIN_S, tls) else f"no answer on port {port}"
     except OSError as error:

@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
+import socket
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
+from statistics import median
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config, Examination, Finding, Level, examine, memory
-from zkd.config.advice import advise
-from zkd.diagnosis.measure import measure
+from zkd.config.advice import Measured, advise
+from zkd.config.servers import ServerLine
 from zkd.local import own_address
 from zkd.local.service_files import closed_files
 from zkd.plugins.loader import check_required
 from zkd.storage.apache_log import refuse_folders
-from zkd.storage.files import find_log
+from zkd.storage.files import TREES, find_log
 from zkd.system.cgroup import ControlGroup
+
+_CONNECTS = 3
+_TIMEOUT_S = 3.0
 
 
 def examine_here(
@@ -34,7 +41,7 @@ def examine_here(
         return replace(examined, config=None, findings=(*examined.findings, finding))
     found = (*examined.findings, *_findings(config))
     if measured and config.distributed:
-        found = (*found, *advise(config, measure(config)))
+        found = (*found, *advise(config, _measure(config)))
     return replace(examined, findings=found)
 
 
@@ -50,3 +57,30 @@ def _findings(config: Config) -> Iterator[Finding]:
     for one in closed_files(config):
         yield Finding(Level.ERROR, "permissions", one.what, str(one.path), one.command)
     yield from own_address.findings(config)
+
+
+def _measure(config: Config) -> Measured:
+    """Measure the size of the tree, and the round trip to each other server's election port."""
+    others = {sid: line for sid, line in config.servers.items() if sid != config.my_id}
+    trees = config.data_dir.glob(TREES)
+    size = max((path.stat().st_size for path in trees), default=0)
+    return Measured({sid: _round_trip_ms(line) for sid, line in others.items()}, size)
+
+
+def _round_trip_ms(line: ServerLine) -> float | None:
+    """The round trip to the first of a server's addresses that answers; None if none does."""
+    for address in line.addresses:
+        with contextlib.suppress(OSError):
+            target = socket.getaddrinfo(
+                address.host, address.election_port, type=socket.SOCK_STREAM
+            )[0]
+            return median(_connect_ms(target[0], target[4]) for _ in range(_CONNECTS))
+    return None
+
+
+def _connect_ms(family: int, address: tuple[object, ...]) -> float:
+    with socket.socket(family, socket.SOCK_STREAM) as s:
+        s.settimeout(_TIMEOUT_S)
+        began = time.perf_counter()
+        s.connect(address)
+        return (time.perf_counter() - began) * 1000

@@ -13,7 +13,8 @@ from typing import Final
 
 from zkd.client.access import Access
 from zkd.client.addresses import address_of
-from zkd.client.server_status import ServerStatus, ask, inquire
+from zkd.client.server_status import ServerStatus, inquire
+from zkd.client.words import NOT_SERVING, ask
 
 _LOOK_AGAIN_S: Final = 0.1
 _CLOSES: Final = 3
@@ -76,7 +77,7 @@ class StopWatch:
             self._closes += 1
             return self._closes >= _CLOSES
         self._closes = 0
-        if "not currently serving" in srvr:
+        if NOT_SERVING in srvr:
             return True
         return self.silent and self._has_started_again()
 

@@ -12,8 +12,8 @@ from zkd.zab.quorum import Majority, Verifier, verifier_of
 
 @dataclass(frozen=True, slots=True)
 class Strength:
-    """`spare`: any so many voters may be lost, and the others are still a quorum. -1: they are none
-    even together."""
+    """`spare`: the number of voters, whichever they are, without which the others are still a
+    quorum; -1 if there is no quorum now."""
 
     voters: int
     observers: int

@@ -13,8 +13,9 @@ from dataclasses import replace
 
 from zkd.base.errors import OperatorError
 from zkd.client.access import Access, session
-from zkd.client.addresses import ANY_HOST, address_of, joined, split
-from zkd.client.server_status import ServerStatus, ask, inquire, parse_srvr
+from zkd.client.addresses import address_of, joined, split
+from zkd.client.server_status import ServerStatus, inquire, parse_srvr
+from zkd.client.words import ask
 from zkd.config.servers import Membership, ServerLine, parse_membership
 from zkd.ensemble.member import Ensemble, Member, behind
 
@@ -31,7 +32,7 @@ def survey(given: str, access: Access) -> Ensemble:
     If neither a server nor a file says who they are, the servers that were given.
     """
     asking = _Asking(access)
-    is_target = given == access.target
+    is_target = given == access.server
     config = access.config if is_target else None
     listed = config.membership if config is not None else Membership()
     addresses = split(access.hosts if is_target else access.with_ports(given))[0]
@@ -154,10 +155,9 @@ class _Asking:
 def _place(line: ServerLine, port: int, others: Sequence[str], *, secure: bool) -> str:
     """Where clients connect to a member: its line says it, or one of the `others` that were given
     is on its machine, or it has the port of the first."""
-    client = line.secure_client if secure else line.client
+    if (client := line.client_endpoint(secure=secure)) is not None:
+        return joined(client.host, client.port)
     host = line.addresses[0].host
-    if client is not None:
-        return joined(host if client.host in ANY_HOST else client.host, client.port)
     return next((one for one in others if address_of(one)[0] == host), joined(host, port))
 
 

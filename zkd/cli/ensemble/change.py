@@ -117,10 +117,7 @@ def replace(number: int, line: str, file: Path | None, **given: Any) -> None:
 def promote(number: int, **given: Any) -> None:
     """Give an observer a vote."""
     place = Place(given.pop("group"), given.pop("weight"))
-    _run(
-        lambda before, port: changes.give_role(before, number, PARTICIPANT, port, place),
-        **given,
-    )
+    _run(lambda before, port: changes.give_role(before, number, PARTICIPANT, port, place), **given)
 
 
 @click.command()

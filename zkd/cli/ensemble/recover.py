@@ -1,4 +1,4 @@
-"""`zkd ensemble recover`: one server begins a new ensemble after a majority is lost for good."""
+"""`zkd ensemble recover` and `fork`: the data of a stopped server begin a new ensemble."""
 
 from __future__ import annotations
 
@@ -19,10 +19,14 @@ from zkd.client.target import Target
 from zkd.config import Config
 from zkd.ensemble import recovery
 from zkd.ensemble.losses import Held, Losses
+from zkd.local.server_files import require_folders
+from zkd.snapshots.origin import seal_history
+from zkd.storage.separation import fork as fork_data
+from zkd.system import rights
 
 
 @click.command()
-@options.server(options.ANSWER_S, data=False)
+@options.server(options.ANSWER_S)
 @click.option(
     "--also", "others", multiple=True, metavar="PATH|HOST:PORT",
     help="Another server that is left: its dataDir, or its address if it runs. May be repeated.",
@@ -51,7 +55,7 @@ def recover(
         if not (only_plan or losses.refused):
             _agree(yes=yes)
 
-    server = named_server(target)
+    server = _named_server(target)
     # The other members are asked by TLS if this one has no other port.
     access = target if server.listen_port == -1 else replace(target, given=None, log_dir=None)
     losses, backup = recovery.recover(
@@ -66,7 +70,35 @@ def recover(
     click.get_current_context().exit(1 if losses.refused else 0)
 
 
-def named_server(target: Target) -> Config:
+@click.command()
+@options.server()
+@options.as_json()
+@rights.private()
+def fork(target: Target, as_json: bool) -> None:
+    """Make a copy of a data directory an ensemble of its own.
+
+    Run this before the first start of the copy, with the copy's CONFIG as SERVER. If several copies
+    are to form one ensemble, run it on each. The copy keeps its znodes, forgets the members of the
+    original, and gets a new ensemble ID when it first serves.
+    """
+    server = _named_server(target)
+    require_folders(server)
+    seal_history(server)
+    before = fork_data(server.data_dir, server.data_log_dir)
+    members = sorted(server.listed.servers) if server.distributed else []
+    if as_json:
+        found = {"data_dir": str(server.data_dir), "original": before.id, "members": members}
+        options.print_json(found)
+        return
+    unnamed = "its original, which has no ensemble ID: name no server of it in this configuration"
+    name = next(reversed(before.forked().copy_of), "")  # restored data have no ID of their own yet
+    original = f"ensemble {name}" if name else unnamed
+    click.echo(printable(f"{server.data_dir} is separated from {original}"))
+    role = f"with the servers {', '.join(map(str, members))}" if members else "standalone"
+    click.echo(f"it gets a new ensemble ID when it first serves, {role}")
+
+
+def _named_server(target: Target) -> Config:
     """Return the configuration for a command that renews an ensemble, and so has no default."""
     if target.given is None:
         raise click.UsageError("give the server's CONFIG: this command has no default server")

@@ -8,13 +8,12 @@ from collections.abc import Iterable
 from typing import Final
 
 from zkd.base.errors import OperatorError
-from zkd.tls import ca_directory
+from zkd.tls.ca_directory import CA_CERTIFICATE as CA_CERTIFICATE
+from zkd.tls.ca_directory import CA_KEY as CA_KEY
 
 TEMPLATE: Final = "template.cfg"
 CONFIG: Final = "zoo.cfg"
 MYID: Final = "myid"
-CA_CERTIFICATE: Final = ca_directory.CA_CERTIFICATE
-CA_KEY: Final = ca_directory.CA_KEY
 SERVER_CERTIFICATE: Final = "server.pem"
 SESSION_KEY: Final = "session.key"
 USERS_FILE: Final = "users.yaml"
