@@ -187,7 +187,8 @@ class Target(Access):
             directories = _directories_at(self.sockets)
         elif path is not None and (self.given is None or path.is_dir()):
             with leaving_no_trace():
-                path, directories = None, folders_of(path)
+                directories = folders_of(path)
+            path = None
         if self.log_dir is not None:
             directories["dataLogDir"] = str(self.log_dir)
         return path, directories

@@ -99,4 +99,6 @@ class LogStatistics:
 
 
 def _end(one: Transaction | None) -> dict[str, str] | None:
-    return one and {"zxid": hex(one.header.zxid), "time": time_text(one.header.time_ms)}
+    if one is None:
+        return None
+    return {"zxid": hex(one.header.zxid), "time": time_text(one.header.time_ms)}
