@@ -22,6 +22,7 @@ RELEASES = {
     "0.2.0": "b080f3f",
     "0.3.0": "c938ffdd",
     "0.4.0": "03412aab",
+    "0.5.0": "4e925d74",
 }
 """The commit of each release. A new release is one more line."""
 ROOT = Path(__file__).parents[2]
