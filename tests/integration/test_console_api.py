@@ -361,6 +361,7 @@ def test_overview_charts_and_slow_requests(api: Api, alice: KazooClient) -> None
     assert (member["role"], member["serving"], member["self"]) == ("standalone", True, True)
     slow = until(lambda: [one for one in api.get("/slow")["requests"] if one["path"] == "/charted"])
     assert slow[-1]["hops"][-1]["name"] == "apply"
+    assert slow[-1]["operation"] in ("create", "setData")
     assert "server.ready" in [one["event"] for one in api.get("/timeline")["events"]]
     assert api.get("/runbooks/disk-full")["markdown"].startswith("# A disk is full")
 

@@ -80,6 +80,9 @@ def test_each_change_has_its_client_and_the_identity_that_it_had_then(server, ru
         listed(run_zkd, server, "/who", "--until", found[1]["zxid"], "--since", "1h") == found[:2]
     )
     assert listed(run_zkd, server, "/who", "-R", "--op", "CREATE") == [found[0], found[3]]
+    for spelling in ("setdata", "SETD", "set_data"):
+        assert listed(run_zkd, server, "/who", "--op", spelling) == found[1:2]
+    assert all((o["operation"], o["data_bytes"]) == (o["op"], o["bytes"]) for o in found)
     assert b"secret" not in b"".join(path.read_bytes() for path in names(server, "*"))
 
 
@@ -171,6 +174,7 @@ def test_show_and_diff(server, run_zkd) -> None:
     ("arguments", "said"),
     [
         (["history", "app"], "not the path of a znode"),
+        (["history", "/a", "--op", "GETD"], "'GETD' is not one of"),
         (["history", "/a", "--since", "soon"], "an age like"),
         (["history", "/a", "/no/such/folder"], "no such file or folder"),
         (["history", "/a", "/proc/sys/vm"], "neither a backup nor"),

@@ -51,7 +51,7 @@ def test_the_last_write_is_there_at_once(
     file = tmp_path / "zoo.cfg"
     file.write_text(f"dataDir={server.data_dir}\nclientPort={server.port}\n")
     assert main(["log", "dump", str(file), "--path", "/app", "--last", "1"]) == 0
-    assert capsys.readouterr().out.splitlines()[1].split()[3:] == ["DELE", "20", "ok", "/app"]
+    assert capsys.readouterr().out.splitlines()[1].split()[3:] == ["delete", "20", "ok", "/app"]
     assert main(["requests", str(file), "--path", "/app", "--json"]) == 0
     shown = json.loads(capsys.readouterr().out)["requests"]
     assert [one["result"] for one in shown if one["op"] == "MULT"] == ["NoNode"]

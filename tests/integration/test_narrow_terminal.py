@@ -42,6 +42,9 @@ def config(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Path:
     "command",
     [
         "history /shop {config} -R --since yesterday",
+        "log dump {config}",
+        "log stats {config}",
+        "requests {config} --path /shop",
         "backup list {config}",
         "tenants {config}",
         "timeline {config}",
@@ -61,6 +64,8 @@ def test_lines_fit_and_no_word_is_divided(command: str, config: Path, run_zkd: R
         piped = piped.partition("\n")[0] + " 1,000,000 shop"
     if arguments[0] == "history" and not status:  # no titles, and no mark for what is absent
         piped = piped.partition("\n")[2].replace(" - ", " ")
+    if arguments[:2] == ["log", "dump"]:  # Time, Zxid, Op and Path have no titles
+        piped = piped.partition("\n")[2]
     shown = {word.removesuffix(":") for line in lines for word in line.split()}
     assert {word.removesuffix(":") for word in piped.split()} <= shown, "\n".join(lines)
 

@@ -251,9 +251,10 @@ def test_who_deleted_a_znode_is_found(tmp_path: Path, run_zkd: RunZkd) -> None:
         assert run_zkd("shell", "-s", server.hosts, "deleteall", "/shop")[0] == 0
         created, refused, deleted = rows("/shop/a")
         assert (created["op"], created["result"]) == ("CREA", "ok")
+        assert (created["operation"], deleted["operation"]) == ("create", "multi")
         assert (refused["op"], refused["result"]) == ("CREA", "NodeExists")
         assert (deleted["op"], deleted["path"], deleted["result"]) == ("MULT", "/shop/a", "ok")
-        assert {"op": "DELE", "path": "/shop"} in deleted["operations"]
+        assert {"op": "DELE", "operation": "delete", "path": "/shop"} in deleted["operations"]
         assert [one["op"] for one in rows("/shop/lock")] == ["CREA", "CLOS"]
         assert int(created["zxid"], 16) < int(refused["zxid"], 16) < int(deleted["zxid"], 16)
 
@@ -264,7 +265,7 @@ def test_who_deleted_a_znode_is_found(tmp_path: Path, run_zkd: RunZkd) -> None:
         again = rows("/shop/a")[-1]
         assert again["zxid"] == deleted["zxid"]
         assert again["client"] == deleted["client"]
-        assert "MULT: DELE" in run_zkd("requests", config, "--path", "/shop")[1]
+        assert "multi: delete" in run_zkd("requests", config, "--path", "/shop")[1]
         server.restart()
         assert [one["zxid"] for one in rows("/shop/a")][-1] == deleted["zxid"]
 

@@ -353,6 +353,14 @@ def test_examining_a_comparison_changes_no_result(select: Select, condition: str
     assert found == select(query.format(condition.format("+")))
 
 
+def test_the_server_is_named_as_for_other_commands(scene: Scene, run_zkd: RunZkd) -> None:
+    query, data = "SELECT depth FROM znodes WHERE path = '/'", scene.server.data_dir
+    for named in (["--data", data], ["-s", data], [scene.server.hosts]):
+        assert run_zkd("sql", *named, "-t", "1m", query) == (0, "depth\n0\n"), named
+    status, printed = run_zkd("sql", "--data", data, data, query)
+    assert (status, "only once" in printed) == (2, True), printed
+
+
 def test_the_query_comes_from_standard_input(scene: Scene, run_zkd: RunZkd) -> None:
     saved = "\ufeff-- the root\r\nSELECT depth FROM znodes\r\nWHERE path = '/';\r\n".encode()
     done = subprocess.run(

@@ -126,19 +126,26 @@ def test_a_line_has_what_a_transaction_did(capsys: pytest.CaptureFixture[str]) -
     assert status == 0
     title, *lines = out.splitlines()
     assert " ".join(title.split()) == "Time Zxid Session Op Bytes Version Result Path"
-    assert " ".join(lines[0].split()[1:]) == "0x8 0x100001914780000 SETD 28 1 ok /a"
+    assert " ".join(lines[0].split()[1:]) == "0x8 0x100001914780000 setData 28 1 ok /a"
     assert lines[0].startswith("2026-11-22T16:23:22.787Z ")
     assert lines[1] == "    /a  data: v1"
     assert lines[3] == "    /n  no data"
-    assert any("MULT: CREA " in line and line.endswith("/m and 1 more") for line in lines)
+    assert any("multi: create " in line and line.endswith("/m and 1 more") for line in lines)
+
+
+def test_json_has_the_label_and_the_name_and_both_sizes(capsys: pytest.CaptureFixture[str]) -> None:
+    (one,) = dumped(capsys, APACHE, "--since", "8", "--until", "8")
+    shown = [one[field] for field in ("op", "operation", "bytes", "data_bytes")]
+    assert shown == ["SETD", "setData", 28, 2]
 
 
 def test_who_deleted_a_znode(capsys: pytest.CaptureFixture[str]) -> None:
     *_, last = dumped(capsys, MEMBER, "--path", "/viaobs")
-    assert last["op"] == "CLOS"
-    assert last["operations"] == [{"op": "DELE", "path": "/viaobs", "version": None}]
+    assert (last["op"], last["operation"]) == ("CLOS", "closeSession")
+    released = {"op": "DELE", "path": "/viaobs", "version": None}
+    assert last["operations"] == [released | {"operation": "delete", "data_bytes": None}]
     out = run(capsys, "log", "dump", MEMBER, "--path", "/viaobs/")[1]
-    assert " CLOS: DELE " in out.splitlines()[-1]
+    assert " closeSession: delete " in out.splitlines()[-1]
 
 
 def test_a_part_of_the_log(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -150,6 +157,10 @@ def test_a_part_of_the_log(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
         (("--from", "0x10", "--to", "0x10"), [0x10]),
         (("--from", "2026-01-01T00:00:10Z", "--to", "2026-01-01 00:00:11"), [10, 11]),
         (("--from", "2026-01-01T01:00:10+01:00", "--to", "0xb"), [10, 11]),
+        (("--since", "16", "--until", "0x11"), [16, 17]),
+        (("--since", "2026-01-01T00:00:10Z", "--until", "2026-01-01 00:00:11 UTC"), [10, 11]),
+        (("--since", "0s"), []),
+        (("--until", "now"), every),
         (("--last", "3"), [598, 599, 600]),
         (("--last", "1", "--to", "0x100"), [0x100]),
         (("--last", "5", "--path", "/7"), [7]),
@@ -164,8 +175,9 @@ def test_a_part_of_the_log(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
 @pytest.mark.parametrize(
     ("options", "what"),
     [
-        (("--from", "yesterday"), "neither a zxid like 0x1f nor a time like"),
-        (("--to", "12"), "neither a zxid"),
+        (("--from", "lately"), "is not a zxid like 0x1f, a time like"),
+        (("--until", "0x"), "is not a zxid"),
+        (("--path", "app"), "is not the path of a znode"),
         (("--session", "me"), "is not the id of a session"),
         (("--last", "0"), "--last"),
     ],
@@ -312,10 +324,14 @@ def test_stats(
     assert found["last"] == {"zxid": "0x65", "time": "2026-01-01T00:01:41.000Z"}
     assert (found["transactions"], found["per_second"], found["faults"]) == (101, 1.01, 0)
     assert found["operations"] == {"CREA": 100, "ERRO": 1}
+    assert found["by_operation"] == {"create": 100, "error": 1}
     assert found["errors"] == {"NoNode": 1}
     assert found["paths"][:2] == [{"path": "/often", "writes": 50}, {"path": "/1", "writes": 5}]
     assert len(found["paths"]) == 10
     assert found["sessions"][0] == {"session": "0x1", "writes": 34}
     out = run(capsys, "log", "stats", tmp_path)[1]
     assert "transactions  101, 1.01 a second\n" in out
+    assert ["create", "100"] in [line.split() for line in out.splitlines()]
+    late = run(capsys, "log", "stats", "--data", tmp_path, "--since", "100", "--json")[1]
+    assert json.loads(late)["transactions"] == 2
     assert run(capsys, "log", "stats", tmp_path, "--path", "/none")[0] == 0

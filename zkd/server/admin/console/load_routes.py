@@ -7,6 +7,7 @@ from typing import Final
 
 from zkd.bus.queries import SlowRequests
 from zkd.jute.codec import wrap_long
+from zkd.jute.names import op_name
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
 from zkd.status.top import top_lists
@@ -80,6 +81,7 @@ def slow(call: Call) -> Json:
             {
                 **{name: one[name] for name in ("time_ms", "ms", "client", "session")},
                 "op": str(one["op"]),
+                "operation": op_name(str(one["op"])),
                 "path": one["path"] if one["path"] in visible else None,
                 "hops": [
                     {"name": name.removesuffix("_ms"), "ms": ms} for name, ms in one["hops"].items()

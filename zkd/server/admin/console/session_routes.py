@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from zkd.bus.queries import CloseSession, Ephemerals, SessionCount, SessionPage, WatchPaths
+from zkd.jute.names import op_name
 from zkd.jute.protocol import Perm
 from zkd.server.admin.console import scans, values
 from zkd.server.admin.console.call import Call
@@ -62,6 +63,7 @@ def _session(call: Call, session: int, row: Mapping[str, Any]) -> Json:
         "connected": bool(row),
         **call.described(row.get("identities", ())),
         **{name: row.get(name) for name in CONNECTION_FIELDS},
+        "operation": op_name(row["last_op"]) if row else None,
     }
 
 

@@ -34,7 +34,7 @@ function Details({ session }) {
     ["Identities", session.identities?.length ? session.identities.map(identity) : "anonymous"],
     ["Connected", dateAndClock(session.established_ms)],
     ["Timeout", milliseconds(session.timeout_ms)],
-    ["Last request", `${session.last_op ?? MISSING}, ${milliseconds(session.idle_ms)} ago`],
+    ["Last request", `${session.operation ?? MISSING}, ${milliseconds(session.idle_ms)} ago`],
     ["Mean latency", milliseconds(session.latency_ms)],
     ["Packets", `${count(session.received)} received, ${count(session.sent)} sent`],
     ["Waiting requests", count(session.queued)],

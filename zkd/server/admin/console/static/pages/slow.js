@@ -46,8 +46,8 @@ function Requests({ requests, threshold_ms }) {
     {
       title: "Request",
       kind: "wide free",
-      cell: ({ op, path }) =>
-        html`${path && html`<${PathLink} path=${path} />`}<div class="note">${op}</div>`,
+      cell: ({ operation, path }) =>
+        html`${path && html`<${PathLink} path=${path} />`}<div class="note">${operation}</div>`,
     },
     { title: "Time", cell: ({ time_ms }) => moment(time_ms) },
     {
