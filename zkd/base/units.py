@@ -1,6 +1,11 @@
-"""Formats sizes and durations for people."""
+"""Formats sizes, durations, zxids and session ids for people."""
 
 from __future__ import annotations
+
+
+def hexadecimal(number: int) -> str:
+    """Format a zxid or a session id, signed or not, as 0x followed by its unsigned digits."""
+    return hex(number & (1 << 64) - 1)
 
 
 def size(value: float) -> str:

@@ -61,7 +61,7 @@ TABLE = {
     "log": Entry("zkd.cli.log", "log", "Show what is in a transaction log."),
     "history": Entry("zkd.cli.history.changes", "history", "List who changed a znode, and when."),
     "history callers": Entry(
-        "zkd.cli.history.members", "callers", "Answer the `zkd history` of another member."
+        "zkd.cli.history.changes", "callers", "Answer the `zkd history` of another member."
     ),
     "show": Entry("zkd.cli.history.trees", "show", "Show a znode as it was at a past moment."),
     "diff": Entry("zkd.cli.history.trees", "diff", "Show what has changed between two moments."),

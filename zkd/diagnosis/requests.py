@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.base.units import hexadecimal
 from zkd.bus.queries import Statistics
 from zkd.diagnosis.transactions import Transaction, newest
 from zkd.jute.names import OP_LABELS, ZNODE_WRITES, op_name
@@ -92,7 +93,7 @@ def _found(seen: tuple[Any, ...]) -> SortedRow:
     at, address, port, session, op, path, size, together, ms, *more = seen
     xid, parts = more or (0, ())
     row = RequestRow(
-        stamp(at), f"{address}:{port}", hex(unsigned(session)), op, op_name(op), path, size,
+        stamp(at), f"{address}:{port}", hexadecimal(session), op, op_name(op), path, size,
         together, round(ms, 3), operations=_operations(parts),
     )  # fmt: skip
     return SortedRow(at, session, xid, row)

@@ -11,12 +11,12 @@ from kazoo.protocol.states import ZnodeStat
 
 from zkd.archive.history import time_text
 from zkd.base.escape import printable
+from zkd.base.units import hexadecimal
 from zkd.client.text import permissions
 from zkd.plugins.api import SnapshotNode
-from zkd.storage.schema import unsigned
 from zkd.tree import acl as acls
 from zkd.tree import stat as stats
-from zkd.tree.ephemeral import CONTAINER, TTL, VOID, kind, ttl_ms
+from zkd.tree.ephemeral import KIND_NAMES, TTL, kind, ttl_ms
 from zkd.tree.settings import TreeSettings
 
 SETTINGS: Final = TreeSettings()
@@ -28,9 +28,7 @@ def type_text(node: SnapshotNode) -> str:
     """Return the type of a znode: persistent, ephemeral, container, or ttl with its time."""
     owner = stats.owner(node.stat)
     found = kind(owner, SETTINGS)
-    if found == TTL:
-        return f"ttl {ttl_ms(owner)} ms"
-    return {VOID: "persistent", CONTAINER: "container"}.get(found, "ephemeral")
+    return f"ttl {ttl_ms(owner)} ms" if found == TTL else KIND_NAMES[found]
 
 
 def client_stat(node: SnapshotNode) -> ZnodeStat:
@@ -56,7 +54,7 @@ def field_text(name: str, value: int) -> str:
     if name in TIMES:
         return time_text(value)
     if name in ZXIDS or name == "ephemeralOwner":
-        return hex(unsigned(value))
+        return hexadecimal(value)
     return str(value)
 
 

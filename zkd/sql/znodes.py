@@ -18,12 +18,6 @@ from zkd.tree import stat as stats
 from zkd.tree.settings import TreeSettings
 
 NAME: Final = "znodes"
-KINDS: Final = {
-    ephemeral.VOID: "persistent",
-    ephemeral.NORMAL: "ephemeral",
-    ephemeral.CONTAINER: "container",
-    ephemeral.TTL: "ttl",
-}
 _INT: Final = Struct(">i")
 _LONG: Final = Struct(">q")
 
@@ -56,8 +50,8 @@ def view(settings: TreeSettings) -> View:
             "kind",
             TEXT,
             "persistent, ephemeral, container or ttl",
-            lambda r: KINDS[kind(r)],
-            choices=tuple(KINDS.values()),
+            lambda r: ephemeral.KIND_NAMES[kind(r)],
+            choices=tuple(ephemeral.KIND_NAMES.values()),
         ),
         Column("ephemeral_owner", HEX, "the session of an ephemeral, else NULL", owner, 10),
         Column("ttl_ms", INTEGER, "the time to live of a TTL znode, else NULL", ttl_ms),

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 from zkd.base.addresses import java_form
 from zkd.base.escape import visible
+from zkd.base.units import hexadecimal
 from zkd.config.servers import OBSERVER
 from zkd.config.words import withheld_from_strangers
 from zkd.metrics.names import without_names
@@ -189,7 +190,7 @@ def _holds(peer: Peer | None) -> list[str]:
     if peer is None or "logged" not in peer:
         return []
     epoch, zxid = peer["logged"]
-    return [f"{HOLDS}{_hex(zxid)} in epoch {epoch}"]
+    return [f"{HOLDS}{hexadecimal(zxid)} in epoch {epoch}"]
 
 
 def _writes(peer: Peer) -> list[str]:
@@ -223,7 +224,7 @@ def _statistics(gathered: Gathered, peer: Peer) -> Iterable[str]:
     yield f"Sent: {sum(f['packets_sent'] for f in frontends)}"
     yield f"Connections: {sum(f['connection_count'] for f in frontends)}"
     yield f"Outstanding: {sum(f['outstanding'] for f in frontends)}"
-    yield f"Zxid: {_hex(peer['zxid'])}"
+    yield f"Zxid: {hexadecimal(peer['zxid'])}"
     yield f"Mode: {peer['mode']}"
     yield f"Node count: {peer['node_count']}"
     if peer["mode"] == "leader":
@@ -253,13 +254,12 @@ def _connection_line(c: Connection, *, brief: bool) -> str:
         f"(queued={c['queued']},recved={c['recved']},sent={c['sent']}"
     )
     if not brief and c["sid"] != 0:
-        line += (
-            f",sid={_hex(c['sid'])},lop={c['lop']},est={c['established_ms']},to={c['timeout_ms']}"
-        )
+        line += f",sid={hexadecimal(c['sid'])},lop={c['lop']}"
+        line += f",est={c['established_ms']},to={c['timeout_ms']}"
         if c["lcxid"] >= 0:
-            line += f",lcxid={_hex(c['lcxid'])}"
+            line += f",lcxid={hexadecimal(c['lcxid'])}"
         line += (
-            f",lzxid={_hex(c['lzxid'])},lresp={c['lresp_ms']},llat={c['llat']}"
+            f",lzxid={hexadecimal(c['lzxid'])},lresp={c['lresp_ms']},llat={c['llat']}"
             f",minlat={c['minlat']},avglat={c['avglat']},maxlat={c['maxlat']}"
         )
     return line + ")"
@@ -326,7 +326,7 @@ def _dump(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
     if "global_sessions" in peer:
         timeouts = peer["global_sessions"]
         yield f"Global Sessions({len(timeouts)}):"
-        yield from ((_hex(sid), f"{timeouts[sid]}ms") for sid in sorted(timeouts))
+        yield from ((hexadecimal(sid), f"{timeouts[sid]}ms") for sid in sorted(timeouts))
     else:
         kind = "Global Session" if "local_sessions" in peer else "Session"
         yield from _expiry_sets(kind, _session_expiries(peer.get("sessions", [])))
@@ -334,21 +334,21 @@ def _dump(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
     ephemerals = peer.get("ephemerals", {})
     yield f"Sessions with Ephemerals ({len(ephemerals)}):"
     for sid, paths in ephemerals.items():
-        yield f"{_hex(sid)}:"
+        yield f"{hexadecimal(sid)}:"
         yield from (("", _path(path)) for path in paths)
     yield "Connections dump:"
     yield from _expiry_sets("Connections", list(_connection_expiries(gathered)))
 
 
 def _session_expiries(sessions: Iterable[Session]) -> list[tuple[int, str]]:
-    return [(one["expires_ms"], _hex(one["sid"])) for one in sessions]
+    return [(one["expires_ms"], hexadecimal(one["sid"])) for one in sessions]
 
 
 def _connection_expiries(gathered: Gathered) -> Iterable[tuple[int, str]]:
     for c in gathered.connections:
         bucket = (c["expires_ms"] // CONNECTION_BUCKET_MS + 1) * CONNECTION_BUCKET_MS
         address = _socket_address(c["address"], c["port"])
-        yield bucket, f"ip: {address} sessionId: {_hex(c['sid'])}"
+        yield bucket, f"ip: {address} sessionId: {hexadecimal(c['sid'])}"
 
 
 def _expiry_sets(what: str, entries: list[tuple[int, str]]) -> Iterable[Line]:
@@ -375,7 +375,7 @@ def _wchs(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
 
 def _wchc(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
     for sid, paths in gathered.watches():
-        yield _hex(sid)
+        yield hexadecimal(sid)
         yield from (("", _path(path)) for path in paths)
     yield ""
 
@@ -387,14 +387,14 @@ def _wchp(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
             sessions.setdefault(path, []).append(sid)
     for path, watchers in sessions.items():
         yield _path(path)
-        yield from (("", _hex(sid)) for sid in watchers)
+        yield from (("", hexadecimal(sid)) for sid in watchers)
     yield ""
 
 
 def _hash(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
     for zxid, digest in peer.get("digests", []):
         signed = digest - (1 << 64) if digest >= 1 << 63 else digest
-        yield f"{_unsigned(zxid):x}: {signed}"
+        yield f"{hexadecimal(zxid).removeprefix('0x')}: {signed}"
 
 
 _IN_INFO: Final = (
@@ -413,7 +413,7 @@ def _info(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
     digests is a checksum of a znode's data.
     """
     yield "zk_zkd_server_id", str(peer["server_id"])
-    yield "zk_zkd_zxid", _hex(peer["zxid"])
+    yield "zk_zkd_zxid", hexadecimal(peer["zxid"])
     if config.distributed and "leader_id" in peer and not peer["read_only"]:
         yield "zk_zkd_leader_id", str(peer["leader_id"])
     if "tree_mismatches" in peer:
@@ -475,14 +475,6 @@ _RENDERERS: Mapping[str, Callable[[Gathered, Peer, Config], Iterable[Line]]] = {
 
 
 # -- what Java prints differently ----------------------------------------------------------------
-
-
-def _unsigned(value: int) -> int:
-    return value & 0xFFFF_FFFF_FFFF_FFFF
-
-
-def _hex(value: int) -> str:
-    return f"0x{_unsigned(value):x}"
 
 
 def _java_date(unix_ms: int) -> str:

@@ -28,6 +28,7 @@ VOID: Final = 0
 NORMAL: Final = 1
 CONTAINER: Final = 2
 TTL: Final = 3
+KIND_NAMES: Final = {VOID: "persistent", NORMAL: "ephemeral", CONTAINER: "container", TTL: "ttl"}
 
 ENDED_SESSION_MS: Final = 1
 """The timeout of a session that exists only so that its end deletes its ephemeral znodes."""

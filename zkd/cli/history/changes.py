@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
@@ -13,6 +14,7 @@ import click
 from zkd.archive.changes import HistoryEntry
 from zkd.archive.history import Moment, time_text
 from zkd.archive.timeline import Span
+from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import options, terminal
 from zkd.cli.rows import RowPrinter
@@ -108,6 +110,24 @@ def history(
         remarks.append("history.retain is off: only the server's log is read")
     for remark in remarks:
         terminal.tell(remark)
+
+
+@click.command()
+@options.server()
+def callers(target: Target) -> None:
+    """Print this member's clients that sent the zxids on standard input, one a line.
+
+    `zkd history` runs this on other members, by the command in history.ask.
+    """
+    try:
+        zxids = [int(line, 16) for line in sys.stdin if line.strip()]
+    except ValueError:
+        raise OperatorError(
+            "a line is not a zxid", "standard input", "give 0x... on each"
+        ) from None
+    with target.history() as history:
+        for caller in set(history.callers(zxids)):
+            options.print_json(caller)
 
 
 def as_object(change: HistoryEntry, with_data: bool) -> dict[str, Any]:

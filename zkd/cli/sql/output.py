@@ -13,9 +13,9 @@ from itertools import chain
 from typing import Final
 
 import apsw
-from rich.cells import cell_len
 
 from zkd.base.escape import printable
+from zkd.cli.terminal import width
 from zkd.sql.query import Row
 from zkd.sql.values import text_of
 
@@ -47,11 +47,11 @@ def print_table(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row
     columns their widths."""
     lines = [list(map(printable, columns)), *map(_cells, first)]
     widths = [
-        max((size for size in map(_width, column) if size <= WIDEST), default=0)
+        max((size for size in map(width, column) if size <= WIDEST), default=0)
         for column in zip(*lines, strict=True)
     ]
     for *cells, last in chain(lines, map(_cells, rest)):
-        padded = (cell + " " * (size - _width(cell)) for cell, size in zip(cells, widths))  # noqa: B905
+        padded = (cell + " " * (size - width(cell)) for cell, size in zip(cells, widths))  # noqa: B905
         print("  ".join([*padded, last]))
 
 
@@ -104,7 +104,3 @@ def _text(value: apsw.SQLiteValue) -> str:
         return str(value)
     text = text_of(value)
     return f"x'{value.hex()}'" if text is None else text
-
-
-def _width(text: str) -> int:
-    return len(text) if text.isascii() else cell_len(text)

@@ -9,10 +9,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.units import hexadecimal
 from zkd.config import gate
 from zkd.config.servers import PARTICIPANT, WILDCARDS, Endpoint, ServerLine, parse_membership
 from zkd.diagnosis.problems import RATE_LIMITS, Symptoms, problems
-from zkd.server.admin.console import series, values
+from zkd.server.admin.console import series
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.runbooks import runbooks
@@ -56,7 +57,7 @@ def overview(call: Call) -> Json:
         "server_id": call.config.my_id or 0,
         "standalone": not call.config.distributed,
         "leader_id": peer.get("leader_id"),
-        "zxid": values.hexadecimal(peer["zxid"]) if peer else None,
+        "zxid": hexadecimal(peer["zxid"]) if peer else None,
         "znodes": peer.get("node_count"),
         "data_bytes": peer.get("data_bytes"),
         "sessions": peer.get("session_count"),
@@ -102,7 +103,7 @@ def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> J
     }
     if (peer := state.peer) is not None:
         found |= {"role": peer["mode"], "serving": peer["serving"], "uptime_ms": peer["uptime_ms"]}
-        found["zxid"] = values.hexadecimal(peer["zxid"])
+        found["zxid"] = hexadecimal(peer["zxid"])
     if latency := metrics.get("latency"):
         found["latency_ms"] = round(latency[1] / latency[0], 4)
     with suppress(OSError):

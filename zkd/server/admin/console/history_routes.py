@@ -12,6 +12,7 @@ from typing import Final
 
 from zkd.archive.changes import HistoryEntry
 from zkd.archive.server import ServerTimeline
+from zkd.base.units import hexadecimal
 from zkd.bus.queries import Applied
 from zkd.config.gate import UNKNOWN, Denied
 from zkd.jute.protocol import Perm
@@ -53,7 +54,7 @@ def changes(call: Call) -> Json:
         raise _closed(path)
     return {
         "path": path,
-        "next": None if cursor is None else values.hexadecimal(cursor),
+        "next": None if cursor is None else hexadecimal(cursor),
         "changes": [_change(one, shows_callers=shows_callers) for one in shown],
     }
 
@@ -113,13 +114,13 @@ def _closed(path: str, *, is_known: bool = True) -> Denied:
 def _change(change: HistoryEntry, *, shows_callers: bool) -> Json:
     caller = change.caller if shows_callers else None
     return {
-        "zxid": values.hexadecimal(change.zxid),
+        "zxid": hexadecimal(change.zxid),
         "time_ms": change.time_ms,
         "op": change.op,
         "cause": change.cause,
         "version": change.version,
         "size": change.size,
-        "session": values.hexadecimal(change.session) if change.session else None,
+        "session": hexadecimal(change.session) if change.session else None,
         "user": caller.identity or None if caller else None,
         "address": caller.address or None if caller else None,
     }
@@ -132,7 +133,7 @@ def znode_at(call: Call) -> Json:
     committed = _committed(call)
     if not 0 <= zxid <= committed:
         raise ApiError("no_history", "This server has not committed this zxid.")
-    head = {"path": path, "zxid": values.hexadecimal(zxid)}
+    head = {"path": path, "zxid": hexadecimal(zxid)}
     if node is not None:
         stat = Stat.from_bytes(node.stat)
         if stat.mzxid <= zxid:

@@ -7,9 +7,10 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
+from zkd.base.units import hexadecimal
 from zkd.jute.codec import long_at
 from zkd.jute.protocol import Perm
-from zkd.server.admin.console import scans, values
+from zkd.server.admin.console import scans
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
 from zkd.status.leaders import DATA_MAX, beside, leader_at, may_lead
@@ -61,7 +62,7 @@ def _lock(call: Call, lock: Lock, clients: dict[int, Json], readable: set[str]) 
             "name": one.path.rpartition("/")[2],
             "kind": one.mode,
             "member": one.member or None,
-            "session": values.hexadecimal(session) if session else None,
+            "session": hexadecimal(session) if session else None,
             "address": client.get("address"),
             "user": call.described(client.get("identities", ()))["user"],
             "since_ms": one.since_ms if one.path in readable else None,

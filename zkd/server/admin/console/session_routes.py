@@ -7,10 +7,11 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final
 
+from zkd.base.units import hexadecimal
 from zkd.bus.queries import CloseSession, Ephemerals, SessionCount, SessionPage, WatchPaths
 from zkd.jute.names import op_name
 from zkd.jute.protocol import Perm
-from zkd.server.admin.console import scans, values
+from zkd.server.admin.console import scans
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
@@ -59,7 +60,7 @@ def sessions(call: Call) -> Json:
 def _session(call: Call, session: int, row: Mapping[str, Any]) -> Json:
     """The fields of a session. `row` is what its front-end has said, or empty."""
     return {
-        "id": values.hexadecimal(session),
+        "id": hexadecimal(session),
         "connected": bool(row),
         **call.described(row.get("identities", ())),
         **{name: row.get(name) for name in CONNECTION_FIELDS},
@@ -89,7 +90,7 @@ def _stored_timeout(call: Call, session: int, *, must_exist: bool) -> int | None
     with scans.tree_file(call.config) as reader:
         timeout_ms = scans.session_timeout(reader, session)
     if timeout_ms is None and must_exist:
-        raise ApiError("no_session", f"There is no session {values.hexadecimal(session)}.")
+        raise ApiError("no_session", f"There is no session {hexadecimal(session)}.")
     return timeout_ms
 
 
@@ -109,4 +110,4 @@ def close(call: Call) -> Json:
         if time.monotonic() > deadline:
             raise ApiError("timeout", "The session has not ended yet. Look at it again.")
         time.sleep(LOOK_EVERY_S)
-    return {"id": values.hexadecimal(wanted)}
+    return {"id": hexadecimal(wanted)}

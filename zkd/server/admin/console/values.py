@@ -7,6 +7,7 @@ import sys
 import zlib
 from typing import Any, Final
 
+from zkd.base.units import hexadecimal
 from zkd.jute.records import Stat
 from zkd.tree import ephemeral
 from zkd.tree import stat as stats
@@ -19,12 +20,6 @@ else:
 
 Json = dict[str, Any]
 
-KINDS: Final = {
-    ephemeral.VOID: "persistent",
-    ephemeral.NORMAL: "ephemeral",
-    ephemeral.CONTAINER: "container",
-    ephemeral.TTL: "ttl",
-}
 GZIP_MAGIC: Final = b"\x1f\x8b"
 ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 ZLIB_HEADERS: Final = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")
@@ -32,14 +27,9 @@ ZSTD_OPTIONS: Final[dict[int, int]] = {zstd.DecompressionParameter.window_log_ma
 """A frame that needs more than 16 MiB of memory is not decompressed."""
 
 
-def hexadecimal(number: int) -> str:
-    """A zxid or a session, signed or not, as 0x followed by its unsigned digits."""
-    return hex(number & (1 << 64) - 1)
-
-
 def kind_of(stat: bytes, settings: TreeSettings) -> str:
-    """A value of KINDS for a raw stat."""
-    return KINDS[ephemeral.kind(stats.owner(stat), settings)]
+    """Return the name of the kind of a znode with this raw stat."""
+    return ephemeral.KIND_NAMES[ephemeral.kind(stats.owner(stat), settings)]
 
 
 def stat_fields(stat: Stat) -> Json:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from zkd.base.units import hexadecimal
 from zkd.config.derived import own_line
 from zkd.config.servers import Membership, PeerAddress, ServerLine, parse_membership
 from zkd.server.admin.web.fields import CommandInput, Fields, Refused, address
@@ -99,7 +100,7 @@ def zabstate(seen: CommandInput) -> Fields:
         "election_address": _addresses([(a.host, a.election_port) for a in addresses]),
         "client_address": _client(seen, line),
         "voting": line in _membership(seen).voters(),
-        "last_zxid": f"0x{peer['zxid'] & 0xFFFF_FFFF_FFFF_FFFF:x}",
+        "last_zxid": hexadecimal(peer["zxid"]),
         "zab_epoch": peer["zxid"] >> 32,
         "zab_counter": peer["zxid"] & COUNTER,
         "zabstate": next((word for word in words if word in PHASES), "election"),
