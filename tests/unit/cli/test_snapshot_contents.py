@@ -152,9 +152,12 @@ def test_a_configuration_of_that_name_is_still_one(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     assert cli.main(["snapshot", word]) == 2
-    assert "Missing argument" in capsys.readouterr().err
+    of_the_subcommand = {"dump": "zkd-data", "compare": "Missing argument"}
+    assert of_the_subcommand[word] in capsys.readouterr().err
     Path(word).write_text(f"dataDir={tmp_path / 'none'}\nclientPort=2181\n")
     assert cli.main(["snapshot", word]) == 2
-    assert "there is no data of a zkd server" in capsys.readouterr().err
+    said = capsys.readouterr().err
+    assert "there is no data of a zkd server" in said
+    assert str(tmp_path / "none") in said
     assert cli.main(["snapshot", "--json", "other"]) == 2
     assert "other" in capsys.readouterr().err
