@@ -22,8 +22,11 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
+from tests.harness.admin import ON, port_of
+from tests.harness.console_api import Api
 from tests.harness.servers import Zkd
 from tests.harness.small_disk import fill, mounted
+from tests.harness.terminal import on_terminal
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import testing
@@ -83,6 +86,9 @@ def test_locks_of_kazoo(server: Server, run_zkd: RunZkd) -> None:
     assert answer(run_zkd, "locks", "/k/sem", server.hosts)["locks"] == locks[-1:]
     status, text = run_zkd("locks", "/k/job", server.hosts)
     assert (status, r"\x1b[2J" in text, "\x1b" in text) == (0, True, False)
+    for words in (("locks", "-R", "/k"), ("top", "--once", "-i", "0.2"), ("timeline",)):
+        status, lines = on_terminal(*words, server.hosts)
+        assert (status, max(map(len, lines)) <= 80) == (0, True), lines
     for lock, thread in zip(held, waiters, strict=True):
         lock.release()
         thread.join()
@@ -118,6 +124,30 @@ def test_top_shows_what_is_busy_now(server: Server, run_zkd: RunZkd) -> None:
     assert "reader" in [row["name"] for row in found["top"]["users"]]
     assert "/hot" in [row["name"] for row in found["top"]["watches"]]
     assert found["clients"][hex(client.client_id[0])].startswith("127.0.0.1:")
+
+
+def test_status_top_doctor_and_the_console_report_the_same_problems(run_zkd: RunZkd) -> None:
+    """Of these problems, four-letter words show only the tenant's, and not with this whitelist."""
+    settings = {"tenant.my-shop.paths": "/shop", "tenant.my-shop.bytes": 1000}
+    with testing.server(ON | settings | {"4lw.commands.whitelist": "srvr"}) as one:
+        one.client().create("/shop", bytes(950))
+        one.kill("storage")
+        api = Api(port_of(one))
+
+        def agreed() -> list[Any]:
+            console = api.get("/overview")["problems"]
+            top = answer(run_zkd, "top", one.hosts, "-i", "200ms")["problems"]
+            texts = [f"{problem['text']} {problem['action']}" for problem in console]
+            others = [answer(run_zkd, name, one.hosts)["servers"] for name in ("status", "doctor")]
+            same = top == console and all(found[0].get("problems") == texts for found in others)
+            codes = {problem["code"] for problem in console}
+            return texts if same and codes >= {"tenant_near_limit", "process_died"} else []
+
+        assert "The tenant my-shop uses 950 of its 1,000 bytes" in " ".join(until(agreed, 60))
+        for command in ("status", "doctor"):
+            status, lines = on_terminal(command, one.data_dir)
+            assert (status, "my-shop" in "".join(lines)) == (0, True), lines
+            assert max(map(len, lines)) <= 80, lines
 
 
 def test_a_bundle_of_a_server_that_half_answers(

@@ -43,7 +43,6 @@ LAYERS = (
 """The highest first. A module belongs to the longest of these names that its own begins with."""
 
 EXCEPTIONS: dict[str, set[str]] = {
-    "zkd.diagnosis.bundle_contents": {"zkd.cli.files"},
     "zkd.local.histories": {
         "zkd.cli.default_server",
         "zkd.cli.files",

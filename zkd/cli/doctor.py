@@ -2,92 +2,16 @@
 
 from __future__ import annotations
 
-import json
-import time
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Final
-
 import click
 
-from zkd import config as configuration
-from zkd.base.errors import OperatorError
-from zkd.base.escape import printable
-from zkd.cli import terminal
-from zkd.cli.connecting import asking
+from zkd.cli import options
 from zkd.cli.diagnosis.bundle import bundle
-from zkd.cli.files import require_folders, server_of, which_server
-from zkd.client.access import Access, session
-from zkd.client.addresses import ANY_HOST, address_of, joined
-from zkd.client.server_status import ask, inquire
-from zkd.client.tls import Tls
-from zkd.config import exposures
-from zkd.diagnosis.tree_checks import Check, checks_of, verdict
-from zkd.local import data_folders
-from zkd.local.service_files import closed_files
-
-KEPT_EVERY: Final = 128
-"""Every server keeps the digest of the tree at the zxids that are multiples of this."""
-MASK: Final = (1 << 64) - 1
-
-
-@dataclass(slots=True)
-class Digests:
-    """What one server says of its tree. `at`: the digest by zxid."""
-
-    server: str
-    at: dict[int, int] = field(default_factory=dict)
-    error: str | None = None
-    refused: bool = False
-    """Whether the server does not allow `hash` from here."""
-
-
-def digests_of(server: str, timeout_s: float, tls: Tls | None = None) -> Digests:
-    """Ask one server, by the word `hash`; whatever goes wrong is in the result."""
-    found = Digests(server)
-    try:
-        text = ask(*address_of(server), "hash", timeout_s, tls)
-    except OSError as error:
-        found.error = str(error.strerror or error)
-        return found
-    if "not in the whitelist" in text:
-        found.error = "`hash` is not in its 4lw.commands.whitelist"
-        found.refused = True
-    elif "not currently serving" in text:
-        found.error = "it does not serve clients"
-    else:
-        for line in text.splitlines():
-            zxid, _, digest = line.partition(":")
-            found.at[int(zxid, 16)] = int(digest) & MASK
-    return found
-
-
-def servers_of(access: Access) -> list[str]:
-    """The servers to compare: the given addresses, or all members that a CONFIG names.
-
-    Raises OperatorError."""
-    if access.config is None or not access.config.servers:
-        return access.addresses
-    own = address_of(access.hosts)[1]
-    found = []
-    for line in access.config.servers.values():
-        client = line.secure_client if access.secure else line.client
-        host = client.host if client is not None else ""
-        if host in ANY_HOST:
-            host = line.addresses[0].host
-        found.append(joined(host, client.port if client is not None else own))
-        access.expect(found[-1], line)
-    if len(set(found)) < len(found):  # several on one machine, none of which says its port
-        what = "the server lines do not name the client ports of all members"
-        raise OperatorError(what, access.target, "give the addresses: HOST:PORT,HOST:PORT")
-    return found
-
-
-def newest_common(found: list[Digests]) -> int | None:
-    """The last zxid at which all of them know their digest."""
-    known = set.intersection(*(set(one.at) for one in found)) if found else set()
-    return max(known, default=None)
+from zkd.cli.terminal import say
+from zkd.client.target import Target
+from zkd.config import Config
+from zkd.config.exposures import Exposure
+from zkd.diagnosis import checkup
+from zkd.diagnosis.tree_checks import KEPT_EVERY, Comparison, compare_trees, servers_of
 
 
 class Doctor(click.Group):
@@ -96,10 +20,10 @@ class Doctor(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Replace `--bundle` and `--bundle=FILE` before click reads the arguments."""
-        options = [one for one in args if one.partition("=")[0] == "--bundle"]
-        if options and args[0] not in self.commands:
-            files = filter(None, (one.partition("=")[2] for one in options))
-            args = ["bundle", *files, *(one for one in args if one not in options)]
+        flags = [one for one in args if one.partition("=")[0] == "--bundle"]
+        if flags and args[0] not in self.commands:
+            files = filter(None, (one.partition("=")[2] for one in flags))
+            args = ["bundle", *files, *(one for one in args if one not in flags)]
         elif not args or (_is_argument(args[0]) and args[0] not in self.commands):
             args = ["all", *args]
         return super().parse_args(ctx, args)
@@ -111,7 +35,7 @@ def _is_argument(word: str) -> bool:
     return option or not set(word).isdisjoint(".:,/")
 
 
-@click.group(cls=Doctor, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=Doctor)
 @click.option("--bundle", is_flag=True, expose_value=False, help="The same as the command bundle.")
 def doctor() -> None:
     """Look for faults of running servers. Without a COMMAND it is `zkd doctor all`."""
@@ -121,49 +45,50 @@ doctor.add_command(bundle)
 
 
 @doctor.command("all")
-@click.argument("servers", metavar="[HOST:PORT,...|CONFIG]", required=False)
-@asking
+@options.server(options.ANSWER_S)
+@options.as_json()
 @click.pass_context
-def all_(context: click.Context, access: Access) -> None:
+def all_(context: click.Context, target: Target, as_json: bool) -> None:
     """Check the files of the server on this machine, the state of all members, and their trees.
 
     This runs `zkd doctor files` and `zkd doctor digest` where they apply, and changes nothing. Exit
-    status 0: no fault was found; 1: there are faults.
+    status 0: no fault was found, though there may be warnings; 1: there are faults.
     """
-    names, faults = servers_of(access), 0
-    local = access.config
-    if local is None and access.given is None and access.named is None:
-        local = configuration.load(None, {})
-    if local is not None and local.data_dir.is_dir():
-        try:
-            context.invoke(files, config=local.source)
-        except click.exceptions.Exit as end:
-            faults += end.exit_code
-    for name in names:
-        found = inquire(name, access.timeout_s, access.context())
-        problems = list(
-            dict.fromkeys(filter(None, (found.error, *found.facts.get("problems", ()))))
-        )
-        state = "; ".join(problems) or f"serves, {found.facts.get('mode', 'in an unknown mode')}"
-        click.echo(terminal.wrapped(printable(f"{name}: {state}"), terminal.columns()))
-        faults += len(problems)
-    if len(names) > 1:
-        faults += _compare(access, advance=False, as_json=False) == 1
-    context.exit(1 if faults else 0)
+    names, local = servers_of(target), checkup.local_files(target)
+    exposed = [] if local is None else checkup.wrong_permissions(local)
+    if local is not None and not as_json:
+        _print_files(local, exposed)
+    statuses = checkup.statuses_of(target, names)
+    trees = compare_trees(target, names) if len(names) > 1 else None
+    if as_json:
+        servers = [one.as_object() | {"faults": checkup.faults_of(one)} for one in statuses]
+        rows = list(map(checkup.file_object, exposed))
+        compared = None if trees is None else trees.as_object()
+        options.print_json({"files": rows, "servers": servers, "digest": compared})
+    else:
+        for one in statuses:
+            faults, mode = checkup.faults_of(one), one.facts.get("mode", "in an unknown mode")
+            say(f"{one.server}: {'; '.join(faults) or f'serves, {mode}'}")
+            for text in one.facts.get("problems", ()):
+                if text not in faults:
+                    say(f"  warning: {text}")
+        if trees is not None:
+            _print_trees(trees)
+    differ = trees is not None and trees.equal is False
+    context.exit(1 if exposed or differ or any(map(checkup.faults_of, statuses)) else 0)
 
 
 @doctor.command()
-@click.argument("servers", metavar="[HOST:PORT,...|CONFIG]", required=False)
+@options.server(options.ANSWER_S)
 @click.option(
     "--advance",
     is_flag=True,
     help="Open and close sessions until the ensemble reaches a zxid at which every server keeps "
     "its digest.",
 )
-@asking
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@options.as_json()
 @click.pass_context
-def digest(context: click.Context, access: Access, advance: bool, as_json: bool) -> None:
+def digest(context: click.Context, target: Target, advance: bool, as_json: bool) -> None:
     """Compare the trees of all members by their digests at one zxid.
 
     The digests come from the word `hash`, also with Apache ZooKeeper. If that word is not allowed,
@@ -172,46 +97,19 @@ def digest(context: click.Context, access: Access, advance: bool, as_json: bool)
     Exit status 0: all trees are equal; 1: they differ;
     2: unknown, because a server did not answer or there is no common zxid.
     """
-    context.exit(_compare(access, advance=advance, as_json=as_json))
-
-
-def _compare(access: Access, *, advance: bool, as_json: bool) -> int:
-    """Print the digests; the exit status of `zkd doctor digest`."""
-    names, timeout, tls = servers_of(access), access.timeout_s, access.context()
-
-    def look() -> list[Digests]:
-        return _ask_all(names, timeout, tls)
-
-    found = look()
-    if any(one.refused for one in found) and (checks := checks_of(names, timeout, tls)):
-        _show_checks(checks, as_json=as_json)
-        return {True: 0, False: 1, None: 2}[verdict(checks)]
-    if advance and newest_common(found) is None and not any(one.error for one in found):
-        _advance(names[0], access)
-        end = time.monotonic() + timeout
-        while newest_common(found := look()) is None and time.monotonic() < end:
-            time.sleep(0.1)
-    errors = any(one.error for one in found)
-    zxid = newest_common([one for one in found if not one.error])
-    alike = zxid is not None and len({one.at[zxid] for one in found if not one.error}) == 1
+    trees = compare_trees(target, servers_of(target), advance=advance)
     if as_json:
-        click.echo(json.dumps(_as_object(found, zxid, alike)))
+        options.print_json(trees.as_object())
     else:
-        _print(found, zxid, alike)
-    return 1 if zxid is not None and not alike else 2 if errors or zxid is None else 0
+        _print_trees(trees)
+    context.exit({True: 0, False: 1, None: 2}[trees.equal])
 
 
 @doctor.command()
-@which_server
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@options.server()
+@options.as_json()
 @click.pass_context
-def files(
-    context: click.Context,
-    config: Path | None,
-    data: Path | None,
-    log_dir: Path | None,
-    as_json: bool,
-) -> None:
+def files(context: click.Context, target: Target, as_json: bool) -> None:
     """Find files on this machine with wrong permissions, and show the commands that correct them.
 
     A server does not start if every user may read its secrets or znodes, or if its own user
@@ -219,88 +117,44 @@ def files(
 
     Exit status 0: no such files; 1: there are some.
     """
-    server = server_of(config, data, log_dir)
-    require_folders(server)
-    found = [
-        *exposures.readable(server),
-        *exposures.writable(server),
-        *data_folders.foreign(server),
-        *closed_files(server),
-    ]
+    found = checkup.wrong_permissions(target.files)
     if as_json:
-        rows = [
-            {"path": str(one.path), "what": one.what, "mend": one.command, "starts": one.starts}
-            for one in found
-        ]
-        click.echo(json.dumps({"files": rows}))
+        options.print_json({"files": list(map(checkup.file_object, found))})
     else:
-        for one in found:
-            click.echo(f"{one.path}: {one.what}\n  to fix it: {one.command}")
-            if one.advice:
-                click.echo(f"  {one.advice}")
-            if not one.starts:
-                click.echo("  the server does not start with these permissions")
-        if not found:
-            click.echo(f"{server.data_dir}: the permissions are correct")
+        _print_files(target.files, found)
     context.exit(1 if found else 0)
 
 
-def _ask_all(names: list[str], timeout_s: float, tls: Tls | None) -> list[Digests]:
-    with ThreadPoolExecutor(len(names)) as pool:
-        return list(pool.map(lambda name: digests_of(name.strip(), timeout_s, tls), names))
-
-
-def _advance(server: str, access: Access) -> None:
-    """A session is two transactions that change no znode."""
-    for _ in range(KEPT_EVERY // 2 + 1):
-        with session(server, access):
-            pass
-
-
-def _show_checks(checks: list[Check], *, as_json: bool) -> None:
-    equal = verdict(checks)
-    zxid = None if equal is None else min(one.zxid for one in checks if not one.error)
-    if as_json:
-        servers = [
-            {"server": one.server, "digest": None, "error": one.error, "mismatches": one.mismatches}
-            for one in checks
-        ]
-        shown = None if zxid is None else hex(zxid)
-        click.echo(json.dumps({"zxid": shown, "alike": bool(equal), "servers": servers}))
-        return
-    for one in checks:
-        text = f"{one.mismatches} mismatches with the leader's digests up to zxid {one.zxid:#x}"
-        click.echo(printable(f"{one.server:<24} {one.error or text}"))
-    if zxid is not None:
-        click.echo(f"at zxid {zxid:#x} the trees {'are equal' if equal else 'DIFFER'}")
-    elif any(one.error for one in checks):
-        click.echo("the trees cannot be compared: not every server has reported")
-    else:
-        click.echo("the trees cannot be compared: the servers do not follow the same leader")
-
-
-def _as_object(found: list[Digests], zxid: int | None, alike: bool) -> dict[str, object]:
-    servers = [
-        {
-            "server": one.server,
-            "digest": f"{one.at[zxid]:016x}" if zxid in one.at else None,
-            "error": one.error,
-        }
-        for one in found
-    ]
-    return {"zxid": None if zxid is None else hex(zxid), "alike": alike, "servers": servers}
-
-
-def _print(found: list[Digests], zxid: int | None, alike: bool) -> None:
+def _print_files(server: Config, found: list[Exposure]) -> None:
     for one in found:
+        say(f"{one.path}: {one.what}")
+        say(f"  to fix it: {one.command}")
+        if one.advice:
+            say(f"  {one.advice}")
+        if not one.starts:
+            say("  the server does not start with these permissions")
+    if not found:
+        say(f"{server.data_dir}: the permissions are correct")
+
+
+def _print_trees(trees: Comparison) -> None:
+    zxid = trees.zxid
+    for one in trees.digests:
         text = one.error or ("no digest" if zxid is None else f"{one.at[zxid]:016x}")
-        click.echo(f"{one.server:<24} {text}")
-    if all(one.error for one in found):
-        click.echo("the trees cannot be compared: no server has reported its digest")
-    elif zxid is None:
-        click.echo(
+        say(f"{one.server:<24} {text}")
+    for check in trees.checks:
+        text = f"{check.mismatches} mismatches with the leader's digests up to zxid {check.zxid:#x}"
+        say(f"{check.server:<24} {check.error or text}")
+    if zxid is not None:
+        say(f"at zxid {zxid:#x} the trees {'DIFFER' if trees.equal is False else 'are equal'}")
+    elif any(check.error for check in trees.checks):
+        say("the trees cannot be compared: not every server has reported")
+    elif trees.checks:
+        say("the trees cannot be compared: the servers do not follow the same leader")
+    elif all(one.error for one in trees.digests):
+        say("the trees cannot be compared: no server has reported its digest")
+    else:
+        say(
             "there is no zxid yet at which all servers have a digest: Apache ZooKeeper keeps "
             f"one of {KEPT_EVERY} transactions; --advance creates as many"
         )
-    else:
-        click.echo(f"at zxid {zxid:#x} the trees {'are equal' if alike else 'DIFFER'}")

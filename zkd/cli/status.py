@@ -5,44 +5,32 @@ Exit status 0 only if every server that was asked can be read and written.
 
 from __future__ import annotations
 
-import json
-import time
-
 import click
 
-from zkd.cli.connecting import asking, from_any_member
+from zkd.cli import options
 from zkd.cli.status_table import print_table
-from zkd.client.access import Access
-from zkd.client.server_status import inquire
-
-_LOOK_AGAIN_S = 0.2
+from zkd.client.target import Target
+from zkd.diagnosis.checkup import statuses_of
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@from_any_member
-@asking
-@click.option(
-    "-w", "--wait",
-    default=0.0, metavar="SECONDS",
-    help="Wait until clients can write at all servers, but no longer than this.",
-)  # fmt: skip
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@click.command()
+@options.server(options.ANSWER_S)
+@options.wait(
+    "Wait until clients can write at all servers, but no longer than this.",
+    type=options.DURATION_OR_0,
+    default="0s",
+)
+@options.as_json()
 @click.pass_context
-def status(context: click.Context, access: Access, wait: float, as_json: bool) -> None:
+def status(context: click.Context, target: Target, wait: float, as_json: bool) -> None:
     """Show the state of running servers.
 
     Exit status 0: clients can read and write at every server. 1: they cannot; the table has the
     reason.
     """
-    tls = access.context()
-    end = time.monotonic() + wait
-    while True:
-        statuses = [inquire(server, access.timeout_s, tls) for server in access.addresses]
-        if all(one.usable for one in statuses) or time.monotonic() >= end:
-            break
-        time.sleep(_LOOK_AGAIN_S)
+    statuses = statuses_of(target, target.addresses, wait)
     if as_json:
-        click.echo(json.dumps({"servers": [s.as_object() for s in statuses]}))
+        options.print_json({"servers": [one.as_object() for one in statuses]})
     else:
         print_table(statuses)
     context.exit(0 if all(one.usable for one in statuses) else 1)

@@ -54,7 +54,7 @@ def rows(statuses: list[ServerStatus]) -> list[list[str]]:
         if name == "mode":
             table.append(["Latency min/avg/max ms", *(_latency(s.facts) for s in statuses)])
     if any(s.facts.get("problems") for s in statuses):
-        table.append(["Problems", *("; ".join(s.facts.get("problems", ())) for s in statuses)])
+        table.append(["Problems", *(" ".join(s.facts.get("problems", ())) for s in statuses)])
     for process in sorted({name for s in statuses for name in s.processes}):
         table.append([process, *(_process(s.processes.get(process, {})) for s in statuses)])
     return table
@@ -114,7 +114,7 @@ def print_table(statuses: list[ServerStatus]) -> None:
     elif lines := _narrow(statuses, room):
         print(*lines, sep="\n")
     else:
-        _print_overview(statuses, room)
+        _print_overview(statuses)
 
 
 def _narrow(statuses: list[ServerStatus], room: int) -> list[str]:
@@ -149,11 +149,11 @@ def _narrow(statuses: list[ServerStatus], room: int) -> list[str]:
     return lines
 
 
-def _print_overview(statuses: list[ServerStatus], room: int) -> None:
+def _print_overview(statuses: list[ServerStatus]) -> None:
     from zkd.cli.tables import show
 
     show(("Server", "Serving", "Mode", "Zxid", "Znodes", "Connections"), _overview(statuses))
     for one in statuses:
         for text in filter(None, (one.error, *one.facts.get("problems", ()))):
-            print(terminal.wrapped(printable(f"{one.server}: {text}"), room))
+            terminal.say(f"{one.server}: {text}")
     print("Details of one server: zkd status HOST:PORT")

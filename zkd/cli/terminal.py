@@ -1,7 +1,7 @@
 """Text that fits the width of a terminal. A pipe or a file gets every line as it is.
 
 Lines end between words. A command to type is never divided, because its parts would be pasted as
-separate commands. `zkd serve` uses this module, so it imports only the standard library.
+separate commands. `zkd serve` uses this module, so it imports no other library.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ import sys
 import unicodedata
 from collections.abc import Iterable
 from typing import Final, TextIO
+
+from zkd.base.escape import printable
 
 INDENT: Final = 4
 _DEFAULT_COLUMNS: Final = 80
@@ -89,3 +91,8 @@ def record(head: Iterable[str], fields: Iterable[tuple[str, str]], room: int) ->
 def tell(text: str) -> None:
     """Print a message on standard error."""
     print(wrapped(text, columns(sys.stderr)), file=sys.stderr, flush=True)
+
+
+def say(text: str) -> None:
+    """Print a line on standard output, with escapes for what is not printable."""
+    print(wrapped(printable(text), columns()), flush=True)

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
@@ -62,7 +62,7 @@ class Access:
     given: str | None = None
     named: Profile | None = None
 
-    def within(self, timeout_s: float) -> Access:
+    def within(self, timeout_s: float) -> Self:
         """A copy that waits at most this long. It shares what was read and typed so far."""
         shorter = replace(self, timeout_s=min(self.timeout_s, timeout_s))
         vars(shorter).update(vars(self) | {"timeout_s": shorter.timeout_s})

@@ -7,7 +7,7 @@ import os
 import shutil
 import stat
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, replace
 from importlib import metadata
@@ -22,13 +22,13 @@ from zkd import installation
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.bus.queries import Part, Statistics
-from zkd.cli.files import folders_of
+from zkd.client.target import Target
 from zkd.config import Config, exposures
 from zkd.config.loader import examine
 from zkd.config.redaction import Redactor
 from zkd.diagnosis import log_ends
+from zkd.diagnosis.checkup import file_object, wrong_permissions
 from zkd.diagnosis.requests import rows_of
-from zkd.local import data_folders
 from zkd.local.processes import answers_at, folder_of_server
 from zkd.logs.event_file import FILE_NAME
 from zkd.logs.format import stamp
@@ -44,7 +44,7 @@ from zkd.system.rights import user_name
 
 WORDS: Final = ("srvr", "conf", "cons", "dirs", "dump", "hash", "isro", "lead", "mntr", "wchs")
 LINES_MAX: Final = 10_000
-"""Of the answer to one word, and of the list of files."""
+"""The most lines in the answer to one word, and in the list of files."""
 KEY_FILE_BYTES: Final = 1 << 20
 LIBRARIES: Final = ("apsw", "pyzmq", "uvloop", "tornado", "cryptography", "kazoo")
 _FAULTS: Final = (OSError, OperatorError, ZMQError, LookupError, ValueError)
@@ -80,13 +80,13 @@ class Contents:
         self.files[name] = json.dumps(self.redactor.value(value), indent=1) + "\n"
 
 
-def collect(file: Path | None, data: Path | None, logs: Sequence[Path], wait_s: float) -> Contents:
-    """All that can be had of the server of a CONFIG or a dataDir, running or not.
+def collect(target: Target, logs: Sequence[Path], wait_s: float) -> Contents:
+    """Collect all that can be read of a server, whether it runs or not. `logs` are more log files.
 
-    `logs` are more log files. Raises OperatorError only if CONFIG cannot be read at all.
+    Raises OperatorError only if the server is not found, or its CONFIG cannot be read at all.
     """
     contents = Contents()
-    config = _add_configuration(contents, file, data)
+    config = _add_configuration(contents, *target.source)
     with contents.part("environment.json"):
         contents.add_json("environment.json", _environment())
     if config is None:
@@ -104,16 +104,16 @@ def collect(file: Path | None, data: Path | None, logs: Sequence[Path], wait_s: 
     with contents.part("files.txt"):
         contents.add("files.txt", "".join(f"{line}\n" for line in _listing(config)))
     with contents.part("doctor-files.json"):
-        found = [*exposures.readable(config), *exposures.writable(config)]
-        found += data_folders.foreign(config)
-        rows = [{"path": str(one.path), "what": one.what, "mend": one.command} for one in found]
+        rows = list(map(file_object, wrong_permissions(config)))
         contents.add_json("doctor-files.json", {"files": rows})
     return contents
 
 
-def _add_configuration(contents: Contents, file: Path | None, data: Path | None) -> Config | None:
+def _add_configuration(
+    contents: Contents, file: Path | None, directories: Mapping[str, str]
+) -> Config | None:
     """Add the configuration and learn its secrets. With errors, the result has only its folders."""
-    examined = examine(file, folders_of(data) if data is not None else {})
+    examined = examine(file, directories)
     raw, redactor = examined.raw, contents.redactor
     shown = {}
     if file is None:

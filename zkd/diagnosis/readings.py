@@ -1,4 +1,4 @@
-"""One reading of a running server for `zkd top`.
+"""Takes one reading of a running server, for `zkd top`, `zkd status` and `zkd doctor`.
 
 A zkd server of this machine is asked through its private sockets. Every other server is asked by
 four-letter words, which have no percentiles of the moment, no top lists and no events.
@@ -17,12 +17,10 @@ from zmq import ZMQError
 
 from zkd.base.errors import OperatorError
 from zkd.bus.queries import Statistics
-from zkd.client.access import Access
-from zkd.client.addresses import address_of
 from zkd.client.server_status import inquire
+from zkd.client.target import Target
 from zkd.diagnosis.problems import Symptoms
-from zkd.local.listeners import folder_of
-from zkd.local.processes import answers_at, folder_of_server
+from zkd.local.processes import answers_at
 from zkd.logs.event_file import FILE_NAME
 from zkd.metrics.registry import merge
 from zkd.metrics.render import monitor
@@ -30,10 +28,10 @@ from zkd.status.answers import Gathered
 from zkd.status.events import Event, parse_events
 from zkd.status.four_letter_words import NOT_SERVING
 from zkd.status.top import TopLists, top_lists
+from zkd.storage.schema import signed, unsigned
 
 ANSWER_S: Final = 1.0
 TIMELINE_END_BYTES: Final = 64 << 10
-SESSION_BITS: Final = 64
 
 
 @dataclass(slots=True)
@@ -59,11 +57,18 @@ class Reading:
     """The slow requests, the oldest first. The events in `symptoms` do not include them."""
 
 
+def sockets_at(target: Target, address: str) -> Path:
+    """Find anew the sockets of the server at one of the target's addresses, or of another member.
+    Raises OperatorError."""
+    is_own = target.config is not None and address == target.hosts
+    return replace(target, given=target.server if is_own else address, data=None).sockets
+
+
 class ServerReader:
     """Reads one server, and finds it again after a restart."""
 
-    def __init__(self, access: Access, address: str) -> None:
-        self._access = access
+    def __init__(self, target: Target, address: str) -> None:
+        self._target = target
         self.address = address
         self._folder: Path | None = None
         self._sessions: list[int] = []
@@ -73,21 +78,16 @@ class ServerReader:
         return self.read_locally() or self._of_words()
 
     def read_locally(self) -> Reading | None:
-        """Ask the server's processes. Return None if they cannot be reached from here."""
-        with suppress(OperatorError, OSError, ZMQError):
-            self._folder = self._folder or self._find_folder()
+        """Ask the server's processes. Return None if they cannot be reached from here, or if they
+        run a release whose answers are not understood."""
+        with suppress(OperatorError, OSError, ZMQError, LookupError, ValueError):
+            self._folder = self._folder or sockets_at(self._target, self.address)
             query = Statistics(["metrics"], clients=self._sessions)
             answers, missing = answers_at(self._folder, query, ANSWER_S)
             if answers:
                 return self._of_processes(answers, missing)
         self._folder = None
         return None
-
-    def _find_folder(self) -> Path:
-        config = self._access.config
-        if config is not None and self.address == self._access.hosts:
-            return folder_of_server(config)
-        return folder_of(*address_of(self.address))
 
     def _of_processes(self, answers: dict[str, dict[str, Any]], missing: list[str]) -> Reading:
         dumps = [one["metrics"] for one in answers.values() if "metrics" in one]
@@ -100,9 +100,9 @@ class ServerReader:
             reading.values["uptime"] = peer["uptime_ms"]
         for one in answers.values():
             for session, (host, port) in one.get("clients", {}).items():
-                reading.clients[hex(session % (1 << SESSION_BITS))] = f"{host}:{port}"
+                reading.clients[hex(unsigned(session))] = f"{host}:{port}"
         if reading.top is not None:
-            self._sessions = [_signed(int(row.name, 16)) for row in reading.top.sessions]
+            self._sessions = [signed(int(row.name, 16)) for row in reading.top.sessions]
         data_dir = answers.get("admin", {}).get("data_dir")
         end = _end_of_timeline(Path(data_dir)) if data_dir else b""
         reading.slow = [one for one in parse_events(end, joined=False) if one.kind == "request"]
@@ -116,7 +116,7 @@ class ServerReader:
         return reading
 
     def _of_words(self) -> Reading:
-        status = inquire(self.address, self._access.timeout_s, self._access.context())
+        status = inquire(self.address, self._target.timeout_s, self._target.context())
         facts, error = status.facts, status.error or ""
         reading = Reading(time.monotonic(), facts.get("mode", ""), facts.get("server_id", 0))
         reading.zxid = facts.get("zxid", "")
@@ -141,14 +141,10 @@ _OF_SRVR: Final = {
 }
 
 
-def _signed(session: int) -> int:
-    return session - (session >> SESSION_BITS - 1 << SESSION_BITS)
-
-
 def _end_of_timeline(data_dir: Path) -> bytes:
-    try:
-        with (data_dir / FILE_NAME).open("rb") as file:
-            file.seek(max(0, file.seek(0, os.SEEK_END) - TIMELINE_END_BYTES))
-            return file.read()
-    except OSError:
-        return b""
+    with suppress(OSError):
+        if (path := data_dir / FILE_NAME).is_file():
+            with path.open("rb") as file:
+                file.seek(max(0, file.seek(0, os.SEEK_END) - TIMELINE_END_BYTES))
+                return file.read()
+    return b""

@@ -12,12 +12,13 @@ from zmq import ZMQError
 
 from zkd.base.errors import OperatorError
 from zkd.bus.queries import Statistics
-from zkd.client.access import Access
 from zkd.client.addresses import address_of
-from zkd.client.server_status import ask
+from zkd.client.target import Target
+from zkd.client.words import ask
+from zkd.diagnosis.readings import sockets_at
 from zkd.ensemble.survey import survey
-from zkd.local.listeners import folder_of
 from zkd.local.processes import answers_at
+from zkd.storage.schema import signed
 
 _CONNECTION: Final = re.compile(r"^ [^/\n]*/(\S+:\d+)\[\w+\]\(.*?\bsid=0x([0-9a-f]+)", re.MULTILINE)
 """A line of the answer to `cons`."""
@@ -31,45 +32,42 @@ class Owner:
     user: str = ""
 
 
-def owners_of(sessions: Collection[int], hosts: str, access: Access) -> dict[int, Owner]:
-    """The clients of those sessions that a server names. `hosts` is a connect string.
+def owners_of(sessions: Collection[int], target: Target) -> dict[int, Owner]:
+    """Return the client of each session that a server names.
 
-    The other members of the ensemble are asked only for sessions that `hosts` do not have.
+    The other members of the ensemble are asked only for sessions that the target does not have.
     """
-    given = [one.strip() for one in hosts.partition("/")[0].split(",")]
+    given = target.addresses
     found: dict[int, Owner] = {}
 
     def ask_each(servers: list[str]) -> None:
         for server in servers:
             if wanted := [one for one in sessions if one not in found]:
-                found.update(_by_sockets(server, wanted, access) or _by_word(server, access))
+                found.update(_by_sockets(server, wanted, target) or _by_word(server, target))
 
     ask_each(given)
     if any(one not in found for one in sessions):
         with suppress(OperatorError):
-            members = survey(",".join(given), access).members
+            members = survey(",".join(given), target).members
             serving = [one.status.server for one in members if one.status.serving]
             ask_each([server for server in serving if server not in given])
     return {session: found[session] for session in sessions if session in found}
 
 
-def _by_sockets(server: str, sessions: list[int], access: Access) -> dict[int, Owner]:
+def _by_sockets(server: str, sessions: list[int], target: Target) -> dict[int, Owner]:
     """Ask a zkd server of this machine, which needs no word on a whitelist."""
     try:
         query = Statistics(owners=sessions)
-        answers, _ = answers_at(folder_of(*address_of(server)), query, access.timeout_s)
+        answers, _ = answers_at(sockets_at(target, server), query, target.timeout_s)
     except (OperatorError, OSError, ZMQError):
         return {}
     owners = (answer.get("owners", {}) for answer in answers.values())
     return {session: Owner(*owner) for some in owners for session, owner in some.items()}
 
 
-def _by_word(server: str, access: Access) -> dict[int, Owner]:
+def _by_word(server: str, target: Target) -> dict[int, Owner]:
     try:
-        text = ask(*address_of(server), "cons", access.timeout_s, access.context())
+        text = ask(*address_of(server), "cons", target.timeout_s, target.context())
     except OSError:
         return {}
-    return {
-        int.from_bytes(bytes.fromhex(session.zfill(16)), "big", signed=True): Owner(address)
-        for address, session in _CONNECTION.findall(text)
-    }
+    return {signed(int(sid, 16)): Owner(address) for address, sid in _CONNECTION.findall(text)}

@@ -15,11 +15,11 @@ from tests.harness.terminal import on_terminal
 from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.base.units import duration
-from zkd.cli import status
 from zkd.cli.status_table import rows
 from zkd.client import server_status
 from zkd.client.addresses import address_of
 from zkd.client.server_status import REASON, WRITES_WAIT
+from zkd.diagnosis import checkup
 
 SRVR = """Zookeeper version: 3.9.5-zkd-0.1.0, built on 2026-11-22 18:12 UTC
 Latency min/avg/max: 0/0.8714/7
@@ -194,9 +194,27 @@ def test_a_server_that_is_not_there_is_status_1(capsys: pytest.CaptureFixture[st
 
 def test_it_waits_until_a_server_serves(monkeypatch: pytest.MonkeyPatch) -> None:
     looks = iter([False, False, True])
-    monkeypatch.setattr(status, "_LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(checkup, "LOOK_AGAIN_S", 0.0)
     monkeypatch.setattr(
-        status, "inquire", lambda server, *_: server_status.ServerStatus(server, next(looks))
+        checkup, "inquire", lambda server, *_: server_status.ServerStatus(server, next(looks))
     )
-    assert cli.main(["status", "-s", "zk1", "--wait", "60"]) == 0
+    assert cli.main(["status", "-s", f"127.0.0.1:{free_port()}", "--wait", "60"]) == 0
     assert next(looks, None) is None
+
+
+@pytest.mark.parametrize(
+    ("mntr", "said", "doctor"),
+    [
+        ("zk_zkd_disk_free_bytes\t1000\n", "1000 B of free disk space", 0),
+        ("zk_open_file_descriptor_count\t85\nzk_max_file_descriptor_count\t100\n", "85 of 100", 0),
+        ("zk_open_file_descriptor_count\t91\nzk_max_file_descriptor_count\t100\n", "91 of 100", 1),
+        ("zk_zkd_tree_damage_total\t3\nzk_zkd_backup_age_seconds\tInfinity\n", "`zkd check`", 1),
+    ],
+)
+def test_problems_keep_the_released_exit_statuses(
+    mntr: str, said: str, doctor: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with answering({"srvr": SRVR, "mntr": mntr}) as address:
+        for command, code in ((["status", "--wait", "1h"], 0), (["doctor"], doctor)):
+            assert cli.main([*command, address]) == code
+            assert said in capsys.readouterr().out

@@ -145,4 +145,5 @@ def test_the_console_loads_no_client_for_the_rules() -> None:
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     loaded = done.stdout.split()
     assert "zkd.diagnosis.problems" in loaded
-    assert [one for one in loaded if one.startswith(("click", "rich", "kazoo", "zkd.client"))] == []
+    clients = ("click", "rich", "kazoo", "zkd.client.session", "zkd.client.server_status")
+    assert [one for one in loaded if one.startswith(clients)] == []

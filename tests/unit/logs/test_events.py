@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from zkd.cli.diagnosis.timeline import as_markdown, merged
+from zkd.cli.diagnosis.timeline import as_markdown
+from zkd.diagnosis.events import merged
 from zkd.logs import event_file
 from zkd.logs.event_feed import KINDS, Feed
 from zkd.logs.event_file import FILE_NAME, Queue, Writer

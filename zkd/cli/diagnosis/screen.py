@@ -9,7 +9,9 @@ from typing import Final
 from rich.cells import cell_len
 from rich.text import Text
 
+from zkd.base.escape import printable
 from zkd.base.units import duration, size
+from zkd.cli import terminal
 from zkd.cli.tables import plain
 from zkd.diagnosis.figures import Figures, Timing
 from zkd.logs.format import stamp
@@ -63,10 +65,10 @@ def _problems(figures: Figures, width: int) -> list[Text]:
         return [Text("No problems", "green")]
     lines = []
     for problem in figures.problems[:PROBLEMS_MAX]:
-        line = Text.assemble(plain(f"! {problem.text}", "bold red"))
-        if line.cell_len + len(problem.page) + 2 <= width:
-            line.append(f"  {problem.page}", "dim")
-        lines.append(line)
+        text = terminal.wrapped(printable(f"! {problem.text}"), width, 2)
+        lines += [Text.assemble((line, "bold red")) for line in text.split("\n")[:2]]
+        if lines[-1].cell_len + len(problem.page) + 2 <= width:
+            lines[-1].append(f"  {problem.page}", "dim")
     if (more := len(figures.problems) - PROBLEMS_MAX) > 0:
         lines.append(Text(f"! and {more} more: see zkd top --json", "bold red"))
     return lines

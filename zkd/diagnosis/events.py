@@ -1,0 +1,80 @@
+"""Reads the notable events of servers and of support bundles, for `zkd timeline`."""
+
+from __future__ import annotations
+
+import tarfile
+import zlib
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.client.target import Target
+from zkd.local.server_files import is_configuration
+from zkd.logs.event_file import FILE_BYTES_MAX, FILE_NAME
+from zkd.status.events import Event, parse_events
+
+BYTES_MAX: Final = 16 * FILE_BYTES_MAX
+_MEND: Final = "give a server's CONFIG, its dataDir, or a file of `zkd doctor --bundle`"
+
+
+def events_of(
+    target: Target, sources: Sequence[str], since_ms: int, until_ms: int | None
+) -> list[Event]:
+    """Return the events of all sources, each a server or a bundle, between two Unix times. The
+    target is a source if it is named, or if there is no other. Raises OperatorError."""
+    targets = [replace(target, given=source, data=None) for source in sources]
+    if target.is_named or not sources:
+        targets.append(target)
+    return merged(parse_events(_content(one), since_ms, until_ms) for one in targets)
+
+
+def merged(timelines: Iterable[Sequence[Event]]) -> list[Event]:
+    """Sort the events of all timelines by time. An event that two have is listed once."""
+    found: dict[tuple[int, str, str], list[Event]] = {}
+    for events in timelines:
+        own: dict[tuple[int, str, str], list[Event]] = {}
+        for one in events:
+            own.setdefault((one.time_ms, one.server, one.event), []).append(one)
+        for key, same in own.items():  # an older bundle has only the beginning of a storm
+            found[key] = max(found.get(key, []), same, key=lambda some: sum(e.count for e in some))
+    return sorted((one for same in found.values() for one in same), key=lambda one: one.time_ms)
+
+
+def _content(target: Target) -> bytes:
+    """Return the bytes of the timeline of a server, or in a bundle."""
+    source = target.path
+    if source is not None and source.is_file():
+        with source.open("rb") as file:
+            head = file.read(16)
+        if head.startswith(b"\x1f\x8b"):
+            return _of_bundle(source)
+        if head.startswith(b'{"time_ms":'):
+            return source.read_bytes()
+        if not is_configuration(source):
+            raise OperatorError(
+                "this file is neither a configuration nor a bundle", str(source), _MEND
+            )
+    if source is None or source.is_file():
+        source = target.files.data_dir
+    try:
+        return (source / FILE_NAME).read_bytes()
+    except (FileNotFoundError, NotADirectoryError):
+        what = f"this folder has no {FILE_NAME}" if source.is_dir() else "there is no such folder"
+        raise OperatorError(what, str(source), _MEND) from None
+
+
+def _of_bundle(path: Path) -> bytes:
+    try:
+        with tarfile.open(path, "r:gz") as bundle:
+            for member in bundle:
+                if member.isfile() and member.name.rpartition("/")[2] == FILE_NAME:
+                    if member.size > BYTES_MAX:
+                        what = f"its {FILE_NAME} is longer than the limit of {BYTES_MAX} bytes"
+                        raise OperatorError(what, str(path), _MEND)
+                    file = bundle.extractfile(member)
+                    return file.read() if file is not None else b""
+    except (tarfile.TarError, EOFError, zlib.error, OSError) as error:
+        raise OperatorError(f"this bundle cannot be read: {error}", str(path), _MEND) from None
+    raise OperatorError(f"this bundle has no {FILE_NAME}", str(path), "its README.txt says why")

@@ -1,0 +1,102 @@
+"""Reads a server and the members of its ensemble again and again, for `zkd top`."""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from contextlib import suppress
+from threading import Event, Thread
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.client.access import Access
+from zkd.client.target import Target
+from zkd.diagnosis.figures import Figures, figures_of
+from zkd.diagnosis.readings import Reading, ServerReader
+from zkd.ensemble.member import Ensemble, Member
+from zkd.ensemble.survey import asked_again, survey
+
+WINDOW_S: Final = 3.0
+"""Rates and percentiles cover about this time, or one interval if that is longer."""
+ASK_EVERY_S: Final = 3.0
+LIST_EVERY_S: Final = 60.0
+"""The list of members is read less often than their state: reading it may open a session."""
+
+
+class Members:
+    """The last known state of each member. A thread asks them, so a dead one delays nothing."""
+
+    def __init__(self, access: Access) -> None:
+        self._access = access
+        self._ensemble: Ensemble | None = None
+        self._thread: Thread | None = None
+        self._ask_at = self._list_at = 0.0
+
+    @property
+    def known(self) -> list[Member]:
+        """The members; empty until they have been asked, and for a server without an ensemble."""
+        members = self._ensemble.members if self._ensemble is not None else []
+        return [one for one in members if one.line is not None]
+
+    def refresh(self) -> None:
+        """Begin to ask the members, unless that is under way or was done a moment ago."""
+        if time.monotonic() >= self._ask_at and not (self._thread and self._thread.is_alive()):
+            self._ask_at = time.monotonic() + ASK_EVERY_S
+            self._thread = Thread(target=self._ask, daemon=True)
+            self._thread.start()
+
+    def wait(self) -> None:
+        """Wait for the answers to the last `refresh`."""
+        if self._thread is not None:
+            self._thread.join()
+
+    def _ask(self) -> None:
+        with suppress(OperatorError):
+            if time.monotonic() >= self._list_at:
+                found = survey(self._access.server, self._access)
+                if found.membership.servers:
+                    self._ensemble, self._list_at = found, time.monotonic() + LIST_EVERY_S
+                    return
+            if self._ensemble is not None:
+                self._ensemble = asked_again(self._ensemble, self._access)
+
+
+class Watcher:
+    """Reads one server repeatedly, and computes the figures of the last seconds."""
+
+    def __init__(self, target: Target) -> None:
+        self._source = ServerReader(target, target.addresses[0])
+        self._readings: deque[Reading] = deque()
+        self._members = Members(target)
+        self.figures: Figures | None = None
+        """The figures that were computed last."""
+
+    def _read(self) -> None:
+        now, readings = self._source.read(), self._readings
+        if readings and (readings[-1].processes, readings[-1].role) != (now.processes, now.role):
+            readings.clear()
+        readings.append(now)
+        while len(readings) > 2 and now.at - readings[1].at >= WINDOW_S:
+            readings.popleft()
+        if now.role != "standalone":
+            self._members.refresh()
+
+    def _compute(self) -> Figures:
+        first, last, now_ms = self._readings[0], self._readings[-1], int(time.time() * 1000)
+        self.figures = figures_of(self._source.address, first, last, self._members.known, now_ms)
+        return self.figures
+
+    def follow(self, interval_s: float, stop: Event) -> None:
+        """Read and compute at each interval until `stop` is set."""
+        while not stop.is_set():
+            self._read()
+            self._compute()
+            stop.wait(interval_s)
+
+    def once(self, interval_s: float) -> Figures:
+        """Return the figures of one interval that begins now."""
+        self._read()
+        time.sleep(interval_s)
+        self._read()
+        self._members.wait()
+        return self._compute()
