@@ -319,8 +319,9 @@ def _target(values: dict[str, Any]) -> Target:
             "timeout_s": values.pop("timeout"),
             "verifies_host": not values.pop("any_host"),
         }
+        named = [one for one in named if one]  # for files, an empty name is an error
     return Target(
-        given=next(filter(None, named), None),
+        given=next(iter(named), None),
         named=named_profile(values.pop("profile")),
         data=data,
         log_dir=values.pop("log_dir"),

@@ -6,6 +6,7 @@ that says so, rather than the name of a host which does not exist.
 
 from __future__ import annotations
 
+import os
 import re
 import socket
 from pathlib import Path
@@ -15,6 +16,8 @@ from zkd.base.errors import OperatorError
 DEFAULT_PORT = 2181
 DEFAULT_TLS_PORT = 2281
 ANY_HOST = ("", "0.0.0.0", "::")
+_NAME_MAX = 255
+"""The longest name of a file. A connect string can be longer."""
 _LOOKS_LIKE_A_FILE = re.compile(r"(~|\.{0,2}/).*|[^:,]+\.(cfg|conf|config|properties)")
 
 
@@ -39,6 +42,8 @@ def split(hosts: str) -> tuple[list[str], str]:
 
 def config_in(server: str) -> Path | None:
     """The file that this argument names; None if it is an address. Raises OperatorError."""
+    if len(os.fsencode(server.partition("/")[0])) > _NAME_MAX:
+        return None
     path = Path(server)
     if path.is_file():
         return path

@@ -77,7 +77,7 @@ class Target(Access):
         """SERVER if it names neither a CONFIG nor a data directory, but for example a backup, a
         snapshot or a log."""
         path = self.path if self.given is not None else None
-        if path is None:
+        if path is None or not os.access(path, os.R_OK):
             return None
         return path if (not has_tree(path) if path.is_dir() else is_binary(path)) else None
 
@@ -103,7 +103,7 @@ class Target(Access):
     def _names_data(self) -> bool:
         if self.given is None:
             return self.is_named
-        return Path(self.given).is_dir() and has_tree(Path(self.given))
+        return self.path is not None and has_tree(self.path)
 
     def _address_of(self, config: Config) -> str:
         """The client port of the server that runs on the data directory of `config`."""
@@ -185,7 +185,7 @@ class Target(Access):
                 mend = "give the server's CONFIG, its data directory, or HOST:PORT"
                 raise OperatorError("there is no such file or folder", self.given, mend)
             directories = _directories_at(self.sockets)
-        elif path is not None and (self.given is None or path.is_dir()):
+        elif path is not None and (self.given is None or os.path.isdir(path)):  # noqa: PTH112
             with leaving_no_trace():
                 directories = folders_of(path)
             path = None
