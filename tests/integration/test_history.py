@@ -179,7 +179,7 @@ def test_show_and_diff(server, run_zkd) -> None:
         (["history", "/a", "/no/such/folder"], "no such file or folder"),
         (["history", "/a", "/proc/sys/vm"], "neither a backup nor"),
         (["restore", "--to-zxid", "2h"], "not a zxid"),
-        (["restore", "--to-time", "1h", "--to-zxid", "1"], "give one of"),
+        (["restore", "--to-time", "1h", "--to-zxid", "1"], "give one moment"),
     ],
 )
 def test_mistakes_are_named(arguments: list[str], said: str, run_zkd) -> None:

@@ -9,7 +9,6 @@ import contextlib
 import fcntl
 import os
 import shutil
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
@@ -24,15 +23,12 @@ from zkd.apache.model import ApacheModel
 from zkd.apache.source import apply_log, counted, load_snapshot
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
-from zkd.jute.protocol import Op
-from zkd.jute.txn import HEADER
 from zkd.storage.apache_format import write_snapshot, write_txn_log
 from zkd.storage.apache_log import FOLDER
 from zkd.storage.check import Progress
 from zkd.storage.files import TREES, find_log, sync_folder
 from zkd.storage.generation import NodeRow
 from zkd.system.ownership import adopt, give_to_owner, make_folder
-from zkd.tree.ephemeral import ENDED_SESSION_MS
 
 UNFINISHED: Final = "zkd-export.tmp"
 MAXBUFFER: Final = 0xFFFFF
@@ -70,15 +66,6 @@ class Exported:
     transactions: int
     epochs: tuple[int, int]
     properties: dict[str, str]
-
-
-def first_transactions(floor: int, sessions: Mapping[int, int]) -> Iterator[tuple[int, bytes]]:
-    """What a restored standalone server would write at its first start: it begins the epoch above
-    `floor`, and closes the ended sessions (renewal.py). Closing session 0 changes nothing."""
-    ended = sorted(one for one, timeout in sessions.items() if timeout == ENDED_SESSION_MS)
-    now_ms = time.time_ns() // 1_000_000
-    for zxid, session in enumerate(ended or [0], ((floor + 1) << 32) + 1):
-        yield zxid, HEADER.pack(session, 0, zxid, now_ms, Op.CLOSE_SESSION)
 
 
 def export_folders(

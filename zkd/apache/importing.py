@@ -1,42 +1,42 @@
 """Making a stopped server's files from the folders of an Apache ZooKeeper server: `zkd import`.
 
 The source is read twice, into a model and into the new files. These become valid only after both
-agree in every znode and session, in the same step as those of a restore (restore.py).
+agree in every znode and session, in the same step as those of a restore (storage/restore.py).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import shlex
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from pathlib import Path
 
-from zkd.apache.folders import ApacheFolders, outer
+from zkd.apache.folders import ID_MAX, MYID, ApacheFolders, outer, read_number
 from zkd.apache.model import ApacheModel
 from zkd.apache.source import ACCEPT_END, SourceState, apply_log, counted, load_snapshot
 from zkd.base.errors import OperatorError
+from zkd.client.target import Target
+from zkd.config import Config, ConfigError
+from zkd.config.derived import storage_settings
+from zkd.config.loader import data_directories
+from zkd.snapshots.current import CurrentTree
+from zkd.snapshots.origin import seal_history
 from zkd.storage import restore
+from zkd.storage.apache_format import is_snapshot
 from zkd.storage.apache_log import FOLDER, logged_above
 from zkd.storage.apache_tree import write_tree_file
 from zkd.storage.aside import Folders, take_back
 from zkd.storage.check import Progress
 from zkd.storage.files import find_log
-from zkd.storage.generation import NodeRow
 from zkd.storage.log import LogReader
 from zkd.storage.reader import TreeReader
 from zkd.storage.renaming import take_new_names
 from zkd.storage.renewal import Renewal
 from zkd.storage.replay import replayer
-from zkd.storage.settings import StorageSettings
-from zkd.system.ownership import make_folder
+from zkd.system.ownership import adopt, make_folder
 from zkd.tree.ephemeral import ENDED_SESSION_MS
-
-TreeAfter = Callable[
-    [TreeReader, Iterator[tuple[int, bytes]]], tuple[Iterable[NodeRow], Mapping[int, int]]
-]
-"""The znodes and the sessions that a server has after it has applied (zxid, body) to a tree."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,10 +59,43 @@ class Imported:
     epochs: tuple[int, int]
     settings: dict[str, str]
     moved: tuple[Path, ...]
+    my_id: int | None
     refusal: OperatorError | None
 
 
-def require_apart(source: ApacheFolders, *targets: Path) -> None:
+def source_folders(source: Path, source_log: Path | None) -> ApacheFolders:
+    """Find the directories of Apache ZooKeeper. For a file, the OperatorError names the command
+    that was probably meant."""
+    name = shlex.quote(str(source))
+    if source.is_dir():
+        if source_log is not None and source_log.is_file():
+            mend = f"give zkd's configuration with an option: --server {source_log}"
+            raise OperatorError("this is a file, not a dataLogDir", str(source_log), mend)
+        return ApacheFolders.find(source, source_log)
+    mend = f"give its dataDir; for a file with a subtree: zkd subtree import {name}"
+    if source.is_file() and (source.name.startswith("snapshot.") or is_snapshot(source)):
+        mend = f"give its dataDir; for this snapshot alone: zkd restore {name}"
+    what = "this is not a folder" if source.exists() else "there is no such folder"
+    raise OperatorError(f"{what}: `zkd import` reads Apache ZooKeeper's data", str(source), mend)
+
+
+def server_for(source: ApacheFolders, target: Target) -> Config:
+    """Load the server that gets the data. A member that lacks only the file myid gets the source's
+    number first. Raises OperatorError."""
+    my_id = source.my_id()
+    try:
+        return target.files_to_fill
+    except ConfigError:
+        file = target.source[0] if target.is_named else None
+        if file is None or my_id is None:
+            raise
+    targets = data_directories(file)  # raises again unless the fault is about the file myid
+    _require_apart(source, *targets)
+    _keep_my_id(targets[0], my_id)
+    return target.files_to_fill
+
+
+def _require_apart(source: ApacheFolders, *targets: Path) -> None:
     """Raises OperatorError if a target lies in the source, or has data of Apache ZooKeeper."""
     sources = [outer(folder).resolve() for folder in (source.snapshot_dir, source.log_dir)]
     for target in targets:
@@ -70,24 +103,17 @@ def require_apart(source: ApacheFolders, *targets: Path) -> None:
             raise OperatorError(
                 "zkd's data cannot be in a folder of Apache ZooKeeper",
                 str(target),
-                "choose another folder, with --data or as dataDir and dataLogDir in --config",
+                "choose another folder, with --data or as dataDir and dataLogDir in CONFIG",
             )
 
 
 def import_folders(
-    source: ApacheFolders,
-    data_dir: Path,
-    log_dir: Path,
-    settings: StorageSettings,
-    options: ImportOptions,
-    *,
-    tree_after: TreeAfter,
-    progress: Progress,
-    before_replacing: Callable[[], None] = lambda: None,
+    source: ApacheFolders, server: Config, options: ImportOptions, progress: Progress
 ) -> Imported:
-    """Write the files of a server. After an OperatorError its data is as it was.
-    `before_replacing` is called when the source is read, if the server has data."""
-    require_apart(source, data_dir, log_dir)
+    """Write the files of a stopped server. After an OperatorError its data is as it was."""
+    data_dir, log_dir, settings = server.data_dir, server.data_log_dir, storage_settings(server)
+    source_id = source.my_id()
+    _require_apart(source, data_dir, log_dir)
     source.require_no_writer()
     if not options.accept_log_end:
         _require_log(source)
@@ -128,10 +154,10 @@ def import_folders(
 
         def compare(tree: Path, log: Path) -> None:
             with closing(TreeReader(tree)) as reader, closing(LogReader(log)) as rows:
-                nodes, sessions = tree_after(reader, rows.read(reader.zxid))
-                differs = model.first_difference(counted(nodes, "compare", count, progress))
+                after = CurrentTree(reader, rows.read(reader.zxid), settings.tree)
+                differs = model.first_difference(counted(after.rows(), "compare", count, progress))
             source.require_unchanged(before)
-            if differs is not None or sessions != model.sessions:
+            if differs is not None or after.sessions() != model.sessions:
                 raise OperatorError(
                     f"two readings of the source disagree: {differs or 'the sessions differ'}",
                     str(state.snapshot or source.log_dir),
@@ -139,7 +165,7 @@ def import_folders(
                 )
 
         if there:
-            before_replacing()
+            seal_history(server)
         reader = stack.enter_context(closing(TreeReader(path)))
         job = restore.Restore(reader, data_dir, log_dir, settings, replayer(settings), progress)
         logged = islice(logged_above(source.log_dir, reader.zxid), state.transactions)
@@ -148,7 +174,13 @@ def import_folders(
         job.anew(logged, fuzzy=True, identity_at=identity_at, epochs=epochs, verify=compare)
         needed = model.needed_settings()
     _, _, refusal = restore.opened_once(data_dir, log_dir, settings, replayer(settings))
-    return Imported(state, count, len(model.sessions), job.epochs, needed, job.moved, refusal)
+    my_id, sessions = _keep_my_id(data_dir, source_id), len(model.sessions)
+    state.warnings += _advice(server, needed, sessions)
+    if source_id not in (None, my_id):
+        state.warnings.append(
+            f"the source is server {source_id}, but this server's myid stays {my_id}"
+        )
+    return Imported(state, count, sessions, job.epochs, needed, job.moved, my_id, refusal)
 
 
 def _require_log(source: ApacheFolders) -> None:
@@ -174,3 +206,33 @@ def _judge_digest(source: ApacheFolders, state: SourceState, options: ImportOpti
             "imports them: Apache ZooKeeper also starts with a wrong digest",
         )
     state.warnings.append(what)
+
+
+def _keep_my_id(data_dir: Path, my_id: int | None) -> int | None:
+    """Write the file myid unless it exists; the number that it has then."""
+    own = read_number(data_dir / MYID, ID_MAX)
+    if own is not None or my_id is None:
+        return own
+    make_folder(data_dir)
+    (data_dir / MYID).write_text(f"{my_id}\n")
+    adopt(data_dir / MYID)
+    return my_id
+
+
+def _advice(server: Config, needed: dict[str, str], sessions: int) -> list[str]:
+    """What the configuration lacks for the imported data."""
+    enabled = {
+        "extendedTypesEnabled": server.extended_types_enabled,
+        "emulate353TTLNodes": server.emulate_353_ttl_nodes,
+    }
+    advice = [
+        f"there are TTL znodes: set {key}={value} before the first start"
+        for key, value in needed.items()
+        if not enabled[key]
+    ]
+    if sessions and (not server.servers or "session.key" in server.raw):
+        advice.append(
+            "clients can keep their sessions only if the configuration has a line server.N and no "
+            "session.key (docs/migration.md)"
+        )
+    return advice

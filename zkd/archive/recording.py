@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import os
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
+from shutil import disk_usage
 from typing import Final
 
 from zkd.archive.manifest import Manifest, Origin
 from zkd.archive.names import SegmentFile, SnapshotFile, parse
 from zkd.archive.retention import Limits, snapshot_is_due, superfluous
+from zkd.archive.segment import now_ms
 from zkd.archive.server import ServerTimeline
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import Timeline, put_manifest, put_segment
@@ -38,9 +37,8 @@ class SnapshotTooLarge(OperatorError):
 
 def limits_of(store: FolderStore, time_ms: int, size: int) -> Limits:
     """The limits of a history on its disk as that is now. Raises OperatorError, OSError."""
-    return Limits.on_disk(
-        time_ms, size, _free_bytes(store.path.parent), sum(store.sizes().values())
-    )
+    free = disk_usage(store.path.parent).free
+    return Limits.on_disk(time_ms, size, free, sum(store.sizes().values()))
 
 
 def recorded(timeline: ServerTimeline) -> int:
@@ -102,20 +100,18 @@ def needs_snapshot(timeline: ServerTimeline, base: SnapshotFile, limits: Limits)
     """Whether a snapshot is due, given the newest one. Raises OperatorError."""
     above = [file for file in timeline.files if file.last > base.zxid]
     sizes = timeline.store.sizes()
-    return snapshot_is_due(base, above, sizes, timeline.node_count, limits, _now_ms())
+    return snapshot_is_due(base, above, sizes, timeline.node_count, limits, now_ms())
 
 
 def add_snapshot(timeline: ServerTimeline, limits: Limits) -> SnapshotFile:
     """Copy the server's tree into its history. Raises OperatorError, SnapshotTooLarge, OSError."""
     with suppress(FileNotFoundError):  # `put_snapshot` reports it
         plain = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
-        if plain > min(limits.snapshot_bytes * PACKED_AT_BEST, _free_bytes(timeline.data_dir) / 2):
+        free = disk_usage(timeline.data_dir).free
+        if plain > min(limits.snapshot_bytes * PACKED_AT_BEST, free / 2):
             raise SnapshotTooLarge(limits, timeline.store.where)
-    written = 0
 
-    def watch(size: int) -> None:
-        nonlocal written
-        written += size
+    def watch(written: int) -> None:
         if written > limits.snapshot_bytes:
             raise SnapshotTooLarge(limits, timeline.store.where)
 
@@ -126,14 +122,5 @@ def trim(store: FolderStore, present: str, limits: Limits) -> None:
     """Remove what is beyond the limits, and what killed processes have left. `present`: the name of
     the server's timeline. Raises OperatorError."""
     store.remove_partial()
-    for name in superfluous(store.sizes(), present, limits, _now_ms()):
+    for name in superfluous(store.sizes(), present, limits, now_ms()):
         store.remove(name)
-
-
-def _free_bytes(folder: Path) -> int:
-    found = os.statvfs(folder)
-    return found.f_bavail * found.f_frsize
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import struct
+import time
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
@@ -25,7 +26,7 @@ from zkd.archive.packing import Damaged
 from zkd.jute.txn import HEADER_BYTES
 
 SEGMENT_BYTES: Final = 8 << 20
-"""A segment ends when its transactions have so many bytes."""
+"""A segment ends when its transactions reach this size."""
 
 _ZXID_AND_TIME: Final = struct.Struct(">12xqq")
 _TIME: Final = struct.Struct(">20xq")
@@ -35,6 +36,11 @@ _session: Final = itemgetter(slice(8))
 def zxid_of(body: bytes) -> int:
     """The zxid of a transaction."""
     return int(_ZXID_AND_TIME.unpack_from(body)[0])
+
+
+def now_ms() -> int:
+    """The present time in Unix ms, as transactions and archives have it."""
+    return time.time_ns() // 1_000_000
 
 
 def time_of(body: bytes) -> int:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from itertools import count
@@ -20,7 +19,7 @@ import apsw
 from zkd.archive.callers import Callers, read_journal
 from zkd.archive.names import SegmentFile, SnapshotFile
 from zkd.archive.packing import PIECE_BYTES, packed
-from zkd.archive.segment import SEGMENT_BYTES, Segment, time_of
+from zkd.archive.segment import SEGMENT_BYTES, Segment, now_ms, time_of
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import Span, Timeline
 from zkd.base.ensemble_identity import EnsembleIdentity
@@ -37,8 +36,8 @@ from zkd.system.ownership import make_folder
 
 CACHE_BYTES: Final = 1 << 20
 FEW_CALLERS: Final = 32
-"""With at most one caller for so many transactions it is cheaper to put all into a segment than to
-look which have written."""
+"""With at most one caller per this number of transactions it is cheaper to put all into a
+segment than to look which have written."""
 
 
 class SnapshotUnavailable(OperatorError):
@@ -68,7 +67,7 @@ class ServerTimeline(Timeline):
                 raise
 
     def _open(self, committed: int | None) -> None:
-        self.opened_ms = time.time_ns() // 1_000_000
+        self.opened_ms = now_ms()
         self._runs: tuple[list[SegmentFile], list[Span]] | None = None
         self.meta = self.log.meta()
         self._ensemble = identity.read(self.data_dir)
@@ -101,11 +100,6 @@ class ServerTimeline(Timeline):
         if body is None:
             return last.last <= self.log.meta().purged_to
         return time_of(body) == last.last_ms
-
-    def is_replaced(self) -> bool:
-        """Whether the open log has begun another timeline. Raises OperatorError."""
-        with self._explained():
-            return _name(self.log.meta(), 0, self._ensemble) != _name(self.meta, 0, self._ensemble)
 
     def close(self) -> None:
         """Close the log."""
@@ -231,7 +225,7 @@ class ServerTimeline(Timeline):
         of the timeline there, if it is not the server's.
 
         It needs room for an unpacked copy at the path `scratch`, by default in the history folder.
-        `watch` is called with the bytes of each packed piece, and may raise to end the copy. Raises
+        `watch` gets the number of compressed bytes so far, and may raise to end the copy. Raises
         OperatorError, SnapshotUnavailable if the server is being synchronised."""
         if scratch is None:
             make_folder(self.store.path)
@@ -257,7 +251,7 @@ class ServerTimeline(Timeline):
                 db.pragma("query_only", False)
                 db.pragma("synchronous", "off")
                 db.execute("VACUUM INTO ?", (str(copy),))
-            time_ms = time.time_ns() // 1_000_000
+            time_ms = now_ms()
             with closing(apsw.Connection(str(copy))) as db:
                 db.pragma("synchronous", "off")
                 put_meta(db, {"taken_ms": time_ms, identity.META_KEY: self._ensemble.text()})
@@ -284,7 +278,9 @@ def _name(meta: LogMeta, attempt: int, ensemble: EnsembleIdentity) -> str:
 
 
 def _watched(pieces: Iterator[bytes], watch: Callable[[int], None] | None) -> Iterator[bytes]:
+    written = 0
     for piece in pieces:
+        written += len(piece)
         if watch is not None:
-            watch(len(piece))
+            watch(written)
         yield piece

@@ -17,7 +17,7 @@ from zkd.storage.unfinished import claimed, remove_abandoned
 from zkd.system import ownership
 
 SYNC_BYTES: Final = 4 << 20
-"""A large file is synced after so many bytes, so that the log's syncs never wait for more."""
+"""A large file is synced in pieces of this size, so that the log's syncs wait for no more."""
 _PARTIAL: Final = re.compile(r"\..+\.\d+\.part")
 """The name of a file that is being written."""
 

@@ -18,7 +18,7 @@ from zkd.archive.timeline import Span, Timeline
 from zkd.base.ensemble_identity import EPOCH_JUMP
 
 SKEW_MS: Final = 1000
-"""The clocks of different machines may differ so much without counting as set."""
+"""The largest difference between the clocks of two machines that does not count as a clock step."""
 
 
 @dataclass(frozen=True, slots=True)

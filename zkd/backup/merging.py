@@ -7,7 +7,7 @@ from typing import Final
 from zkd.archive.segment import SEGMENT_BYTES, Segment
 
 FAN_IN: Final = 30
-"""So many segments of one level become one of the next level."""
+"""The number of segments of one level that become one segment of the next level."""
 
 
 class Merger:

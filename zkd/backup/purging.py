@@ -14,9 +14,9 @@ from zkd.backup.retention import Rule, covered, expired
 from zkd.config.kinds import DAY, MINUTE
 
 MERGED_STAY_MS: Final = 5 * MINUTE
-"""Segments that were merged stay so long, for a restore that has listed them before."""
+"""The time for which merged segments stay, for a restore that has listed them before."""
 SILENT_MS: Final = 2 * DAY
-"""Another member's timeline is left to that member, unless it has not grown for so long."""
+"""Another member's timeline is left to that member until it has not grown for this time."""
 
 
 def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: int) -> Iterator[str]:

@@ -20,7 +20,7 @@ from zkd.archive.names import ManifestFile, SnapshotFile
 from zkd.archive.packing import Damaged
 from zkd.archive.reach import shortfall_ms
 from zkd.archive.replay import write_tree_at
-from zkd.archive.segment import Segment
+from zkd.archive.segment import Segment, now_ms
 from zkd.archive.server import CACHE_BYTES, ServerTimeline
 from zkd.archive.timeline import Timeline, put_segment, timelines
 from zkd.backup.admission import Place, admit, continues, contradicts
@@ -137,7 +137,7 @@ class Sender:
     ) -> bool:
         """Send transactions, and then a snapshot or the manifest; True if it was a snapshot."""
         config = self._config
-        now_ms = _now_ms()
+        begun_ms = now_ms()
         with closing(
             ServerTimeline(config.data_dir, config.data_log_dir, self._committed())
         ) as server:
@@ -161,7 +161,7 @@ class Sender:
             if not is_reached:
                 what = "the server has changed its data during the backup"
                 raise OperatorError(what, str(config.data_dir), "try again")
-            complete_ms = now_ms if server.is_complete else None
+            complete_ms = begun_ms if server.is_complete else None
             self._put_manifest(place, catalog, done, complete_ms, last)
         return False
 
@@ -265,7 +265,7 @@ class Sender:
             if file.last > reached:
                 replayed += count_between(reached, file.last)
                 reached = file.last
-        is_old = _now_ms() - newest.time_ms >= config.backup_snapshot_interval
+        is_old = now_ms() - newest.time_ms >= config.backup_snapshot_interval
         if not replayed or not (is_old or replayed >= config.backup_snapshot_transactions):
             return False
         with closing(
@@ -283,11 +283,8 @@ class Sender:
                 str(server.data_dir),
                 "free some space; the copy is removed when it has been sent",
             )
-        sent = 0
 
-        def watch(piece: int) -> None:
-            nonlocal sent
-            sent += piece
+        def watch(sent: int) -> None:
             self._progress("snapshot", sent, max(sent, size))
 
         self._progress("snapshot", 0, size)
@@ -322,7 +319,7 @@ class Sender:
             done.complete_ms = complete_ms
 
     def _purge(self, catalog: Catalog, done: Round, until: float) -> None:
-        for _ in purge(catalog, done.timeline, self._origin, self._rule(), _now_ms()):
+        for _ in purge(catalog, done.timeline, self._origin, self._rule(), now_ms()):
             done.removed += 1
             if done.removed > 1 and time.monotonic() > until:
                 return
@@ -330,15 +327,11 @@ class Sender:
     def _rule(self) -> Rule:
         config = self._config
         return Rule(
-            _now_ms() - config.backup_keep_transactions,
+            now_ms() - config.backup_keep_transactions,
             config.backup_keep_hourly,
             config.backup_keep_daily,
             config.backup_keep_weekly,
         )
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
 
 
 def _reaches(stored: Timeline, zxid: int) -> bool:

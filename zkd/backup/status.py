@@ -61,7 +61,7 @@ def record_success(
     shortfall_s: float = 0.0,
     ambiguous: bool = False,
 ) -> None:
-    """Record a good attempt that took so many seconds."""
+    """Record a good attempt and its duration."""
     before = read(data_dir, name) or Status(good_s)
     status = Status(before.first_s, good_s, seconds, "", shortfall_s, ambiguous)
     _write(data_dir / FOLDER / name, json.dumps(asdict(status)))

@@ -2,25 +2,38 @@
 
 from __future__ import annotations
 
+import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
+from zkd.archive.lineage import last_of
 from zkd.archive.names import ManifestFile, SegmentFile, SnapshotFile
 from zkd.archive.packing import Damaged, unpacked
 from zkd.archive.replay import write_tree_at
 from zkd.archive.segment import time_of
+from zkd.archive.server import ServerTimeline
 from zkd.archive.timeline import Timeline
+from zkd.backup import status
+from zkd.backup.job import BackupJob
 from zkd.backup.retention import covered
 from zkd.base.errors import OperatorError
+from zkd.config.derived import storage_settings
 from zkd.jute import txn
 from zkd.storage.check import Progress
 from zkd.storage.reader import TreeReader
 from zkd.storage.replay import replayer
 from zkd.storage.restore import restore
 from zkd.storage.settings import StorageSettings
+
+ATTEMPTS: Final = 3
+"""The number of times that the restore begins if a running backup removes files that it needs."""
+
+Committed = Callable[[], int | None]
+"""Returns the last zxid that a member has committed, None if that is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,36 +54,105 @@ class Trial:
         return None if self.transaction is None else time_of(self.transaction)
 
 
-@dataclass(slots=True)
-class Reading:
-    """How many files were read, and the faults that were found in them and between them."""
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The result of a verification. `trial` is None if the restore failed. `agrees`: see
+    `_agrees_with_server`. `complete_ms`: until when the state was the server's, in Unix ms."""
 
-    files: int = 0
-    faults: list[OperatorError] = field(default_factory=list)
+    files: int
+    faults: list[OperatorError]
+    trial: Trial | None
+    agrees: bool | None
+    complete_ms: int
+    seconds: float
 
 
-def read_all(found: list[Timeline], progress: Progress) -> Reading:
-    """Read the files of these timelines, and look for missing ones. Segments that were merged into
-    a larger one are left out, as a restore leaves them out."""
-    reading = Reading()
+def verify(job: BackupJob, committed: Committed, scratch: Path, progress: Progress) -> Verdict:
+    """Check a backup, and record the result if the server's metrics are about it. Raises
+    OperatorError if the backup cannot be checked."""
+    data_dir = job.config.data_dir
+    is_recorded = job.is_monitored and not job.is_assumed
+    try:
+        result = _verify(job, committed, scratch, progress)
+    except OperatorError as error:
+        if is_recorded:
+            status.record_failure(data_dir, status.VERIFY, str(error))
+        raise
+    if is_recorded and result.faults:
+        status.record_failure(data_dir, status.VERIFY, str(result.faults[0]))
+    elif is_recorded and result.trial is not None:
+        status.record_success(data_dir, status.VERIFY, time.time(), result.trial.seconds)
+    return result
+
+
+def _verify(job: BackupJob, committed: Committed, scratch: Path, progress: Progress) -> Verdict:
+    begun = time.monotonic()
+    files, faults = _read_all(job.timelines(), progress)
+    trial, agrees, complete_ms = None, None, 0
+    try:
+        trial, complete_ms = _restore(job, scratch, progress)
+    except Damaged as error:
+        if all(error.where != known.where for known in faults):
+            faults.append(error)
+    if trial is not None and (agrees := _agrees_with_server(job, committed, trial)) is False:
+        what = f"the restored tree has another digest than the server had at 0x{trial.zxid:x}"
+        faults.append(Damaged(what, job.destination.store.where))
+    return Verdict(files, faults, trial, agrees, complete_ms, time.monotonic() - begun)
+
+
+def _restore(job: BackupJob, scratch: Path, progress: Progress) -> tuple[Trial, int]:
+    """Restore the newest timeline; also return until when its last state lasted, in Unix ms."""
+    settings = storage_settings(job.config)
+    attempts = ATTEMPTS
+    while True:
+        timeline = _newest(job)
+        try:
+            with tempfile.TemporaryDirectory(prefix="zkd-verify-", dir=scratch) as folder:
+                trial = _restore_newest(timeline, Path(folder), settings, progress)
+            return trial, timeline.spans()[-1].last_ms
+        except OSError as error:
+            what = f"the scratch folder cannot be used: {error.strerror}"
+            raise OperatorError(what, str(scratch), "name another one with --scratch") from error
+        except OperatorError:
+            attempts -= 1
+            segments = set(timeline.files).difference(covered(timeline.files))
+            used = {file.name for file in segments} | {one.name for one in timeline.snapshots}
+            if not attempts or used <= set(timeline.store.names()):
+                raise
+
+
+def _newest(job: BackupJob) -> Timeline:
+    """The last timeline, of this server if it has one there. Of several that cannot be ordered it
+    is the one that was written last: the backup itself warns of those."""
+    found = [one for one in job.timelines() if one.pieces()]
+    own = job.destination.state.timelines()
+    last, doubtful = last_of([one for one in found if one.name in own] or found)
+    return max([*last, *doubtful], key=lambda one: one.spans()[-1].last_ms)
+
+
+def _read_all(found: list[Timeline], progress: Progress) -> tuple[int, list[OperatorError]]:
+    """Return the number of good files in these timelines, and the damaged and missing ones.
+    Segments that were merged into a larger one are left out, as a restore leaves them out."""
+    good = 0
+    faults: list[OperatorError] = []
     files: list[tuple[Timeline, SegmentFile | SnapshotFile]] = []
     for timeline in found:
-        reading.faults += _missing(timeline)
-        reading.files += timeline.has_manifest
+        faults += _missing(timeline)
+        good += timeline.has_manifest
         segments = sorted(set(timeline.files).difference(covered(timeline.files)), reverse=True)
         files += [(timeline, file) for file in segments]
         files += [(timeline, snapshot) for snapshot in timeline.snapshots]
     for done, (timeline, file) in enumerate(files, 1):
         try:
             _read(timeline, file)
-            reading.files += 1
+            good += 1
         except OperatorError as error:
             if file.name in timeline.store.names():  # otherwise a running backup has removed it
                 if not isinstance(error, Damaged):
                     raise
-                reading.faults.append(error)
+                faults.append(error)
         progress("files", done, len(files))
-    return reading
+    return good, faults
 
 
 def _read(timeline: Timeline, file: SegmentFile | SnapshotFile) -> None:
@@ -116,7 +198,7 @@ def _missing_transactions(timeline: Timeline, after: int, upto: int) -> Damaged:
     )
 
 
-def restore_newest(
+def _restore_newest(
     timeline: Timeline, scratch: Path, settings: StorageSettings, progress: Progress
 ) -> Trial:
     """Make the files of a server from the last state of a timeline, as `zkd restore` does.
@@ -135,11 +217,15 @@ def restore_newest(
     return Trial(timeline.name, zxid, done.nodes, digest, seconds, timeline.transaction(zxid))
 
 
-def agrees_with(trial: Trial, server: Timeline) -> bool | None:
+def _agrees_with_server(job: BackupJob, committed: Committed, trial: Trial) -> bool | None:
     """Whether the restored tree has the digest that the server had at its zxid. None if the server
-    is in another timeline, no longer has that transaction, or computes no digests."""
-    body = server.transaction(trial.zxid) if server.name == trial.timeline else None
-    if body is None:
+    is not on this machine, is in another timeline, no longer has that transaction, or computes no
+    digests."""
+    config = job.config
+    try:
+        with closing(ServerTimeline(config.data_dir, config.data_log_dir, committed())) as server:
+            body = server.transaction(trial.zxid) if server.name == trial.timeline else None
+            digest = None if body is None else txn.decode(body).digest
+    except OperatorError:
         return None
-    digest = txn.decode(body).digest
     return None if digest is None else digest == trial.digest

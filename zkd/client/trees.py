@@ -7,10 +7,8 @@ SQLite file in the directory for temporary files.
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from pathlib import Path
 
 import apsw
 
@@ -21,14 +19,13 @@ from zkd.base.errors import OperatorError
 from zkd.client.target import Target
 from zkd.local.server_files import is_configuration
 from zkd.plugins.api import SnapshotNode, SnapshotSource
-from zkd.snapshots.reading import native_file
+from zkd.snapshots.reading import opened_snapshot
 from zkd.snapshots.trees import TreeSource
 from zkd.storage.check import Progress
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.reader import TreeReader
 from zkd.storage.rows import subtree
 from zkd.storage.schema import join
-from zkd.storage.snapshot import opened
 from zkd.tree.settings import TreeSettings
 
 
@@ -43,11 +40,7 @@ def opened_tree(target: Target, warn: Callable[[str], None]) -> Iterator[Snapsho
                 with closing(target.current_tree(warn)) as tree:
                     yield tree
             else:
-                with (
-                    tempfile.TemporaryDirectory(prefix="zkd-") as scratch,
-                    native_file(given, {}, TreeSettings()) as file,
-                    opened(file, Path(scratch)) as reader,
-                ):
+                with opened_snapshot(given) as reader:
                     yield TreeSource(reader)
     except (apsw.Error, UnicodeDecodeError) as error:
         where, mend = str(given or target.files.data_dir), "for a server's files see `zkd check`"

@@ -10,7 +10,7 @@ from typing import Final
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.local.processes import committed_of
-from zkd.snapshots.current import CACHE_BYTES, CurrentTree, data_missing, open_current
+from zkd.snapshots.current import CACHE_BYTES, CurrentTree, open_current, require_data
 from zkd.storage.log import MAX_ZXID
 from zkd.storage.reader import open_tree
 from zkd.storage.stored_settings import is_member
@@ -26,8 +26,7 @@ def acknowledged_tree(config: Config, warn: Callable[[str], None]) -> CurrentTre
     """The tree with every change that the server has acknowledged. `warn` gets a message if changes
     may be missing. Raises OperatorError."""
     folders = (config.data_dir, config.data_log_dir)
-    if (missing := data_missing(*folders)) is not None:
-        raise missing
+    require_data(config)
     with closing(open_tree(*folders, cache_bytes=CACHE_BYTES)) as reader:
         member = is_member(reader.db)
     committed = committed_of(config) if member else None

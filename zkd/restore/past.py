@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from zkd.archive.history import History, Moment, time_text, timeline_text
+from zkd.archive.history import History, Moment, Point, time_text, timeline_text
 from zkd.archive.lineage import comparable, share_a_znode
-from zkd.archive.names import ManifestFile
+from zkd.archive.names import ManifestFile, parse
 from zkd.archive.replay import tree_at
 from zkd.archive.server import ServerTimeline
+from zkd.backup.destination import configured_store
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.client.target import Target
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.local.histories import history_store
+from zkd.local.histories import backup_history, history_store, server_history
+from zkd.local.server_files import is_configuration
 from zkd.snapshots.reading import opened_snapshot
 from zkd.storage import identity
 from zkd.storage.check import Progress
@@ -74,18 +77,55 @@ class PastTree:
         }
 
 
-@contextmanager
-def from_history(
-    history: History,
-    moment: Moment,
-    timeline: str | None,
-    below: str,
-    server: Config,
-    progress: Progress,
-) -> Iterator[PastTree]:
-    """The tree of a moment, of which only the subtree `below` is right, by the settings of the
-    server that is to get it. Raises OperatorError."""
-    point = history.find(moment, timeline)
+@dataclass(frozen=True, slots=True)
+class RestoreSource:
+    """What is restored. `path` is the argument SOURCE. Without it the source is the history of the
+    server that is restored, or with `from_backup` its backup."""
+
+    path: Path | None
+    from_backup: bool
+    moment: Moment | None
+    timeline: str | None
+
+    @property
+    def snapshot(self) -> Path | None:
+        """The path if the source is one file. A directory that is neither a backup nor asked for a
+        moment counts as one, for the error that names the file in it."""
+        path = self.path
+        if path is None or self.from_backup:
+            return None
+        if not path.is_dir():
+            return None if is_configuration(path) else path
+        is_history = self.moment is not None or any(parse(one.name) for one in path.iterdir())
+        return None if is_history else path
+
+    @contextmanager
+    def opened(self, server: Config, below: str, progress: Progress) -> Iterator[PastTree]:
+        """Open the tree with the settings of the server that is to get it. Only the subtree `below`
+        is right. Raises OperatorError."""
+        with ExitStack() as stack:
+            if (path := self.snapshot) is not None:
+                mend = "use another snapshot, of the format zkd or apache"
+                stack.enter_context(explained(path, mend))
+                reader = stack.enter_context(opened_snapshot(path, server))
+                past = PastTree(reader, str(path), ensemble=ensemble_of(path, reader))
+            else:
+                with self._history(server) as history:
+                    point = history.find(self.moment or Moment(), self.timeline)
+                    tree = tree_at(point, tree_settings(server), below, progress)
+                    past = _described(stack.enter_context(tree), history, point, server)
+            yield past
+
+    def _history(self, server: Config) -> AbstractContextManager[History]:
+        if self.path is not None:
+            return Target(given=str(self.path)).history(from_backup=self.from_backup)
+        if self.from_backup:
+            return nullcontext(backup_history(configured_store(server)))
+        return server_history(server)
+
+
+def _described(reader: TreeReader, history: History, point: Point, server: Config) -> PastTree:
+    """Add to the tree of a point what the history knows of it."""
     present = history.timelines[-1]
     is_own = isinstance(present, ServerTimeline) and present.data_dir == server.data_dir
     ours = identity.if_sound(server.data_dir)
@@ -98,29 +138,17 @@ def from_history(
             one for one in history.timelines if (recorded / ManifestFile(one.name).name).exists()
         )
         is_own = is_own or any(comparable(one, point.timeline) for one in own)
-    ensemble = history.identity_at(point)
-    with tree_at(point, tree_settings(server), below, progress) as reader:
-        yield PastTree(
-            reader,
-            history.where,
-            point.time_ms(),
-            point.timeline.name,
-            ensemble,
-            history.highest_zxid(),
-            tuple(history.given_up(point)),
-            {one.name: timeline_text(one) for one in history.passed_over(point)},
-            is_own,
-        )
-
-
-@contextmanager
-def from_snapshot(path: Path, server: Config) -> Iterator[PastTree]:
-    """The tree of a snapshot of zkd or Apache ZooKeeper. Raises OperatorError."""
-    with (
-        explained(path, "use another snapshot, of the format zkd or apache"),
-        opened_snapshot(path, server) as reader,
-    ):
-        yield PastTree(reader, str(path), ensemble=ensemble_of(path, reader))
+    return PastTree(
+        reader,
+        history.where,
+        point.time_ms(),
+        point.timeline.name,
+        history.identity_at(point),
+        history.highest_zxid(),
+        tuple(history.given_up(point)),
+        {one.name: timeline_text(one) for one in history.passed_over(point)},
+        is_own,
+    )
 
 
 def require_same_ensemble(past: PastTree, server: Config, present: Rows, nodes: int) -> None:

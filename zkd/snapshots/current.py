@@ -9,15 +9,20 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import cached_property
 from pathlib import Path
 from typing import Final
 
+import apsw
+
 from zkd.base.errors import OperatorError
+from zkd.config import Config
 from zkd.plugins.api import SnapshotNode, SnapshotSource
 from zkd.snapshots.trees import TreeSource
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import find_log
+from zkd.storage.generation import NodeRow
 from zkd.storage.log import MAX_ZXID, LogReader
 from zkd.storage.reader import Node, TreeReader, open_tree
 from zkd.storage.rows import Row
@@ -38,8 +43,7 @@ Progress = Callable[[int, int], None]
 
 
 def quiet(done: int, total: int) -> None:
-    """Tells nobody."""
-    return None
+    """Report no progress."""
 
 
 class CurrentTree(SnapshotSource):
@@ -123,8 +127,12 @@ class CurrentTree(SnapshotSource):
             yield node
         self._progress(self.node_count, self.node_count)
 
+    def rows(self) -> Iterator[NodeRow]:
+        """The znodes as tuples of path, data, raw stat and ACL."""
+        return ((one.path, one.data, one.stat, one.acl) for one in self.nodes())
+
     def _nodes(self) -> Iterator[SnapshotNode]:
-        """In the order of the tree's file: by parent, then by name."""
+        """The znodes in the order of the tree's file: by parent, then by name."""
         waiting = sorted(self.changed, key=_key, reverse=True)
         for node in TreeSource(self.reader).nodes():
             while waiting and _key(waiting[-1]) < _key(node.path):
@@ -192,11 +200,21 @@ def open_current(
         log.close()
 
 
-def data_missing(data_dir: Path, log_dir: Path) -> OperatorError | None:
-    """What to say if no server has ever written to these folders; None if one has."""
-    if find_log(log_dir).exists():
-        return None
+def require_data(server: Config) -> None:
+    """Raises OperatorError if no server has ever written to these directories."""
+    if find_log(server.data_log_dir).exists():
+        return
     mend = "give the configuration of the server, or its dataDir"
-    if (data_dir / "version-2").is_dir():
+    if (server.data_dir / "version-2").is_dir():
         mend = "this is the dataDir of an Apache ZooKeeper server: its data is in version-2"
-    return OperatorError("there is no data of a zkd server", str(log_dir), mend)
+    raise OperatorError("there is no data of a zkd server", str(server.data_log_dir), mend)
+
+
+@contextmanager
+def reading_tree(where: Path) -> Iterator[None]:
+    """Raise the errors of a damaged tree as OperatorError."""
+    try:
+        yield
+    except (apsw.Error, UnicodeDecodeError) as error:
+        what = f"the tree cannot be read: {error}"
+        raise OperatorError(what, str(where), "see `zkd check`") from error

@@ -28,7 +28,14 @@ from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
-from zkd.snapshots.current import CurrentTree, Progress, data_missing, open_current, quiet
+from zkd.snapshots.current import (
+    CurrentTree,
+    Progress,
+    open_current,
+    quiet,
+    reading_tree,
+    require_data,
+)
 from zkd.storage import identity
 from zkd.storage.files import SNAPSHOTS_NAME, sync_folder
 from zkd.storage.log import MAX_ZXID
@@ -40,6 +47,8 @@ from zkd.system.ownership import give_to_owner, make_folder
 FOLDER: Final = SNAPSHOTS_NAME
 """In dataDir."""
 DEFAULT_FORMAT: Final = "zkd"
+NICENESS: Final = 10
+"""The low priority of commands that copy or verify a tree beside a running server."""
 SYNC_EVERY_S: Final = 0.05
 TEMPORARY: Final = ".tmp"
 _UNFINISHED: Final = re.compile(r"snapshot\..*-\d+" + re.escape(TEMPORARY))
@@ -83,18 +92,16 @@ def take(
     scheduled: bool = False,
     progress: Progress = quiet,
 ) -> Taken:
-    """Write the snapshot, into dataDir/snapshots without `output`. `committed`: up to where the log
-    is; None: all of it is if the server is alone, otherwise nobody knows, and what the tree holds
-    must do. `by_hand`: this one stays for some time. `scheduled`: old ones are
-    removed. Raises OperatorError."""
+    """Write a snapshot to `output`, by default into dataDir/snapshots. Raises OperatorError.
+
+    `committed` is the last committed zxid. Without it a standalone server's whole log is read, and
+    only a member's tree. `by_hand` keeps the snapshot longer; `scheduled` purges old ones."""
     began = time.monotonic()
     form = _format(config, name)
     if output is not None:
         _check_output(output)
-    missing = data_missing(config.data_dir, config.data_log_dir)
-    if missing is not None:
-        raise missing
-    try:
+    require_data(config)
+    with reading_tree(config.data_dir):
         tree = open_current(
             config.data_dir,
             config.data_log_dir,
@@ -104,12 +111,7 @@ def take(
         )
         with contextlib.closing(tree):
             tree.ensemble = identity.if_sound(config.data_dir).text()
-            taken = _write(config, form, tree, output)
-    except apsw.Error as error:
-        raise OperatorError(
-            f"the tree cannot be read: {error}", str(config.data_dir), "see `zkd check`"
-        ) from error
-    path, fresh = taken
+            path, fresh = _write(config, form, tree, output)
     removed: tuple[Path, ...] = ()
     if output is None:
         if by_hand:
@@ -230,18 +232,35 @@ def purge(
     """Remove old snapshots from dataDir/snapshots, those of each format by themselves, as the
     configuration says. `forms`: all that plugins know, if it is None. `taken`: stays in any case;
     beside those of an earlier server it may have the lowest zxid."""
-    old = old_snapshots(config, forms) if config.purge else []
+    old = _old_snapshots(config, forms) if config.purge else []
     gone = tuple(path for path in old if path != taken)
     for path in gone:
-        path.unlink(missing_ok=True)
-        by_hand_mark(path).unlink(missing_ok=True)
+        _remove(path)
     return gone
 
 
-def old_snapshots(
+def purge_by_hand(config: Config, count: int | None, *, plan: bool) -> dict[Path, int]:
+    """Remove old snapshots even if the server's purging is off, and return the size of each in
+    bytes. With `plan` nothing is removed. Raises OperatorError."""
+    require_data(config)
+    sizes = {}
+    for path in _old_snapshots(config, count=count):
+        with contextlib.suppress(FileNotFoundError):  # the server has just removed it
+            sizes[path] = path.stat().st_size
+        if not plan:
+            _remove(path)
+    return sizes
+
+
+def _remove(path: Path) -> None:
+    path.unlink(missing_ok=True)
+    by_hand_mark(path).unlink(missing_ok=True)
+
+
+def _old_snapshots(
     config: Config, forms: Iterable[SnapshotFormat] | None = None, count: int | None = None
 ) -> list[Path]:
-    """The snapshots that `purge` removes; with `count`, all but so many of each format."""
+    """The snapshots that `purge` removes; with `count`, all but that number of each format."""
     folder = config.data_dir / FOLDER
     if not folder.is_dir():
         return []
@@ -266,7 +285,7 @@ def old_snapshots(
 
 
 def _whole(folder: Path, form: SnapshotFormat) -> list[KeptSnapshot]:
-    """The snapshots of a format, packed or not. What has no content or another name is none."""
+    """The snapshots of a format, packed or not. Empty files and other names are left out."""
     plain = re.escape(re.sub(r"\.(gz|snappy)$", "", form.suffix))
     pattern = re.compile(rf"snapshot\.([0-9a-f]{{1,16}}){plain}(\.gz|\.snappy)?")
     found = []

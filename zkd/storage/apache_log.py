@@ -48,7 +48,7 @@ def refuse_folders(data_dir: Path, log_dir: Path) -> None:
                 "this folder has the data of Apache ZooKeeper, and none of zkd",
                 str(old),
                 "choose another dataDir; a member of an ensemble gets its data from the "
-                f"leader; for a standalone server run: zkd import {source} --config CONFIG",
+                f"leader; for a standalone server run: zkd import {source} --server CONFIG",
             )
 
 

@@ -260,7 +260,7 @@ def test_what_an_import_refuses(zkd: RunZkd) -> None:
     Path("app.jsonl").write_text("{}\n")
     assert "zkd subtree import app.jsonl" in refused(zkd, "import", "app.jsonl")
     assert "zkd restore" in refused(zkd, "import", OLD / "snapshot.0")
-    assert "--config app.jsonl" in refused(zkd, "import", "old", "app.jsonl")
+    assert "--server app.jsonl" in refused(zkd, "import", "old", "app.jsonl")
     for inside in ("old", "log/zkd"):
         assert "cannot be in a folder of" in refused(zkd, "import", "old", "log", "--data", inside)
     with Path("log/version-2/log.1").open("ab"):

@@ -218,4 +218,4 @@ def test_checking_a_configuration_warns_of_data_that_the_start_would_refuse(
     assert cli.main(["config", "check", str(file)]) == 0
     printed = capsys.readouterr().out
     assert "warning" in printed
-    assert f"zkd import {tmp_path}/data --config" in " ".join(printed.split())
+    assert f"zkd import {tmp_path}/data --server" in " ".join(printed.split())

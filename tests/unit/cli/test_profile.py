@@ -166,7 +166,7 @@ def service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return config
 
 
-@pytest.mark.parametrize("words", ["purge --count 3", "restore --undo"])
+@pytest.mark.parametrize("words", ["purge --retain 3", "restore --undo"])
 def test_a_command_that_removes_files_does_not_default_to_the_service(
     service: Path, capsys: pytest.CaptureFixture[str], words: str
 ) -> None:

@@ -294,3 +294,40 @@ def test_a_crash_of_an_undo_does_not_keep_the_sessions(then: str) -> None:
         assert zkd("restore", "own.zkd", "--replace", "--keep-sessions") == 0
     start(member=then == "start as a member")
     assert sessions() == {SESSION: TIMEOUT_MS if then == "restore" else ENDED_SESSION_MS}
+
+
+@pytest.mark.parametrize(("option", "moment"), [("--at", "2"), ("--at", "now"), ("--to-zxid", "2")])
+def test_a_moment_of_the_history_is_restored(option: str, moment: str, capsys) -> None:
+    capsys.readouterr()
+    assert zkd("restore", DATA, "--data", "new", option, moment, "--json") == 0
+    restored = json.loads(capsys.readouterr().out)
+    assert restored["snapshot_zxid"] == ("0x3" if moment == "now" else "0x2")
+
+
+def test_a_backup_is_never_taken_for_a_data_directory(capsys) -> None:
+    Path("backup").mkdir()
+    assert zkd("backup", DATA, "--to", "backup") == 0
+    files = sorted(Path("backup").iterdir())
+    assert zkd("backup", "list", "backup") == zkd("backup", "verify", "backup") == 0
+    assert zkd("backup", "backup", "--to", "other") == 2
+    assert "SERVER is not a data directory" in capsys.readouterr().err
+    assert zkd("restore", DATA, "backup", "--at", "2") == 2
+    assert "give SOURCE first" in capsys.readouterr().err
+    assert sorted(Path("backup").iterdir()) == files
+
+
+def test_an_undo_takes_its_server_once(capsys) -> None:
+    Path("zoo.cfg").write_text(f"dataDir={DATA}\nclientPort=1\n")
+    assert zkd("restore", "own.zkd", DATA, "--replace") == 0
+    assert zkd("restore", "--undo", "zoo.cfg", "--data", "other") == 2
+    assert "not both" in capsys.readouterr().err
+    assert zkd("restore", "--undo", "zoo.cfg") == 0
+
+
+def test_a_backup_is_verified_beside_a_profile_of_other_machines(monkeypatch, tmp_path) -> None:
+    Path("backup").mkdir()
+    assert zkd("backup", "--to", "backup") == 0
+    DATA.rename("gone")
+    monkeypatch.setattr("zkd.client.target.SERVICE_CONFIG", tmp_path / "none")
+    Path("profile").write_text("servers=127.0.0.1:1\n")
+    assert zkd("backup", "verify", "--to", "backup", "--profile", "profile") == 0

@@ -1,0 +1,235 @@
+"""Brings a past tree or subtree into a serving server or ensemble by ordinary transactions.
+
+What differs is listed in a temporary file first, and then written. So a plan can be shown, nothing
+is written if a part cannot be, and the server's tree is read for a short time only. A second pass
+creates the znodes that had to be deleted for their kind, and gives their data to those that clients
+have created in the meantime. What else clients write during the restore stays.
+"""
+
+from __future__ import annotations
+
+import shlex
+import tempfile
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from zkd.archive.recording import base_of
+from zkd.archive.replay import no_such_znode
+from zkd.base.errors import OperatorError
+from zkd.config import Config
+from zkd.config.derived import tree_settings
+from zkd.local import rewriting
+from zkd.local.histories import server_history
+from zkd.local.processes import folder_of_server
+from zkd.local.server_files import arguments_for
+from zkd.restore.past import PastTree, require_same_ensemble
+from zkd.snapshots.current import CurrentTree, open_current
+from zkd.snapshots.taking import DEFAULT_FORMAT, take
+from zkd.storage.check import Progress
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.difference import Difference, Leaves
+from zkd.storage.log import MAX_ZXID
+from zkd.storage.recovery import explained
+from zkd.storage.rows import Row, Rows
+from zkd.storage.schema import join
+from zkd.tree import rewrite
+from zkd.tree.paths import ROOT
+from zkd.tree.stat import CZXID, MZXID
+
+CREATE: Final = "create"
+CHANGE: Final = "change"
+DELETE: Final = "delete"
+_VERBS: Final = {rewrite.CREATE: CREATE, rewrite.DELETE: DELETE, rewrite.DELETE_EPHEMERAL: DELETE}
+PROGRESS_PARTS: Final = 500
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The server and the subtree that are restored, and the options of `zkd restore`."""
+
+    server: Config
+    below: str
+    only_missing: bool
+    other_ensemble: bool
+    delete_ephemerals: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """Writes in a file. `counts`: znodes by CREATE, CHANGE and DELETE. `size`: the number of parts.
+    `replaced`: the znodes that are deleted because they are of another kind than wanted.
+    `ephemerals`: the live ones that are in the way, and their sessions."""
+
+    file: Path
+    counts: Counter[str]
+    size: int
+    replaced: frozenset[str]
+    ephemerals: dict[str, int]
+
+    def parts(self) -> Iterator[bytes]:
+        """The writes in their order (zkd/tree/rewrite.py)."""
+        with self.file.open("rb") as file:
+            while length := file.read(4):
+                yield file.read(int.from_bytes(length, "big"))
+
+    def steps(self) -> Iterator[tuple[str, str]]:
+        """What happens to each znode, and its path."""
+        last = None
+        for part in self.parts():
+            path = rewrite.path_of(part)
+            if path != last:
+                yield _VERBS.get(part[:1], CHANGE), path
+            last = path
+
+
+@contextmanager
+def present_tree(server: Config, committed: int | None) -> Iterator[CurrentTree]:
+    """A server's tree. `committed`: up to where the log of a member is. Raises OperatorError."""
+    upto = MAX_ZXID if committed is None else committed
+    with leaving_no_trace(), explained(server.data_dir, "see `zkd check`"):
+        tree = open_current(server.data_dir, server.data_log_dir, tree_settings(server), upto=upto)
+    with closing(tree):
+        yield tree
+
+
+@dataclass(frozen=True, slots=True)
+class LiveRestore:
+    """A restore that is planned and has written nothing yet. `began` is the server's zxid, and
+    `way_back` the command that returns to it; None if the plan only creates znodes."""
+
+    past: PastTree
+    request: Request
+    session: rewriting.Session
+    began: int
+    plan: Plan
+    way_back: str | None
+
+    def carry_out(self, progress: Progress) -> Counter[str]:
+        """Write both passes, and return their `Plan.counts`. Raises OperatorError."""
+        request, plan = self.request, self.plan
+        self._write(plan, progress)
+        if not plan.size or request.only_missing:
+            return plan.counts
+        leaves = _not_left_over(plan, self.began)
+        with ExitStack() as stack:
+            with present_tree(request.server, self.session.zxid) as present:
+                rest = stack.enter_context(_planned(present, self.past, request, leaves))
+            self._write(rest, progress)
+        return plan.counts + rest.counts
+
+    def _write(self, plan: Plan, progress: Progress) -> None:
+        def counted() -> Iterator[bytes]:
+            for done, part in enumerate(plan.parts()):
+                if done % PROGRESS_PARTS == 0:
+                    progress("writes", done, plan.size)
+                yield part
+
+        rewriting.write(self.session, counted(), self.request.server.jute_maxbuffer)
+
+
+@contextmanager
+def prepared(past: PastTree, request: Request) -> Iterator[LiveRestore]:
+    """Open a session with the server, and plan the restore. Raises OperatorError."""
+    with closing(rewriting.Session(folder_of_server(request.server))) as session:
+        began = session.zxid
+        with first_plan(past, request, began) as plan:
+            way_back = _way_back(request, began) if plan.counts.keys() - {CREATE} else None
+            yield LiveRestore(past, request, session, began, plan, way_back)
+
+
+@contextmanager
+def first_plan(past: PastTree, request: Request, committed: int | None) -> Iterator[Plan]:
+    """Plan the first pass against the server's tree, which is closed again before the plan is
+    used. Raises OperatorError."""
+    if past.reader.node(request.below) is None:
+        raise no_such_znode(request.below, past.reader.zxid)
+    leaves = _existing if request.only_missing else None
+    with ExitStack() as stack:
+        with present_tree(request.server, committed) as present:
+            if not request.other_ensemble:
+                require_same_ensemble(past, request.server, present, present.node_count)
+            plan = stack.enter_context(_planned(present, past, request, leaves))
+        yield plan
+
+
+@contextmanager
+def _planned(
+    present: Rows, past: PastTree, request: Request, leaves: Leaves | None
+) -> Iterator[Plan]:
+    """List the writes that make the requested subtree equal to the past one."""
+    server = request.server
+    with tempfile.TemporaryDirectory(prefix="zkd-") as folder:
+        scratch = Path(folder)
+        difference = Difference(
+            present,
+            past.reader,
+            tree_settings(server),
+            scratch / "gone",
+            request.below,
+            leaves,
+            delete_ephemerals=request.delete_ephemerals,
+        )
+        size = 0
+        with (scratch / "plan").open("wb") as file:
+            for part in difference.parts():
+                rewriting.fitted(part, server.jute_maxbuffer)  # nothing is written if it cannot be
+                file.write(len(part).to_bytes(4, "big") + part)
+                size += 1
+        plan = Plan(
+            scratch / "plan", Counter(), size, frozenset(difference.going), difference.ephemerals
+        )
+        plan.counts.update(verb for verb, _ in plan.steps())
+        yield plan
+
+
+def _existing(present: Row | None, wanted: Row | None) -> bool:
+    """Leaves alone every znode that exists."""
+    return present is not None
+
+
+def _not_left_over(first: Plan, began: int) -> Leaves:
+    """What the second pass leaves alone, after a first one that began at this zxid."""
+
+    def leaves(present: Row | None, wanted: Row | None) -> bool:
+        if wanted is None:
+            return True
+        if present is None:
+            path = join(wanted[0], wanted[1])
+            above = (path[:at] for at in range(len(path) + 1) if path[at : at + 1] in ("/", ""))
+            return not first.replaced or first.replaced.isdisjoint(above)
+        created, changed = (int.from_bytes(present[3][at : at + 8]) for at in (CZXID, MZXID))
+        return created <= began or changed != created
+
+    return leaves
+
+
+def refusal(server: Config) -> str | None:
+    """Why the leader of a serving member would refuse a restore; None if it would not. The question
+    takes a session, which changes no znode."""
+    try:
+        rewriting.Session(folder_of_server(server)).close()
+    except OperatorError as error:
+        advice = error.mend.removesuffix(rewriting.AGAIN).removesuffix(", then ")
+        return f"{error.what}; {advice}" if advice else error.what
+    return None
+
+
+def _way_back(request: Request, zxid: int) -> str:
+    """The command that brings back the state of a zxid. If the history cannot, a snapshot is taken
+    for it."""
+    server = request.server
+    with server_history(server) as history:
+        present = history.timelines[-1]
+        base = base_of(present)
+        source = []
+        if base is not None and base.zxid <= zxid:
+            several = len(history.timelines) > 1
+            source = ["--at", hex(zxid), *["--timeline", present.name] * several]
+    if not source or not server.history_retain:
+        source = [str(take(server, DEFAULT_FORMAT, None, committed=zxid, by_hand=True).path)]
+    what = ["--live"] if request.below == ROOT else ["--path", request.below]
+    return shlex.join(["zkd", "restore", *source, *arguments_for(server), *what])

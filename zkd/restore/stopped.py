@@ -1,0 +1,142 @@
+"""Gives a stopped server new files, from a past tree or from those that a restore has moved aside.
+
+What was there is moved into a directory `replaced-...`, never removed (zkd/storage/restore.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import apsw
+
+from zkd.archive.given_up import with_archive
+from zkd.archive.store import Store
+from zkd.backup.destination import configured_store, is_configured
+from zkd.base.errors import OperatorError
+from zkd.config import Config
+from zkd.config.derived import storage_settings, tree_settings
+from zkd.local.histories import history_store
+from zkd.restore.live import present_tree
+from zkd.restore.past import PastTree, RestoreSource, require_same_ensemble
+from zkd.snapshots.origin import seal_history
+from zkd.snapshots.reading import native_file
+from zkd.storage.check import Progress, check
+from zkd.storage.files import find_log
+from zkd.storage.renewal import Renewal
+from zkd.storage.replay import replayer
+from zkd.storage.restore import ExistingData, Restored, locked, restore
+from zkd.storage.undo import Undone, undo
+from zkd.tree.paths import ROOT
+
+
+@dataclass(frozen=True, slots=True)
+class StoppedServer:
+    """A server whose files are to be replaced. `renewal` has the operator's wishes for zxids and
+    sessions. The methods raise OperatorError."""
+
+    server: Config
+    renewal: Renewal
+    progress: Progress
+    warn: Callable[[str], None]
+
+    def restore(
+        self, source: RestoreSource, existing: ExistingData, *, other_ensemble: bool
+    ) -> tuple[Restored, PastTree | None]:
+        """Write and check the files. The second result is None if the source is a snapshot."""
+        server, renewal = self.server, self.renewal
+        renews = existing is not ExistingData.KEEP_LOG
+        if (snapshot := source.snapshot) is not None:
+            renewal = self._with_archives(renewal) if renews else renewal
+            with native_file(snapshot, server.raw, tree_settings(server)) as file:
+                return self._write(file, existing, renewal, other_ensemble=other_ensemble), None
+        _require_stopped(server, existing)
+        with source.opened(server, ROOT, self.progress) as past:
+            if not other_ensemble:
+                _require_own(past, server)
+            highest = max(renewal.highest_zxid, past.highest_zxid)
+            renewal = replace(
+                renewal, source=past.ensemble, highest_zxid=highest, given_up=past.given_up
+            )
+            if renews:
+                renewal = self._with_archives(renewal, backup=not source.from_backup)
+            # `_require_own` has compared the ensembles.
+            return self._write(past.reader.path, existing, renewal, other_ensemble=True), past
+
+    def undo(self, folder: Path | None) -> Undone:
+        """Bring back the files in `folder`, by default those that were moved aside last."""
+        server, settings = self.server, storage_settings(self.server)
+        return undo(
+            server.data_dir,
+            server.data_log_dir,
+            settings,
+            effects_of=replayer(settings),
+            folder=None if folder is None else folder.absolute(),
+            before_replacing=lambda: seal_history(server),
+            renewal=self._with_archives(self.renewal),
+        )
+
+    def _write(
+        self, snapshot: Path, existing: ExistingData, renewal: Renewal, *, other_ensemble: bool
+    ) -> Restored:
+        server, settings = self.server, storage_settings(self.server)
+        done = restore(
+            snapshot.absolute(),
+            server.data_dir,
+            server.data_log_dir,
+            settings,
+            effects_of=replayer(settings),
+            progress=self.progress,
+            existing=existing,
+            before_replacing=lambda: seal_history(server),
+            renewal=renewal,
+            other_ensemble=other_ensemble,
+        )
+        if done.refusal is None:
+            for first in check(server.data_dir, server.data_log_dir, settings.tree, self.progress):
+                raise OperatorError(f"restored, but {first.what}", first.where, first.mend)
+        return done
+
+    def _with_archives(self, renewal: Renewal, *, backup: bool = True) -> Renewal:
+        """Add what the server's history and configured backup know. Their faults are warnings."""
+        stores: dict[str, Callable[[Config], Store]] = {"history": history_store}
+        if backup and is_configured(self.server):
+            stores["backup"] = configured_store
+            self.progress("looking for the highest zxid in the backup", 0, 0)  # it can be remote
+        for name, store_of in stores.items():
+            try:
+                renewal = with_archive(renewal, store_of(self.server))
+            except OperatorError as error:
+                what = f"the {name} cannot be read, so its zxids are not considered"
+                self.warn(f"{what}: {error.what}")
+        return renewal
+
+
+def _require_stopped(server: Config, existing: ExistingData) -> None:
+    """Raises OperatorError if the server runs, or has data that may not be replaced."""
+    if not find_log(server.data_log_dir).exists() or not server.data_dir.is_dir():
+        return
+    try:
+        with locked(server.data_dir, server.data_log_dir):
+            pass
+    except OperatorError as error:
+        mend = "add --path or --live to restore while it runs; or stop it, and add --replace"
+        raise OperatorError(f"the server is running: {error.what}", error.where, mend) from error
+    if existing is ExistingData.REFUSE:
+        raise OperatorError(
+            "this folder already has the data of a server",
+            str(server.data_dir),
+            "--plan shows what would change; --replace replaces the data, and moves the old aside",
+        )
+
+
+def _require_own(past: PastTree, server: Config) -> None:
+    """Raises OperatorError if the server has data of another ensemble than the past tree's."""
+    with ExitStack() as stack:
+        try:
+            present = stack.enter_context(present_tree(server, None))
+        except (OperatorError, apsw.Error):  # lost or damaged data is a reason to restore
+            return
+        require_same_ensemble(past, server, present, present.node_count)
