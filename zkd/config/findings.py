@@ -34,6 +34,12 @@ class Finding:
         return f"{self.level}: {place}{self.what}{mend}"
 
 
+class UnknownKey(Finding):
+    """The finding that `key` is not a key of zkd."""
+
+    __slots__ = ()
+
+
 class ConfigError(OperatorError):
     """All faults of a configuration at once; `findings` holds them."""
 

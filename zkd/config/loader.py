@@ -18,7 +18,7 @@ from typing import Any
 
 from zkd.base.errors import OperatorError
 from zkd.config import needs, reader, remembered, resolve
-from zkd.config.findings import ConfigError, Finding, Level
+from zkd.config.findings import ConfigError, Finding, Level, UnknownKey
 from zkd.config.model import Config
 from zkd.config.reader import COMMAND_LINE, GivenKey, Settings
 from zkd.config.redaction import HIDDEN, Redactor, is_stray
@@ -97,14 +97,14 @@ def _without_secrets(found: tuple[Finding, ...], lines: list[GivenKey]) -> tuple
     strays = {line.name for line in lines if is_stray(line.name, line.text)}
     return tuple(
         dataclasses.replace(one, key=HIDDEN, what=f"unknown key {HIDDEN}")
-        if one.key in strays and one.what.startswith("unknown key ")
+        if one.key in strays and isinstance(one, UnknownKey)
         else dataclasses.replace(one, what=redactor.text(one.what))
         for one in found
     )
 
 
 def _refused(finding: Finding) -> Finding:
-    if finding.what.startswith("unknown key "):
+    if isinstance(finding, UnknownKey):
         return dataclasses.replace(finding, level=Level.ERROR)
     return finding
 

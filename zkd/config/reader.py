@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from zkd.config import keys, properties
-from zkd.config.findings import Finding, Level
+from zkd.config.findings import Finding, Level, UnknownKey
 from zkd.config.key import Action, Java, Key
 from zkd.config.kinds import java_number
 from zkd.config.servers import (
@@ -124,7 +124,8 @@ def _take(settings: Settings, line: GivenKey, *, overriding: bool) -> None:
     if key is None:
         near = keys.nearest(line.name)
         mend = keys.REPLACED.get(line.name) or (f"did you mean {near}?" if near else "remove it")
-        settings.add(Level.WARNING, line.name, f"unknown key {line.name}", mend, line.where)
+        what = f"unknown key {line.name}"
+        settings.findings.append(UnknownKey(Level.WARNING, line.name, what, line.where, mend))
         return
     if line.name.startswith(keys.PREFIX) and line.where != COMMAND_LINE:
         bare = line.name.removeprefix(keys.PREFIX)

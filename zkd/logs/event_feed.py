@@ -1,4 +1,4 @@
-"""Chooses the events of a process that belong in the server's timeline, and counts repetitions.
+"""Chooses the notable events of a process for `zkd timeline`, and counts repetitions.
 
 An entry is one line of JSON: `time_ms`, `event`, `level`, `server`, `process` and `fields`. An
 entry that stands for several events also has `count` and `until_ms`, the time of the last one.
@@ -40,7 +40,7 @@ KINDS: Final[Mapping[str, str]] = {
     }.items()
     for event in events.split()
 }
-"""The events of the timeline, each with its kind. Every kind has its own share of the file."""
+"""The notable events, each with its kind. Every kind has its own share of the file."""
 
 COUNTED: Final = frozenset({"session.expired", "loop.stalled", "log.slow_commit", "request.slow"})
 """Events that come in storms. Of the others, `SINGLE_MAX` in a second get an entry each."""
@@ -48,8 +48,6 @@ SINGLE_MAX: Final = 10
 WINDOW_MS: Final = 1000
 TEXT_MAX: Final = 300
 """Characters that are kept of one field."""
-ROLE_ENDED: Final = " no more: "
-"""Separates role and reason in the `quorum.warning` with which zkd/zab/peer.py ends a role."""
 
 
 @dataclass(slots=True)
@@ -76,14 +74,14 @@ class Feed:
         self._reason = "the process started"
 
     def see(self, time_ms: int, level: int, event: str, fields: Mapping[str, Any]) -> None:
-        """Take one event of the log. Events that the timeline does not keep are ignored."""
+        """Take one event of the log. Events that are not notable are ignored."""
         if event in KINDS:
             self._disk_full |= event == "log.full"
             self._add(time_ms, level, event, fields)
         elif event == "incarnation.opened" and self._disk_full:
             self._disk_full = False
             self._add(time_ms, LEVELS["info"], "log.accepting", {})
-        elif event.startswith(("member.", "quorum.")):
+        elif event.startswith("member."):
             self._follow_election(time_ms, event, fields)
 
     def tick(self, time_ms: int | None) -> None:
@@ -96,10 +94,8 @@ class Feed:
         """Make two entries of the many events of an election: its cause and its result."""
         if event == "member.begins" and self._looking_ms is None:
             self._looking_ms = time_ms
-        elif event == "member.ends":
+        elif event in ("member.ends", "member.role_over"):
             self._end_role(time_ms, str(fields.get("reason")))
-        elif event == "quorum.warning" and ROLE_ENDED in str(fields.get("what")):
-            self._end_role(time_ms, str(fields["what"]).partition(ROLE_ENDED)[2])
         elif event == "member.role":
             self._leader = fields.get("leader")
         elif event == "member.serving":

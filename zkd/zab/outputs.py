@@ -311,6 +311,8 @@ class Warned:
     """For the log: somebody else's mistake, or one that was got over."""
 
     text: str
+    role_over: str | None = None
+    """If the warning reports the end of this server's role: the reason."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,9 +35,10 @@ def test_an_election_has_its_cause_leader_epoch_and_duration() -> None:
         (0, "member.begins", {}),
         (10, "member.role", {"role": "leading", "leader": 1}),
         (20, "member.serving", {"role": "leading", "epoch": 1}),
-        (5000, "quorum.warning", {"what": "LEADING no more: no quorum"}),
+        (3000, "quorum.warning", {"what": "server 2 sent ' no more: ' as its name"}),
+        (5000, "member.role_over", {"reason": "no quorum"}),
         (5100, "member.role", {"role": "following", "leader": 2}),
-        (5200, "quorum.warning", {"what": "FOLLOWING no more: refused"}),
+        (5200, "member.role_over", {"reason": "refused"}),
         (5300, "member.role", {"role": "following", "leader": 3}),
         (5400, "member.serving", {"role": "following", "epoch": 2}),
     )

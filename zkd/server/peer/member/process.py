@@ -418,6 +418,8 @@ class MemberProcess:
     def _warned(self, output: o.Warned) -> None:
         tell = self.log.debug if self.refusal.repeats else self.log.warning
         tell("quorum.warning", what=output.text)
+        if output.role_over is not None and not self.refusal.repeats:
+            logs.note("warning", "member.role_over", reason=output.role_over)
 
     def _leader_below(self, output: o.LeaderBelow) -> None:
         self.refusal.found(output)
