@@ -8,7 +8,7 @@ Repetition: of one event (and one value of `per`, if it is given) at most `rate`
 are written; what is left out is counted in one line with `repeated=N` when the second is over, by
 the next event or by `tick`. Debug lines are never left out.
 
-After `keep_timeline`, events from info on also reach the timeline, whatever the levels and rate.
+After `feed_events`, events from info on also reach the event file, whatever the levels and rate.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class _Root:
         self.limiter = RateLimiter(self.settings.rate)
         self.logs: dict[str, Log] = {}
         self.thresholds: dict[tuple[str, str], int] = {}
-        self.timeline: Feed | None = None
+        self.feed: Feed | None = None
         self.wall: Callable[[], float] = time.time
         self.monotonic: Callable[[], float] = time.monotonic
 
@@ -128,7 +128,7 @@ class _Root:
     def lowest(self, process: str) -> int:
         levels = self.settings.levels
         lowest = min([levels.get(process, self.settings.level), *levels.values()])
-        return lowest if self.timeline is None else min(lowest, LEVELS["info"])
+        return lowest if self.feed is None else min(lowest, LEVELS["info"])
 
     def write(self, log: Log, level: int, event: str, fields: dict[str, Any]) -> None:
         record = Event(self.wall(), level, self.server, log.name, os.getpid(), event, fields)
@@ -179,8 +179,8 @@ class Log:
         root = self._root
 
         def write(event: str, /, *, per: object = None, **fields: Any) -> None:
-            if root.timeline is not None and level > DEBUG:
-                root.timeline.see(int(root.wall() * 1000), level, event, fields)
+            if root.feed is not None and level > DEBUG:
+                root.feed.see(int(root.wall() * 1000), level, event, fields)
             if level < root.threshold(self.process, event):
                 return
             if level > DEBUG:
@@ -253,23 +253,23 @@ def _use(path: Path | None, server: str) -> None:
         sink.close()
 
 
-def keep_timeline(feed: Feed | None) -> None:
+def feed_events(feed: Feed | None) -> None:
     """Pass the events of this process to `feed` from now on; None ends that."""
-    _root.timeline = feed
+    _root.feed = feed
     for log in _root.logs.values():
         log.bind()
 
 
 def note(level: str, event: str, /, **fields: Any) -> None:
-    """Add an event to the timeline without a line in the log."""
-    if _root.timeline is not None:
-        _root.timeline.see(int(_root.wall() * 1000), LEVELS[level], event, fields)
+    """Pass an event to the feed without a line in the log."""
+    if _root.feed is not None:
+        _root.feed.see(int(_root.wall() * 1000), LEVELS[level], event, fields)
 
 
-def tick_timeline(*, ending: bool = False) -> None:
-    """Send the timeline its counted repetitions: once a second, and when the process ends."""
-    if _root.timeline is not None:
-        _root.timeline.tick(None if ending else int(_root.wall() * 1000))
+def tick_events(*, ending: bool = False) -> None:
+    """Have the feed send its counted repetitions: once a second, and when the process ends."""
+    if _root.feed is not None:
+        _root.feed.tick(None if ending else int(_root.wall() * 1000))
 
 
 def tick() -> None:

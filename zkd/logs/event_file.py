@@ -1,4 +1,4 @@
-"""The way of the timeline's entries from the processes of a server into its file in dataDir.
+"""Carries notable events from the processes of a server into the event file in dataDir.
 
 Every process puts entries into one queue and never waits. A thread of the admin process is the only
 writer of the file, so a slow or full disk delays no other work. The supervisor owns the queue, and
@@ -59,7 +59,7 @@ class Queue:
 
 
 class Writer:
-    """Appends entries to the timeline of a data folder. No method raises OSError.
+    """Appends entries to the event file of a data directory. No method raises OSError.
 
     With `sync`, entries are on the disk when `add` returns. `started` says that the server owns the
     folder. Otherwise entries wait for `server.ready`, so a server that is refused writes nothing.

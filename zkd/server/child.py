@@ -117,8 +117,8 @@ class Child:
     """Of the admin server; empty if its port could not be had."""
     direct: socket.socket | None = None
     """The listener for streams of its inbox (bus/sockets.py)."""
-    timeline: Queue | None = None
-    """The entries that the admin process writes to the timeline."""
+    events: Queue | None = None
+    """The entries that the admin process writes to the event file."""
     index: int = 0
     """Which front-end this is, from 0."""
     lives: dict[str, int] = field(default_factory=dict)
@@ -176,7 +176,7 @@ class Child:
         if now - self._last_alive >= ALIVE_INTERVAL_S:
             self._last_alive = now
             self.stay_reachable()
-            logs.tick_timeline()
+            logs.tick_events()
             if about is None:
                 self.say(alive=True)
             else:

@@ -1,4 +1,4 @@
-"""Reads the timeline of a server: its notable events, each with one line of plain English.
+"""Reads the event file of a server: its notable events, each with one line of plain English.
 
 zkd/logs/event_feed.py chooses the events, and zkd/logs/event_file.py writes the file.
 """
@@ -123,7 +123,7 @@ class Event:
 def read_events(data_dir: Path, since_ms: int = 0, until_ms: int | None = None) -> list[Event]:
     """The events of a running or stopped server between two Unix times, the oldest first.
 
-    A folder without a timeline has no events. Raises OSError if the file cannot be read.
+    A directory without an event file has no events. Raises OSError if the file cannot be read.
     """
     try:
         content = (data_dir / FILE_NAME).read_bytes()
@@ -135,7 +135,7 @@ def read_events(data_dir: Path, since_ms: int = 0, until_ms: int | None = None) 
 def parse_events(
     content: bytes, since_ms: int = 0, until_ms: int | None = None, *, joined: bool = True
 ) -> list[Event]:
-    """The events in the bytes of a timeline file, the oldest first. Damaged lines are skipped.
+    """The events in the bytes of an event file, the oldest first. Damaged lines are skipped.
 
     Without `joined`, a storm stays as it was written: up to two events for each second.
     """

@@ -29,7 +29,7 @@ from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
 from zkd.server.admin.certificates import Certificates
 from zkd.server.admin.counter_totals import CounterTotals
-from zkd.server.admin.event_recorder import TimelineThread
+from zkd.server.admin.event_recorder import EventRecorder
 from zkd.server.admin.exporters import ExporterRunner, access_settings, exporter_settings
 from zkd.server.admin.history import Recorder
 from zkd.server.admin.metrics import AdminMetrics, as_families, lag
@@ -97,7 +97,7 @@ class Admin:
             lambda: child.runtime_dir,
         )
         self.recorder = Recorder(self.config, self.log, self.metrics.registry)
-        self._timeline = TimelineThread(child)
+        self._event_recorder = EventRecorder(child)
         self.traces = TraceRunner(
             self.config, self.log, self.metrics.registry, self.questions.ask_named
         )
@@ -113,7 +113,7 @@ class Admin:
     def run(self) -> None:
         """Run the main loop until the supervisor says stop."""
         child = self.child
-        self._timeline.start()
+        self._event_recorder.start()
         control = child.control.fileno()
         wake = self.questions.wake
         sockets = [(self.inbox.socket, zmq.POLLIN), (control, zmq.POLLIN), (wake, zmq.POLLIN)]
@@ -222,7 +222,7 @@ class Admin:
         )
         enders = [
             threading.Thread(target=runner.stop, args=(STOP_LIMIT_S,), daemon=True)
-            for runner in (*runners, self._timeline)
+            for runner in (*runners, self._event_recorder)
             if runner is not None
         ]
         deadline = time.monotonic() + STOP_LIMIT_S + LOG_S

@@ -99,7 +99,7 @@ class Supervisor:
         self._wake_r, self._wake_w = socket.socketpair()
         self._signals: list[int] = []
         self._silent_stacks = stacks.SilentStacks()
-        self._timeline = event_file.Queue()
+        self._events = event_file.Queue()
 
     # -- starting ------------------------------------------------------------------------------
 
@@ -112,7 +112,7 @@ class Supervisor:
         admin = Worker("admin", admin_listeners=client_ports.listen_for_admin(self.config))
         self.workers += [Worker("storage"), Worker("peer"), admin]
         self._catch_signals()
-        self._feed_timeline("supervisor")
+        self._feed_events("supervisor")
         preload()
         gc.collect()
         gc.freeze()
@@ -129,22 +129,22 @@ class Supervisor:
                     with contextlib.suppress(ChildProcessError):
                         os.waitpid(worker.pid, 0)
             self.sockets.remove()
-            self._end_timeline()
+            self._end_events()
 
-    def _feed_timeline(self, process: str) -> None:
-        """Send the notable events of this process to the timeline."""
+    def _feed_events(self, process: str) -> None:
+        """Send the notable events of this process to the event file."""
         config = self.config
         server = config.name if config.standalone else f"server {config.my_id}"
-        logs.keep_timeline(Feed(self._timeline.put, server, process))
+        logs.feed_events(Feed(self._events.put, server, process))
 
-    def _end_timeline(self) -> None:
+    def _end_events(self) -> None:
         """Write the entries that came after the admin process had stopped."""
-        logs.tick_timeline(ending=True)
-        logs.keep_timeline(None)
+        logs.tick_events(ending=True)
+        logs.feed_events(None)
         config = self.config
         writer = event_file.Writer(config.data_dir, sync=config.force_sync, started=self.announced)
-        writer.add([line for line in self._timeline.take() if line])
-        self._timeline.close()
+        writer.add([line for line in self._events.take() if line])
+        self._events.close()
 
     def _catch_signals(self) -> None:
         for end in (self._wake_r, self._wake_w):
@@ -211,7 +211,7 @@ class Supervisor:
         title(worker.name, self.config.name)
         failpoints.arm(process=worker.name)
         logs.setup(self.config.log_config, worker.name, server=self.config.name)
-        self._feed_timeline(worker.name)
+        self._feed_events(worker.name)
         child = Child(
             name=worker.name,
             life=worker.life,
@@ -223,7 +223,7 @@ class Supervisor:
             secure_listener=worker.secure_listener,
             admin_listeners=worker.admin_listeners,
             direct=direct,
-            timeline=self._timeline,
+            events=self._events,
             index=worker.index,
             served=self.announced,
         )
@@ -247,7 +247,7 @@ class Supervisor:
             log.exception("process.failed")
             return 1
         finally:
-            logs.tick_timeline(ending=True)
+            logs.tick_events(ending=True)
         return 0
 
     # -- watching ------------------------------------------------------------------------------
@@ -281,7 +281,7 @@ class Supervisor:
                 self._tell_lives()
             self._kill_silent()
             self._report()
-            logs.tick_timeline()
+            logs.tick_events()
 
     def _reload(self) -> None:
         """Read the configuration and the logging file again, here and in every child."""

@@ -146,7 +146,7 @@ def _add_what_a_learner_knows(members: list[Json], leader_id: int) -> None:
             one["lag"] = lag(int(one["zxid"], 16), int(leader["zxid"], 16))
 
 
-def timeline(call: Call) -> Json:
+def recent_events(call: Call) -> Json:
     """The notable events of this server, the oldest first."""
     since_ms = call.number("since_ms", int(time.time() * 1000) - DAY_MS, 0, TIME_MAX)
     until_ms = call.number("until_ms", TIME_MAX, 0, TIME_MAX)

@@ -53,7 +53,7 @@ ROUTES: Final = (
     Route("GET", "/runbooks", "runbooks", ensemble_routes.runbook_list, Need.STATUS),
     Route("GET", "/runbooks/{name}", "runbook", ensemble_routes.runbook, Need.STATUS),
     Route("GET", "/series", "series", load_routes.series, Need.STATUS, "since_ms"),
-    Route("GET", "/timeline", "timeline", ensemble_routes.timeline, Need.STATUS,
+    Route("GET", "/timeline", "timeline", ensemble_routes.recent_events, Need.STATUS,
           "since_ms until_ms limit"),
     Route("GET", "/children", "children", tree_routes.children, Need.ACLS,
           "path! prefix cursor limit"),

@@ -44,7 +44,7 @@ class Console:
         """The requests that use or wait for each kind of thread."""
 
     def _read_events(self) -> list[Event]:
-        """The timeline; empty if its file cannot be read."""
+        """The notable events; none if their file cannot be read."""
         try:
             return read_events(self.site.config.data_dir)
         except OSError:

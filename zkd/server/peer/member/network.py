@@ -392,7 +392,7 @@ class Network:
         self._note_members()
 
     def _note_members(self) -> None:
-        """Add to the timeline which learners have joined or left this leader."""
+        """Record as events which learners have joined or left this leader."""
         core = self._driver.core
         if core is None or not isinstance(core.role, Leader):
             self._joined = set()
