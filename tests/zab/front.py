@@ -144,8 +144,10 @@ class Front:
 
     def _take_over(self, session: int, owner: object) -> bool:
         assert self._tracker is not None
-        self._tracker.touch(session, self.node.clock_ms)
-        return self._tracker.set_owner(session, owner)
+        if not self._tracker.touch(session, self.node.clock_ms):
+            return False
+        self._tracker.create(session, self._tracker.timeout_of(session), self.node.clock_ms, owner)
+        return True
 
     def _prepare(self, owner: object, session: int, cxid: int, op: int, data: bytes) -> None:
         """A request becomes a transaction: of the session, or an error."""
@@ -161,7 +163,7 @@ class Front:
             kind = Kind.ERROR
             self.node.group.count("refused")
         elif op == Op.CLOSE_SESSION:
-            tracker.set_closing(session)
+            tracker.close(session)
         self._propose(Body(kind, session, body.base, cxid, body.timeout_ms))
 
     def _propose(self, body: Body) -> None:

@@ -49,8 +49,6 @@ NAMES = {
     "generation.written": "the next tree-N.db is written, not synced",
     "generation.synced": "the next tree-N.db is synced, the log names the old one",
     "generation.switched": "the log names the new tree, the old file is still there",
-    "snapshot.written": "a snapshot is written under its temporary name",
-    "snapshot.renamed": "a snapshot has its name, its directory is not synced",
     "export.written": "the folders of an export are written under their temporary names",
     "recovery.replayed": "open: the log above the tree is replayed",
     "migration.written": "the tree is written in the present storage format, not synced",

@@ -1,20 +1,15 @@
-"""Snapshots: compact, consistent copies of the tree at one zxid, beside a running server.
+"""Reading and restoring snapshots: copies of the tree at one zxid.
 
-`snapshot.<zxid in hex>.zkd` is a tree file like tree-N.db (packed: `.zkd.gz`). It is written under
-a temporary name, read back and checked (structure, counts, digest), synced and renamed: whatever
-has the final name is whole. `take` reads in one read transaction of its own and needs no lock; it
-is meant for a short-lived child, as SQLite copies in one long step.
+`snapshot.<zxid in hex>.zkd` is a tree file like tree-N.db (compressed: `.zkd.gz`).
+zkd/snapshots/taking.py writes snapshots.
 """
 
 from __future__ import annotations
 
-import gzip
 import os
 import re
 import shutil
 import tempfile
-import threading
-import time
 import zlib
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -23,30 +18,24 @@ from pathlib import Path
 
 import apsw
 
-from zkd.base import failpoints
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage import apache_format, database, formats, identity, recognition
-from zkd.storage.check import Progress, check_tree_file, scan_all
-from zkd.storage.files import TREE_FILE, find_log, sync_file, sync_folder
+from zkd.storage.check import Progress, scan_all
+from zkd.storage.files import TREE_FILE, find_log
 from zkd.storage.generation import GenerationWriter, NodeRow, remove_tree
 from zkd.storage.log import LogReader
-from zkd.storage.reader import TreeReader, open_tree, tree_path
+from zkd.storage.reader import TreeReader, open_tree
 from zkd.storage.recognition import NoSnapshot
 from zkd.storage.renewal import related
-from zkd.storage.schema import EMPTY_NODES, put_meta, read_meta
+from zkd.storage.schema import EMPTY_NODES, read_meta
 from zkd.storage.snappy import SnappyError
-from zkd.storage.unfinished import claimed, remove_abandoned
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
 
 NAME = re.compile(r"snapshot\.([0-9a-f]+)\.zkd(\.gz)?$")
 TEMPORARY = ".tmp"
-_UNFINISHED = re.compile(r"snapshot-\d+\.zkd" + re.escape(TEMPORARY))
-SMOOTH_S = 0.05
-"""How often what has been written is brought to the disk, so that no large fsync stands before
-the log's."""
 COPY_BYTES = 1 << 20
 TELL_NODES = 1000
 """How often the progress is reported."""
@@ -69,117 +58,6 @@ class SnapshotInfo:
         return self.path.suffix == ".gz"
 
 
-def take(
-    data_dir: Path,
-    log_dir: Path,
-    target: Path,
-    settings: TreeSettings,
-    *,
-    packed: bool = False,
-    progress: Progress | None = None,
-) -> SnapshotInfo:
-    """Copy the tree that the log names into the folder `target`, at the zxid that it is at.
-
-    OperatorError if the copy is not sound (the tree is damaged then) or cannot be written."""
-    log = LogReader(find_log(log_dir))
-    try:
-        meta = log.meta()
-    finally:
-        log.close()
-    target.mkdir(parents=True, exist_ok=True)
-    copy = target / f"snapshot-{os.getpid()}.zkd{TEMPORARY}"
-    try:
-        with claimed(copy):
-            _copy(tree_path(data_dir, meta.generation), copy, identity.if_sound(data_dir))
-            failpoints.hit("snapshot.written")
-            zxid = _verified(copy, meta.id, settings, progress)
-            return _publish(copy, target, zxid, packed)
-    except (apsw.Error, OSError) as e:
-        raise OperatorError(
-            f"the snapshot could not be written: {e}", str(target), "is there space on the disk?"
-        ) from e
-    finally:
-        remove_tree(copy)
-
-
-def _copy(source: Path, copy: Path, ensemble: EnsembleIdentity) -> None:
-    remove_tree(copy)
-    db = database.open_reader(source, 4 << 20)
-    try:
-        db.pragma("query_only", False)
-        with _smoothly(copy):
-            db.execute("VACUUM INTO ?", (str(copy),))
-    finally:
-        db.close()
-    made = apsw.Connection(str(copy))
-    try:
-        taken_ms = time.time_ns() // 1_000_000
-        put_meta(made, {"taken_ms": taken_ms, identity.META_KEY: ensemble.text()})
-    finally:
-        made.close()
-
-
-@contextmanager
-def _smoothly(path: Path) -> Iterator[None]:
-    """Sync the file all the time while it is written."""
-    over = threading.Event()
-
-    def sync() -> None:
-        while not over.wait(SMOOTH_S):
-            if path.exists():
-                sync_file(path)
-
-    thread = threading.Thread(target=sync, name="snapshot-sync")
-    thread.start()
-    try:
-        yield
-    finally:
-        over.set()
-        thread.join()
-
-
-def _verified(copy: Path, tree_id: bytes, settings: TreeSettings, progress: Progress | None) -> int:
-    """The zxid of a sound copy."""
-    quiet = progress or (lambda what, done, total: None)
-    findings = check_tree_file(copy, tree_id, settings, quiet)
-    if findings:
-        raise OperatorError(
-            f"the copy is damaged: {'; '.join(f.what for f in findings)}",
-            str(copy),
-            "the tree itself is damaged: see `zkd check`",
-        )
-    reader = TreeReader(copy)
-    try:
-        return reader.zxid
-    finally:
-        reader.close()
-
-
-def _publish(copy: Path, target: Path, zxid: int, packed: bool) -> SnapshotInfo:
-    """Pack, sync, rename, sync the folder."""
-    path = target / f"snapshot.{zxid:x}.zkd{'.gz' if packed else ''}"
-    ready = copy
-    if packed:
-        ready = copy.with_name(copy.name + ".gz")
-    try:
-        if packed:
-            with copy.open("rb") as plain, gzip.open(ready, "wb", compresslevel=1) as out:
-                shutil.copyfileobj(plain, out, COPY_BYTES)
-        sync_file(ready)
-        ready.rename(path)
-    finally:
-        if packed:
-            ready.unlink(missing_ok=True)
-    failpoints.hit("snapshot.renamed")
-    sync_folder(target)
-    return _info(path, zxid)
-
-
-def _info(path: Path, zxid: int) -> SnapshotInfo:
-    stat = path.stat()
-    return SnapshotInfo(path, zxid, stat.st_size, stat.st_mtime)
-
-
 def list_snapshots(folder: Path) -> list[SnapshotInfo]:
     """All snapshots in a folder, the newest zxid first."""
     if not folder.is_dir():
@@ -188,17 +66,9 @@ def list_snapshots(folder: Path) -> list[SnapshotInfo]:
     for path in folder.iterdir():
         match = NAME.match(path.name)
         if match:
-            found.append(_info(path, int(match[1], 16)))
+            stat = path.stat()
+            found.append(SnapshotInfo(path, int(match[1], 16), stat.st_size, stat.st_mtime))
     return sorted(found, key=lambda s: (s.zxid, s.taken_s), reverse=True)
-
-
-def purge(folder: Path, keep: int) -> list[Path]:
-    """Remove all but the `keep` newest snapshots (at least one stays), and what a snapshot that
-    was interrupted left behind; what was removed."""
-    gone = [s.path for s in list_snapshots(folder)[max(1, keep) :]]
-    for path in gone:
-        path.unlink(missing_ok=True)
-    return gone + remove_abandoned(folder, _UNFINISHED)
 
 
 @contextmanager
@@ -355,15 +225,6 @@ def _unpack(path: Path, plain: Path) -> None:
         raise OperatorError(
             f"the snapshot cannot be unpacked: {e}", str(path), "use another snapshot"
         ) from e
-
-
-def verify(path: Path, scratch: Path, settings: TreeSettings) -> list[str]:
-    """What is wrong with a snapshot; empty if nothing is."""
-    try:
-        with opened(path, scratch) as reader:
-            return [f.what for f in check_tree_file(reader.path, None, settings)]
-    except (OperatorError, apsw.Error, UnicodeDecodeError) as e:
-        return [e.what if isinstance(e, OperatorError) else str(e)]
 
 
 def restore_into(

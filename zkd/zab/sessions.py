@@ -156,15 +156,8 @@ class SessionTracker:
             found.expiry = expiry
         return True
 
-    def set_closing(self, session: int) -> None:
-        """The transaction that closes it is on the way."""
-        found = self._sessions.get(session)
-        if found is not None:
-            found.closing = True
-
     def is_closing(self, session: int) -> bool:
-        """Has its time run out, or is the transaction that closes it on the way? False if it is
-        unknown."""
+        """Return whether the session's time has run out; False for an unknown session."""
         found = self._sessions.get(session)
         return found is not None and found.closing
 
@@ -219,14 +212,6 @@ class SessionTracker:
         elif found.owner != owner:
             return Err.SESSION_MOVED
         return 0
-
-    def set_owner(self, session: int, owner: object) -> bool:
-        """Another connection has the session; False if it is unknown or closing."""
-        found = self._sessions.get(session)
-        if found is None or found.closing:
-            return False
-        found.owner = owner
-        return True
 
     # ---- seen from outside
 

@@ -8,12 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.snapshot_files import take
 from zkd import cli
 from zkd.storage.engine import Engine
 from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snapshot import take
-from zkd.tree.settings import TreeSettings
 
 SETTINGS = StorageSettings(reserve_bytes=4096, log_wal_bytes=64 * 1024)
 NOBODY = 65534
@@ -29,7 +28,7 @@ def data(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def snapshot(data: Path, tmp_path: Path) -> Path:
-    return take(data, data, tmp_path / "kept", TreeSettings(), packed=True).path
+    return take(data, data, tmp_path / "kept", packed=True)
 
 
 def run(capsys: pytest.CaptureFixture[str], *arguments: object) -> tuple[int, str]:

@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -19,13 +19,14 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, feed, open_engine
 from test_engine import random_txns
 
+from tests.harness.snapshot_files import compress, verify
 from zkd.base import failpoints
 from zkd.storage import formats, migration
 from zkd.storage.check import check
 from zkd.storage.errors import RowDamaged
 from zkd.storage.reader import TreeReader, open_tree
 from zkd.storage.schema import read_meta
-from zkd.storage.snapshot import list_snapshots, opened, take, verify
+from zkd.storage.snapshot import list_snapshots, opened
 
 HERE = Path(__file__).parent
 MEMBER = replace(SMALL, commit_on_append=False)
@@ -234,8 +235,12 @@ def test_a_copy_that_differs_is_not_taken(
 def test_a_snapshot_of_the_first_format_is_read(tmp_path: Path, model: Model) -> None:
     for packed in (False, True):
         target = tmp_path / f"snapshots{packed}"
-        with first_version():
-            take(tmp_path / "data", tmp_path / "log", target, SMALL.tree, packed=packed)
+        target.mkdir()
+        made = target / f"snapshot.{model.zxid:x}.zkd"
+        with closing(apsw.Connection(str(tree_file(tmp_path)))) as db:
+            db.execute("VACUUM INTO ?", (str(made),))  # the present writer has no first format
+        if packed:
+            compress(made)
         (found,) = list_snapshots(target)
         assert verify(found.path, tmp_path, SMALL.tree) == []
         with opened(found.path, tmp_path) as reader:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from cramjam import snappy
 
+from tests.harness.snapshot_files import take
 from zkd.storage import formats
 from zkd.storage.engine import Engine
 from zkd.storage.files import LOG_NAME
@@ -16,8 +17,7 @@ from zkd.storage.recognition import HEAD_BYTES, NoSnapshot, Recognised, recognis
 from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snappy import MAGIC
-from zkd.storage.snapshot import opened, take
-from zkd.tree.settings import TreeSettings
+from zkd.storage.snapshot import opened
 
 VECTORS = Path(__file__).parents[2] / "vectors"
 APACHE = b"ZKSN\0\0\0\2" + bytes(8)
@@ -80,7 +80,7 @@ def _tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
     data = tmp_path_factory.mktemp("data")
     settings = StorageSettings(reserve_bytes=4096)
     Engine(data, data, settings, effects_of=replayer(settings)).close()
-    return take(data, data, data / "snapshots", TreeSettings()).path
+    return take(data, data, data / "snapshots")
 
 
 def read(path: Path) -> int:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import random
 import threading
 from collections.abc import Iterator
@@ -13,14 +15,15 @@ from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 from test_engine import EAGER, random_txns
 
 from tests.harness.generations import new_generation
-from zkd.base import failpoints
+from tests.harness.snapshot_files import take, verify
+from zkd import config as configuration
 from zkd.base.errors import OperatorError
-from zkd.snapshots import current
+from zkd.snapshots import current, taking
 from zkd.storage import snapshot
 from zkd.storage.check import check
 from zkd.storage.engine import Engine
 from zkd.storage.log import MAX_ZXID, LogReader
-from zkd.storage.snapshot import list_snapshots, purge, take, verify
+from zkd.storage.snapshot import list_snapshots
 from zkd.tree.settings import TreeSettings
 
 TREE = TreeSettings()
@@ -38,9 +41,10 @@ def filled(folder: Path) -> tuple[Engine, Model]:
 def test_a_snapshot_is_the_tree_and_can_be_restored(tmp_path: Path, packed: bool) -> None:
     engine, model = filled(tmp_path)
     target = tmp_path / "snapshots"
-    made = take(tmp_path / "data", tmp_path / "log", target, TREE, packed=packed)
+    path = take(tmp_path / "data", tmp_path / "log", target, packed=packed)
+    (made,) = list_snapshots(target)
     assert (made.zxid, made.packed) == (model.zxid, packed)
-    assert list_snapshots(target) == [made]
+    assert made.path == path
     assert [p.name for p in target.iterdir()] == [made.path.name]
     assert verify(made.path, tmp_path, TREE) == []
     engine.close()
@@ -59,7 +63,7 @@ def test_it_is_taken_while_the_server_writes(tmp_path: Path) -> None:
     made = []
     thread = threading.Thread(
         target=lambda: made.append(
-            take(tmp_path / "data", tmp_path / "log", tmp_path / "snapshots", TREE)
+            take(tmp_path / "data", tmp_path / "log", tmp_path / "snapshots")
         )
     )
     thread.start()
@@ -69,7 +73,7 @@ def test_it_is_taken_while_the_server_writes(tmp_path: Path) -> None:
     thread.join()
     engine.close()
     assert made
-    assert verify(made[0].path, tmp_path, TREE) == []
+    assert verify(made[0], tmp_path, TREE) == []
     assert check(tmp_path / "data", tmp_path / "log") == []
 
 
@@ -103,32 +107,28 @@ def test_it_ends_where_the_log_did_when_it_began(
 
 def test_the_newest_stay(tmp_path: Path) -> None:
     engine, model = filled(tmp_path)
-    target = tmp_path / "snapshots"
-    zxids = []
+    target = tmp_path / "data" / "snapshots"
+    made = []
     for i in range(4):
         engine.append([model.create(f"/more{i}")])
-        work_until(engine, lambda: engine.tree_zxid == engine.durable)
-        zxids.append(
-            take(tmp_path / "data", tmp_path / "log", target, TREE, packed=i % 2 == 0).zxid
-        )
+        made.append(take(tmp_path / "data", tmp_path / "log", target, packed=i % 2 == 0))
     engine.close()
-    (target / "snapshot-999999999.zkd.tmp").touch()
     (target / "notes.txt").touch()
-    assert len(purge(target, 2)) == 3
-    assert [s.zxid for s in list_snapshots(target)] == zxids[:1:-1]
-    assert len(purge(target, 0)) == 1
-    assert (target / "notes.txt").exists()
+    config = configuration.load(None, {"dataDir": str(tmp_path / "data")})
+    assert [one.path for one in list_snapshots(target)] == made[::-1]
+    assert set(taking.old_snapshots(config, count=2)) == set(made[:2])
+    assert set(taking.old_snapshots(config, count=1)) == set(made[:3])
 
 
 @pytest.mark.parametrize("packed", [False, True])
 def test_damage_is_found(tmp_path: Path, packed: bool) -> None:
     engine, _ = filled(tmp_path)
-    made = take(tmp_path / "data", tmp_path / "log", tmp_path / "s", TREE, packed=packed)
+    made = take(tmp_path / "data", tmp_path / "log", tmp_path / "s", packed=packed)
     engine.close()
-    content = made.path.read_bytes()
+    content = made.read_bytes()
     found = 0
     for at in range(10, len(content), len(content) // 40):
-        damaged = tmp_path / made.path.name
+        damaged = tmp_path / made.name
         damaged.write_bytes(content[:at] + bytes([content[at] ^ 0xFF]) + content[at + 1 :])
         found += verify(damaged, tmp_path, TREE) != []
     assert found > 10
@@ -137,13 +137,14 @@ def test_damage_is_found(tmp_path: Path, packed: bool) -> None:
 
 
 def test_a_full_disk_leaves_nothing_behind(tmp_path: Path) -> None:
+    def no_room(_: int) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
     engine, _ = filled(tmp_path)
-    failpoints.arm("snapshot.written=enospc")
-    try:
-        with pytest.raises(OperatorError, match="space"):
-            take(tmp_path / "data", tmp_path / "log", tmp_path / "s", TREE)
-    finally:
-        failpoints.disarm()
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(os, "fsync", no_room)
+        with pytest.raises(OperatorError, match="No space left"):
+            take(tmp_path / "data", tmp_path / "log", tmp_path / "s")
     engine.close()
     assert list((tmp_path / "s").iterdir()) == []
 
@@ -152,6 +153,6 @@ def test_a_damaged_tree_gives_no_snapshot(tmp_path: Path) -> None:
     engine, _ = filled(tmp_path)
     engine.tree.db.execute("UPDATE node SET data = 'other' WHERE name LIKE 'n%'")
     with pytest.raises(OperatorError, match="damaged"):
-        take(tmp_path / "data", tmp_path / "log", tmp_path / "s", TREE)
+        take(tmp_path / "data", tmp_path / "log", tmp_path / "s")
     engine.close()
-    assert list_snapshots(tmp_path / "s") == []
+    assert list((tmp_path / "s").iterdir()) == []

@@ -11,6 +11,7 @@ import apsw
 import pytest
 from storage_model import SMALL, Model, dump, effects_of, expected, feed, open_engine
 
+from tests.harness.snapshot_files import take
 from zkd.base.errors import OperatorError
 from zkd.storage import aside
 from zkd.storage.aside import Folders, take_back
@@ -19,9 +20,7 @@ from zkd.storage.log import LogReader
 from zkd.storage.renewal import NEW_IDENTITY
 from zkd.storage.restore import ExistingData, Restored, restore
 from zkd.storage.retention import by_hand_mark
-from zkd.storage.snapshot import take
 from zkd.storage.undo import Undone, undo
-from zkd.tree.settings import TreeSettings
 
 LAZY = replace(SMALL, flush_interval_s=3600.0)
 
@@ -39,7 +38,7 @@ def killed(folder: Path, model: Model, *paths: str, epoch: int = 0) -> None:
 
 
 def kept(folder: Path, name: str = "kept") -> Path:
-    return take(folder / "data", folder / "log", folder / name, TreeSettings()).path
+    return take(folder / "data", folder / "log", folder / name)
 
 
 def replaced(

@@ -10,7 +10,6 @@ import pytest
 
 from zkd.archive.store import FolderStore
 from zkd.snapshots import taking as snapshots
-from zkd.storage import snapshot
 from zkd.storage.unfinished import claimed
 
 HIDDEN = 999_999_999
@@ -21,7 +20,6 @@ HIDDEN = 999_999_999
     ("name", "clean"),
     [
         ("snapshot.5.zkd-%d.tmp", snapshots.remove_interrupted),
-        ("snapshot-%d.zkd.tmp", lambda folder: snapshot.purge(folder, 1)),
         (".tree.%d.part", lambda folder: FolderStore(folder).remove_partial()),
     ],
 )

@@ -2,8 +2,8 @@
 
 Each class has the meaning of its counterpart in Apache ZooKeeper and the same keys. Times are
 integer milliseconds of any monotonic clock, the same one for all calls of one object. One object
-lives in one process (several front-ends divide a server's limits: see `ConnectionCounter` and
-`OutstandingLimit` for what comes from the others). Switched off, each costs one comparison.
+lives in one process (several front-ends divide a server's limits: see `ConnectionCounter` for
+what comes from the others). Switched off, each costs one comparison.
 """
 
 from __future__ import annotations
@@ -301,34 +301,3 @@ class ConnectionCounter:
     def own(self) -> Mapping[str, int]:
         """This front-end's counts, for the others. Not a copy."""
         return self._own
-
-
-class OutstandingLimit:
-    """Back-pressure by globalOutstandingLimit (ZooKeeperServer.java, shouldThrottle).
-
-    Above the limit the server stops reading from connections that have requests outstanding, and
-    reads again when their last one is answered or the limit is no longer exceeded. In an ensemble
-    the limit is divided by the number of other voters (LeaderZooKeeperServer.java,
-    FollowerZooKeeperServer.java).
-    """
-
-    __slots__ = ("_settings_limit", "limit")
-
-    def __init__(self, settings: LimitSettings, voters: int = 1) -> None:
-        self.configure(settings, voters)
-
-    def configure(self, settings: LimitSettings, voters: int = 1) -> None:
-        """`voters`: voting members of the ensemble, 1 standalone."""
-        self._settings_limit = settings.global_outstanding_limit
-        self.set_voters(voters)
-
-    def set_voters(self, voters: int) -> None:
-        self.limit = self._settings_limit // (voters - 1 if voters > 2 else 1)
-
-    def exceeded(self, in_process: int) -> bool:
-        """`in_process`: requests of the whole server that were read and not yet answered."""
-        return in_process > self.limit
-
-    def stops(self, in_process: int, outstanding: int) -> bool:
-        """Whether to stop reading from a connection with `outstanding` requests of its own."""
-        return in_process > self.limit and outstanding > 0

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.snapshot_files import take
 from tests.harness.waiting import until
 from zkd import config as configuration
 from zkd import logs
@@ -22,8 +23,6 @@ from zkd.server.admin.snapshots import LEFT, Snapshots
 from zkd.storage.engine import Engine
 from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snapshot import take
-from zkd.tree.settings import TreeSettings
 
 
 def test_what_a_killed_restore_has_left_is_removed(tmp_path: Path) -> None:
@@ -42,7 +41,7 @@ def test_so_is_what_a_killed_verification_has_unpacked(
 ) -> None:
     settings = StorageSettings(reserve_bytes=4096)
     Engine(tmp_path, tmp_path, settings, effects_of=replayer(settings)).close()
-    packed = take(tmp_path, tmp_path, tmp_path / "kept", TreeSettings(), packed=True).path
+    packed = take(tmp_path, tmp_path, tmp_path / "kept", packed=True)
     unpacked: list[Path] = []
 
     def look(path: Path, *_: object) -> list[object]:

@@ -14,7 +14,6 @@ from zkd.server.frontend.limits import (
     ConnectionCounter,
     ConnectionThrottle,
     LargeRequestBudget,
-    OutstandingLimit,
     RequestThrottle,
     SessionKind,
     Verdict,
@@ -341,20 +340,3 @@ def test_addresses_without_connections_take_no_memory() -> None:
     assert connections.total == 0
     with pytest.raises(KeyError):
         connections.remove("nobody")
-
-
-# -- back-pressure -------------------------------------------------------------------------------
-
-
-def test_reading_stops_above_the_limit_at_busy_connections_only() -> None:
-    limit = OutstandingLimit(replace(OFF, global_outstanding_limit=10))
-    assert not limit.exceeded(10)
-    assert limit.exceeded(11)
-    assert not limit.stops(10, 5)
-    assert limit.stops(11, 1)
-    assert not limit.stops(11, 0)
-
-
-@pytest.mark.parametrize(("voters", "limit"), [(1, 1000), (2, 1000), (3, 500), (5, 250)])
-def test_an_ensemble_divides_the_limit(voters: int, limit: int) -> None:
-    assert OutstandingLimit(OFF, voters).limit == limit

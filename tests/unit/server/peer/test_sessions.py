@@ -177,12 +177,10 @@ def test_one_owner_at_a_time() -> None:
     tracker.create(1, 4000, 0)
     assert tracker.check(1, "first") == 0
     assert tracker.check(1, "second") == Err.SESSION_MOVED
-    assert tracker.set_owner(1, "second")
+    tracker.create(1, 4000, 0, "second")
     assert tracker.check(1, "first") == Err.SESSION_MOVED
     assert tracker.check(1, "second") == 0
-    tracker.set_closing(1)
-    assert not tracker.set_owner(1, "third")
-    assert not tracker.set_owner(9, "third")
+    assert tracker.expire(6000) == [1]
     assert tracker.check(1, "second") == Err.SESSION_EXPIRED
 
 

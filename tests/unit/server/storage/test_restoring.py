@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.snapshot_files import take
 from zkd import config as configuration
 from zkd import logs
 from zkd.server.storage import restore
@@ -15,8 +16,6 @@ from zkd.storage.engine import Engine
 from zkd.storage.files import LOG_NAME, MARK_NAME, pending_restore
 from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snapshot import take
-from zkd.tree.settings import TreeSettings
 
 
 def test_it_is_done_once_whatever_happens_to_the_machine(
@@ -25,7 +24,7 @@ def test_it_is_done_once_whatever_happens_to_the_machine(
     """Its file must not come back with a power loss: what was written since would be replaced."""
     data, settings = tmp_path / "data", StorageSettings(reserve_bytes=4096)
     Engine(data, data, settings, effects_of=replayer(settings)).close()
-    snapshot = take(data, data, tmp_path / "kept", TreeSettings()).path
+    snapshot = take(data, data, tmp_path / "kept")
     pending = pending_restore(data, "7")
     snapshot.rename(pending)
     synced: list[bool] = []
