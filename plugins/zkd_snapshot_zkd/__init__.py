@@ -29,6 +29,7 @@ from zkd.storage import schema
 from zkd.storage.check import check_tree_file
 from zkd.storage.identity import META_KEY
 from zkd.storage.reader import TreeReader
+from zkd.system.files import sync_file, sync_folder
 from zkd.tree import ephemeral, stat
 from zkd.tree.settings import TreeSettings
 
@@ -56,9 +57,9 @@ class ZkdFormat(SnapshotFormat):
         part.unlink(missing_ok=True)
         try:
             self._fill(source, part)
-            _sync(part)
+            sync_file(part)
             part.replace(path)
-            _sync(path.parent)
+            sync_folder(path.parent)
         finally:
             part.unlink(missing_ok=True)
 
@@ -131,14 +132,6 @@ class ZkdFormat(SnapshotFormat):
                 specials.append((node.path, owner))
         db.executemany("INSERT INTO ephemeral VALUES(?, ?)", sessions)
         db.executemany("INSERT INTO special VALUES(?, ?)", specials)
-
-
-def _sync(path: Path) -> None:
-    fd = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
 
 
 @hookimpl

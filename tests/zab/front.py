@@ -96,7 +96,8 @@ class Front:
         client = self.clients.get(session)
         if client is None or not client.attached or not self.may_serve_session(session):
             return False
-        return self._tracker is None or not self._tracker.is_closing(session)
+        tracker = self._tracker
+        return tracker is None or (session in tracker and not tracker.is_closing(session))
 
     # ---- clients of this server
 

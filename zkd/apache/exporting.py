@@ -26,8 +26,9 @@ from zkd.base.errors import OperatorError
 from zkd.storage.apache_format import write_snapshot, write_txn_log
 from zkd.storage.apache_log import FOLDER
 from zkd.storage.check import Progress
-from zkd.storage.files import TREES, find_log, sync_folder
+from zkd.storage.files import TREES, find_log
 from zkd.storage.generation import NodeRow
+from zkd.system.files import sync_folder
 from zkd.system.ownership import adopt, give_to_owner, make_folder
 
 UNFINISHED: Final = "zkd-export.tmp"

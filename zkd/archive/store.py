@@ -12,9 +12,8 @@ from typing import BinaryIO, Final
 
 from zkd.base.errors import OperatorError
 from zkd.storage import database
-from zkd.storage.files import sync_folder
 from zkd.storage.unfinished import claimed, remove_abandoned
-from zkd.system import ownership
+from zkd.system.files import replacing
 
 SYNC_BYTES: Final = 4 << 20
 """A large file is synced in pieces of this size, so that the log's syncs wait for no more."""
@@ -84,14 +83,18 @@ class FolderStore(Store):
             yield file
 
     def put(self, name: str, chunks: Iterable[bytes]) -> None:
-        with self.partial(name) as partial:
-            try:
-                _write(partial, chunks)
-                ownership.adopt(partial)
-                partial.replace(self.path / name)
-                sync_folder(self.path)
-            finally:
-                partial.unlink(missing_ok=True)
+        with (
+            self.partial(name) as partial,
+            replacing(
+                self.path / name, sync="content and name", mode=0o600, adopted=True, draft=partial
+            ) as file,
+        ):
+            unsynced = 0
+            for chunk in chunks:
+                unsynced += file.write(chunk)
+                if unsynced >= SYNC_BYTES:
+                    unsynced = 0
+                    os.fdatasync(file.fileno())
 
     def remove(self, name: str) -> None:
         with self._explained("removed", self.path / name):
@@ -122,16 +125,3 @@ class FolderStore(Store):
             what = f"this cannot be {verb}: {error.strerror or error}"
             kind = Missing if isinstance(error, FileNotFoundError) else OperatorError
             raise kind(what, str(path), mend) from error
-
-
-def _write(path: Path, chunks: Iterable[bytes]) -> None:
-    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
-    with os.fdopen(os.open(path, flags, 0o600), "wb") as file:
-        unsynced = 0
-        for chunk in chunks:
-            unsynced += file.write(chunk)
-            if unsynced >= SYNC_BYTES:
-                unsynced = 0
-                os.fdatasync(file.fileno())
-        file.flush()
-        os.fdatasync(file.fileno())

@@ -22,6 +22,7 @@ from zkd.backup.status import FOLDER
 from zkd.base.errors import OperatorError
 from zkd.storage.files import IDENTITY_NAME
 from zkd.system import ownership
+from zkd.system.files import replacing
 
 _REMOVED: Final = "-"
 
@@ -153,22 +154,16 @@ class State:
         return []
 
     def _write(self, path: Path, chunks: Iterable[bytes]) -> None:
-        fresh = self.scratch / "writing"
+        draft = self.scratch / "writing"
         try:
-            with fresh.open("wb") as file:
-                ownership.adopt(fresh)
+            with replacing(path, sync="content", adopted=True, draft=draft) as file:
                 file.writelines(chunks)
-                file.flush()
-                os.fdatasync(file.fileno())
-            fresh.replace(path)
         except OSError as error:
             raise OperatorError(
                 f"a file for the backup cannot be written: {error.strerror}",
                 str(self.folder),
                 "dataDir needs free space for one snapshot",
             ) from None
-        finally:
-            fresh.unlink(missing_ok=True)
 
 
 def _append(path: Path, line: str) -> None:

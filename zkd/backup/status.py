@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from zkd.system import ownership
+from zkd.system.files import replacing
 
 FOLDER: Final = "backup"
 BACKUP: Final = "last-backup.json"
@@ -94,14 +95,10 @@ def _write(path: Path, line: str) -> None:
     """Replace the file. If that fails the old status stays, and its age raises the alert."""
     fresh = path.with_name(f"{path.name}.{os.getpid()}")
     with contextlib.suppress(OSError):
-        try:
-            if path.parent.parent.is_dir():
-                ownership.make_folder(path.parent)
-            fresh.write_text(line + "\n")
-            ownership.adopt(fresh)
-            fresh.replace(path)
-        finally:
-            fresh.unlink(missing_ok=True)
+        if path.parent.parent.is_dir():
+            ownership.make_folder(path.parent)
+        with replacing(path, sync="nothing", adopted=True, draft=fresh) as file:
+            file.write(f"{line}\n".encode())
 
 
 def gauges(data_dir: Path, *, configured: bool) -> dict[str, Callable[[], float | None]]:

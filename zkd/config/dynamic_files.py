@@ -8,9 +8,8 @@ first one is in `zoo.cfg.bak`.
 from __future__ import annotations
 
 import codecs
-import contextlib
 import os
-import shutil
+import stat
 from collections.abc import Collection
 from pathlib import Path
 from typing import Final
@@ -18,7 +17,7 @@ from typing import Final
 from zkd.config import properties
 from zkd.config.reader import is_dynamic
 from zkd.config.servers import Membership, ServerLine
-from zkd.storage.files import sync_folder
+from zkd.system.files import replacing, sync_folder
 
 _KEY: Final = "dynamicconfigfile"
 _REPLACED: Final = (_KEY, "peertype")
@@ -97,17 +96,9 @@ def write(
 
 def replace_file(path: Path, data: bytes, like: Path) -> None:
     """Write a file whole or not at all, with owner and rights of the file `like`."""
-    fresh = path.with_name(f".{path.name}.new")
-    try:
-        with fresh.open("wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        shutil.copymode(like, fresh)
-        owner = like.stat()
+    owner = like.stat()
+    with replacing(path, sync="content", mode=0o600) as file:
+        os.fchmod(file.fileno(), stat.S_IMODE(owner.st_mode))
         if os.geteuid() == 0:
-            os.chown(fresh, owner.st_uid, owner.st_gid)
-        fresh.replace(path)
-    finally:
-        with contextlib.suppress(FileNotFoundError):
-            fresh.unlink()
+            os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
+        file.write(data)

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from zkd.base.errors import OperatorError
 from zkd.bus.places import SOCKETS_NAME, is_answered, reach
 from zkd.storage.files import LOCK_NAME, is_locked
+from zkd.system.files import replace_bytes
 
 if TYPE_CHECKING:
     from zkd.config.model import Config
@@ -75,9 +76,7 @@ def _update(path: Path, text: bytes) -> None:
     with contextlib.suppress(FileNotFoundError):
         if path.read_bytes() == text:
             return
-    draft = path.with_suffix(".new")
-    draft.write_bytes(text)
-    draft.replace(path)
+    replace_bytes(path, text, sync="nothing")
 
 
 def is_in_use(sockets: Path) -> bool:

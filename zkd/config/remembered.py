@@ -18,7 +18,8 @@ from pathlib import Path
 from zkd.base.errors import OperatorError
 from zkd.config.servers import WILDCARDS, Membership, parse_membership
 from zkd.config.wildcards import with_names
-from zkd.storage.files import MEMBERS_NAME, replace_durably
+from zkd.storage.files import MEMBERS_NAME
+from zkd.system.files import replace_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +128,9 @@ def write(data_dir: Path, remembered: Remembered) -> None:
         "given": None if remembered.given is None else remembered.given.text(),
     }
     try:
-        replace_durably(path, json.dumps(kept, indent=1))
+        replace_bytes(
+            path, json.dumps(kept, indent=1).encode(), sync="content and name", adopted=True
+        )
     except OSError as error:
         what = f"the members of the ensemble cannot be written: {error.strerror or error}"
         mend = "free some space there, and let the server's user write; it tries again by itself"

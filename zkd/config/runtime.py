@@ -19,6 +19,7 @@ from pathlib import Path
 from zkd.base.errors import OperatorError
 from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD, is_answered, listen, reach, short_enough
 from zkd.config import holder
+from zkd.system.files import replace_bytes
 
 
 def default_runtime_dir(data_dir: Path, environ: Mapping[str, str]) -> Path:
@@ -136,9 +137,7 @@ def record(data_dir: Path, folder: Path) -> None:
     """Write into dataDir where the folder of the running server is: one line, its path, relative to
     dataDir if it is in there. Raises OSError."""
     text = folder.relative_to(data_dir) if folder.is_relative_to(data_dir) else folder
-    draft = data_dir / f"{SOCKETS_RECORD}.new"
-    draft.write_bytes(os.fsencode(text) + b"\n")
-    draft.replace(data_dir / SOCKETS_RECORD)
+    replace_bytes(data_dir / SOCKETS_RECORD, os.fsencode(text) + b"\n", sync="nothing")
 
 
 # -- for commands ----------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from zkd.logs.event_feed import KINDS
+from zkd.system.files import replacing
 from zkd.system.ownership import adopt
 
 FILE_NAME: Final = "timeline.jsonl"
@@ -115,17 +116,8 @@ class Writer:
 
     def _shorten(self) -> None:
         kept = newest_of_each_kind(self._path.read_bytes().splitlines(True), FILE_BYTES_MAX // 2)
-        fresh = self._path.with_suffix(".new")
-        try:
-            with fresh.open("wb") as file:
-                os.fchmod(file.fileno(), 0o600)
-                file.writelines(kept)
-                file.flush()
-                os.fdatasync(file.fileno())
-            adopt(fresh)
-            fresh.replace(self._path)
-        finally:
-            fresh.unlink(missing_ok=True)
+        with replacing(self._path, sync="content", mode=0o600, adopted=True) as file:
+            file.writelines(kept)
 
 
 def newest_of_each_kind(lines: Sequence[bytes], size: int) -> list[bytes]:

@@ -24,7 +24,7 @@ from zkd.base.errors import OperatorError
 from zkd.sasl import digest
 from zkd.sasl.digest import Keys
 from zkd.system import textfiles
-from zkd.system.ownership import adopt
+from zkd.system.files import replacing
 
 GROUPS: Final = {"clients": digest.CLIENTS, "servers": digest.SERVERS}
 """The groups, and for which service the hashes of their passwords are."""
@@ -124,23 +124,14 @@ def remove(path: Path, group: str, name: str) -> None:
 def write(path: Path, data: Mapping[str, Any]) -> None:
     """Put a new file in the place of the old one, whole, for its owner's eyes alone. A server that
     runs under another user keeps the access that its group had. OperatorError."""
-    draft = path.with_name(path.name + ".new")
     text = yaml.safe_dump(dict(data), allow_unicode=True, sort_keys=False)
     try:
-        draft.unlink(missing_ok=True)
-        fd = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(fd, "w", encoding="utf-8") as file:
-            if path.exists():
-                before = path.stat()
+        before = path.stat() if path.exists() else None
+        with replacing(path, sync="content", mode=0o600, adopted=before is None) as file:
+            if before is not None:
                 if (before.st_uid, before.st_gid) != (os.geteuid(), os.getegid()):
-                    os.fchown(fd, before.st_uid, before.st_gid)
-                os.fchmod(fd, before.st_mode & 0o660 | 0o600)
-            else:
-                adopt(draft)
-            file.write(text)
-            file.flush()
-            os.fsync(fd)
-        draft.rename(path)
+                    os.fchown(file.fileno(), before.st_uid, before.st_gid)
+                os.fchmod(file.fileno(), before.st_mode & 0o660 | 0o600)
+            file.write(text.encode())
     except OSError as error:
-        draft.unlink(missing_ok=True)
         raise OperatorError(f"cannot be written: {error.strerror}", str(path)) from None

@@ -37,11 +37,12 @@ from zkd.snapshots.current import (
     require_data,
 )
 from zkd.storage import identity
-from zkd.storage.files import SNAPSHOTS_NAME, sync_folder
+from zkd.storage.files import SNAPSHOTS_NAME
 from zkd.storage.log import MAX_ZXID
 from zkd.storage.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 from zkd.system import ownership, rights
+from zkd.system.files import sync_folder
 from zkd.system.ownership import give_to_owner, make_folder
 
 FOLDER: Final = SNAPSHOTS_NAME

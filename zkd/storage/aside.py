@@ -17,7 +17,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from zkd.storage.files import SNAPSHOTS_NAME, sync_file, sync_folder
+from zkd.storage.files import SNAPSHOTS_NAME
+from zkd.system.files import replace_bytes, sync_folder
 
 JOURNAL: Final = "restore-moves.json"
 """In dataDir."""
@@ -99,12 +100,9 @@ def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None
     `common_zxid`: up to there the history that goes and the one that comes agree.
     """
     journal = folders.data / JOURNAL
-    draft = journal.with_suffix(".new")
     try:
-        draft.write_text(json.dumps([_written(folders, one) for one in moves]))
-        sync_file(draft)
-        draft.rename(journal)
-        sync_folder(folders.data)
+        text = json.dumps([_written(folders, one) for one in moves])
+        replace_bytes(journal, text.encode(), sync="content and name")
         for folder in folders_of(moves):
             folder.mkdir(mode=0o750)
             if common_zxid is not None:
@@ -113,7 +111,6 @@ def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None
             one.source.rename(one.target)
         _sync(moves)
     except BaseException:
-        draft.unlink(missing_ok=True)
         take_back(folders)
         raise
     journal.unlink()

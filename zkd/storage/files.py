@@ -31,7 +31,6 @@ from pathlib import Path
 
 from zkd.base.errors import OperatorError
 from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD
-from zkd.system.ownership import adopt
 
 LOG_NAME = "transactions.db"
 """In dataLogDir: the log."""
@@ -319,33 +318,3 @@ class DiskReserve:
         """Give the room up."""
         with contextlib.suppress(FileNotFoundError):
             self.path.unlink()
-
-
-def sync_folder(folder: Path) -> None:
-    """Make names in a folder durable."""
-    fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
-
-
-def sync_file(path: Path) -> None:
-    """Make a file durable that no SQLite connection of this process has open."""
-    fd = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
-
-
-def replace_durably(path: Path, text: str) -> None:
-    """Replace a small file: after a power loss it has the old text or the new. Raises OSError."""
-    fresh = path.with_name(f".{path.name}.new")
-    with fresh.open("w") as file:
-        file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    adopt(fresh)
-    fresh.replace(path)
-    sync_folder(path.parent)

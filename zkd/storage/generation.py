@@ -18,7 +18,6 @@ import apsw
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.storage import schema, sums
-from zkd.storage.files import sync_file, sync_folder
 from zkd.storage.reader import tree_path
 from zkd.storage.schema import (
     PUT_NODE,
@@ -29,6 +28,7 @@ from zkd.storage.schema import (
     signed,
     split,
 )
+from zkd.system.files import sync_file, sync_folder
 from zkd.tree import ephemeral, stat
 from zkd.tree.digest import MASK, node_digest
 from zkd.tree.settings import TreeSettings

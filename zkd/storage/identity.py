@@ -9,7 +9,8 @@ from typing import Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
-from zkd.storage.files import IDENTITY_NAME, replace_durably
+from zkd.storage.files import IDENTITY_NAME
+from zkd.system.files import replace_bytes
 
 META_KEY: Final = "ensemble"
 """The key of a snapshot's `meta` that holds `EnsembleIdentity.text()`."""
@@ -47,7 +48,7 @@ def write(data_dir: Path, identity: EnsembleIdentity) -> None:
     """Replace the identity of a data directory, durably. Raises OperatorError."""
     path = data_dir / IDENTITY_NAME
     try:
-        replace_durably(path, identity.text() + "\n")
+        replace_bytes(path, f"{identity.text()}\n".encode(), sync="content and name", adopted=True)
     except OSError as error:
         what = f"the identity of the ensemble cannot be written: {error.strerror or error}"
         mend = "free some space there, and let the server's user write"

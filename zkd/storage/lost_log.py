@@ -16,19 +16,12 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.storage.aside import REPLACED, Folders, Move, folders_of, move, moves_aside
-from zkd.storage.files import (
-    LOG_NAME,
-    MARK_NAME,
-    SAVED,
-    TREE_FILE,
-    TREES,
-    sync_file,
-    with_beside,
-)
+from zkd.storage.files import LOG_NAME, MARK_NAME, SAVED, TREE_FILE, TREES, with_beside
 from zkd.storage.generation import remove_tree
 from zkd.storage.log import LogReader, LogWriter
 from zkd.storage.reader import TreeReader
 from zkd.storage.settings import StorageSettings
+from zkd.system.files import sync_file
 
 
 def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -> str:

@@ -27,11 +27,12 @@ from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.storage import database, formats, schema
 from zkd.storage.agreement import MEND_TREE
-from zkd.storage.files import sync_file, sync_folder, tree_path
+from zkd.storage.files import tree_path
 from zkd.storage.generation import remove_tree
 from zkd.storage.log import LogWriter
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treewriter import TreeWriter
+from zkd.system.files import sync_file, sync_folder
 
 Progress = Callable[[int, int], None]
 """Called with (steps done, all steps) after each slice; a znode takes two, writing and reading."""

@@ -41,7 +41,6 @@ from zkd.storage.files import (
     TREE_FILE,
     UNPACKED,
     Mark,
-    sync_folder,
 )
 from zkd.storage.log import LogWriter
 from zkd.storage.logkeeper import WAL_START_BYTES
@@ -53,6 +52,7 @@ from zkd.storage.renewal import end_sessions_as_ordered, end_sessions_of
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treewriter import TreeWriter
 from zkd.system import ownership
+from zkd.system.files import sync_folder
 from zkd.tree.effects import Effect
 
 EffectsOf = Callable[[TreeReader], Callable[[bytes], list[Effect]]]

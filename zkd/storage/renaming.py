@@ -19,15 +19,8 @@ from pathlib import Path
 
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
-from zkd.storage.files import (
-    BESIDE,
-    LOG_NAME,
-    MARK_NAME,
-    OLD_LOG_NAME,
-    OLD_MARK_NAME,
-    sync_file,
-    sync_folder,
-)
+from zkd.storage.files import BESIDE, LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME
+from zkd.system.files import sync_file, sync_folder
 
 COMPANIONS = (
     *((OLD_LOG_NAME + suffix, LOG_NAME + suffix) for suffix in BESIDE),

@@ -35,14 +35,13 @@ from zkd.storage.files import (
     find_log,
     find_mark,
     read_mark,
-    sync_file,
-    sync_folder,
 )
 from zkd.storage.log import LogReader
 from zkd.storage.reader import TreeReader, open_tree
 from zkd.storage.schema import PUT_SESSION, session_row
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treewriter import TreeWriter
+from zkd.system.files import sync_file, sync_folder
 from zkd.tree.ephemeral import ENDED_SESSION_MS
 
 NEW_IDENTITY: Final = f"restore-{IDENTITY_NAME}"

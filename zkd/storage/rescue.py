@@ -15,9 +15,10 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.aside import RESCUED, Folders, remove_empty
-from zkd.storage.files import sync_folder, with_beside
+from zkd.storage.files import with_beside
 from zkd.storage.saving import save
 from zkd.storage.schema import put_meta
+from zkd.system.files import sync_folder
 
 
 def require_room(tree: Path) -> None:

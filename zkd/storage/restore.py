@@ -58,8 +58,6 @@ from zkd.storage.files import (
     Mark,
     find_log,
     read_mark,
-    sync_file,
-    sync_folder,
     with_beside,
 )
 from zkd.storage.generation import GenerationWriter, remove_tree
@@ -78,6 +76,7 @@ from zkd.storage.retention import by_hand_mark
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshot import ensemble_of, opened, require_related, restore_into
 from zkd.storage.treewriter import TreeWriter
+from zkd.system.files import sync_file, sync_folder
 from zkd.system.ownership import give_to_owner, make_folder
 
 NEW_LOG = f"restore-{LOG_NAME}"

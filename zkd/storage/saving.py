@@ -19,7 +19,8 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.storage import database
-from zkd.storage.files import BESIDE, SAVED, sync_file, sync_folder
+from zkd.storage.files import BESIDE, SAVED
+from zkd.system.files import sync_file, sync_folder
 
 PAGES: Final = 2048
 """Copied between two signs of life."""

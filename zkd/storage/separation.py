@@ -13,12 +13,13 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.aside import Folders
-from zkd.storage.files import MEMBERS_NAME, find_log, sync_folder
+from zkd.storage.files import MEMBERS_NAME, find_log
 from zkd.storage.log import LogReader
 from zkd.storage.renewal import Renewal, end_sessions
 from zkd.storage.replay import replayer
 from zkd.storage.restore import locked, opened_once, writing
 from zkd.storage.settings import StorageSettings
+from zkd.system.files import sync_folder
 from zkd.system.ownership import give_to_owner
 
 

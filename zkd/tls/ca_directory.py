@@ -11,6 +11,7 @@ from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.system import rights, textfiles
+from zkd.system.files import replacing
 from zkd.system.ownership import adopt, make_folder
 from zkd.tls import authority
 from zkd.tls.authority import Identity
@@ -78,11 +79,9 @@ def _read(*paths: Path) -> Identity:
 def _write(path: Path, identity: Identity) -> None:
     """Replace a file in one step, because a running server may read it. If root writes it, the
     server's user can read a server's file; a client's file stays root's."""
-    new = path.with_suffix(".new")
-    with new.open("wb") as file:
+    with replacing(path, sync="nothing") as file:
         if path.exists():
             rights.keep_access(file.fileno(), path.stat())
         elif names_of(identity.certificate):
-            adopt(new)
+            adopt(Path(file.name))
         file.write(identity.key_pem() + identity.certificate_pem())
-    new.replace(path)

@@ -78,7 +78,7 @@ def test_a_member_keeps_its_client_port_if_its_new_line_names_none(
 ) -> None:
     path = template(tmp_path, THREE.replace(";2181", ";127.0.0.1:2190"))
     if not rewritten:
-        (tmp_path / f".zoo.cfg.dynamic.{VERSION:x}.new").symlink_to(tmp_path / "absent" / "file")
+        (tmp_path / f".zoo.cfg.dynamic.{VERSION:x}.new").mkdir()  # any failure to write
     committed = commit(load(path), THREE.replace(";2181", ""))
     config = load(path)
     assert (config.dynamic_config_file is not None) == rewritten

@@ -251,7 +251,7 @@ def test_a_log_that_cannot_be_read_is_asked_again(run: Run) -> None:
 def test_a_cursor_that_cannot_be_written_costs_repetition_not_progress(
     run: Run, tmp_path: Path
 ) -> None:
-    (tmp_path / "cursors" / "recorder.new").mkdir(parents=True)
+    (tmp_path / "cursors" / ".recorder.cursor.new").mkdir(parents=True)
     observer, faults = Recorder(), Faults()
     run(Log(1, 2), observer, faults=faults).committed(2)
     await_(lambda: observer.seen == [1, 2])

@@ -21,6 +21,7 @@ from zkd.cli.subtree.access import as_a_client, checked, connected, longest_requ
 from zkd.cli.subtree.offline import OFFLINE, files_named, stored_subtree, znode_of
 from zkd.client.access import Access
 from zkd.system import rights
+from zkd.system.files import replacing
 
 if TYPE_CHECKING:
     from zkd.client.session import Client
@@ -125,13 +126,8 @@ def _new_file(path: Path | None) -> Iterator[IO[bytes]]:
             yield file
             file.flush()
         return
-    part = path.with_name(f"{path.name}.part")
-    try:
-        with part.open("wb") as file:
-            yield file
-        part.replace(path)
-    finally:
-        part.unlink(missing_ok=True)
+    with replacing(path, sync="nothing", draft=path.with_name(f"{path.name}.part")) as file:
+        yield file
 
 
 def tell_refused(refused: list[str]) -> None:

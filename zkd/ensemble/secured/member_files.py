@@ -18,6 +18,7 @@ from zkd.ensemble.secured.directory import checked, read_text, reporting
 from zkd.ensemble.secured.handover import make_directory, set_access
 from zkd.sasl import digest, users
 from zkd.system import textfiles
+from zkd.system.files import replacing
 from zkd.tls import authority
 from zkd.tls.examine import certificates, dates
 
@@ -150,21 +151,17 @@ def _settings(data: bytes) -> dict[str, str]:
 
 def _replace(path: Path, data: bytes, group: int) -> Iterator[str]:
     """Write a file in one step, because a running server may read it, and keep the old one."""
-    new = path.with_name(f".{path.name}.new")
-    new.unlink(missing_ok=True)
-    with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    numbered = (path.with_name(f"{path.name}.old.{number}") for number in itertools.count(1))
+    old = next(one for one in numbered if not os.path.lexists(one)) if path.exists() else None
+    with replacing(path, sync="content", mode=0o600) as file:
+        _restrict(Path(file.name), group)
         file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
-    _restrict(new, group)
-    if not path.exists():
-        new.replace(path)
+        file.flush()  # a full disk must not leave a second name of the present file
+        if old is not None:
+            os.link(path, old)
+    if old is None:
         yield f"wrote {path}"
         return
-    numbered = (path.with_name(f"{path.name}.old.{number}") for number in itertools.count(1))
-    old = next(one for one in numbered if not os.path.lexists(one))
-    os.link(path, old)
-    new.replace(path)
     yield f"wrote {path}; the previous file is {old.name}"
     if path.name == names.USERS_FILE:
         before, after = _clients(old), _clients(path)

@@ -7,9 +7,10 @@ restored server has another one, in which the same zxid is another transaction.
 from __future__ import annotations
 
 import json
-import os
 from dataclasses import dataclass
 from pathlib import Path
+
+from zkd.system.files import replace_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,14 +40,4 @@ class CursorFile:
     def save(self, cursor: Cursor) -> None:
         """Raises OSError; the old cursor then still stands."""
         text = json.dumps({"zxid": f"{cursor.zxid:#x}", "history": cursor.history})
-        fresh = self.path.with_suffix(".new")
-        with fresh.open("w", encoding="utf-8") as file:
-            file.write(text + "\n")
-            file.flush()
-            os.fsync(file.fileno())
-        fresh.replace(self.path)
-        folder = os.open(self.path.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
+        replace_bytes(self.path, f"{text}\n".encode(), sync="content and name")

@@ -25,6 +25,7 @@ from zkd.metrics.table import BY_NAME
 from zkd.plugins.api import MetricFamily
 from zkd.plugins.guard import Faults
 from zkd.server.admin.memory_watch import MemoryWatch
+from zkd.system.files import replace_bytes
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -111,10 +112,8 @@ class Starts:
         for name in new:
             self.counts[name] = self.counts.get(name, 0) + 1
         text = json.dumps({name: [n, self._lives[name]] for name, n in self.counts.items()})
-        fresh = self._path.with_suffix(".new")
         with contextlib.suppress(OSError):
-            fresh.write_text(text + "\n")
-            fresh.replace(self._path)
+            replace_bytes(self._path, f"{text}\n".encode(), sync="nothing")
 
 
 def supervisor_dump(pid: int) -> Dump:

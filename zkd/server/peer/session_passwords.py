@@ -10,7 +10,6 @@
 from __future__ import annotations
 
 import hmac
-import os
 import secrets as _secrets
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING
 from zkd import logs
 from zkd.base.errors import OperatorError
 from zkd.system import rights, textfiles
+from zkd.system.files import replacing
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -66,15 +66,8 @@ def fingerprint(key: bytes) -> str:
 
 def _make(path: Path) -> None:
     """Write a new key so that it is there whole or not at all."""
-    draft = path.with_name(path.name + ".new")
-    draft.unlink(missing_ok=True)
-    fd = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        os.write(fd, _secrets.token_hex(32).encode() + b"\n")
-        os.fsync(fd)
-    finally:
-        os.close(fd)
-    draft.rename(path)
+    with replacing(path, sync="content", mode=0o600) as file:
+        file.write(_secrets.token_hex(32).encode() + b"\n")
 
 
 def equal(one: bytes, other: bytes) -> bool:

@@ -17,9 +17,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.errors import OperatorError
 from zkd.storage.aside import JOURNAL
-from zkd.storage.files import HISTORY_NAME, PENDING_RESTORES, sync_folder
+from zkd.storage.files import HISTORY_NAME, PENDING_RESTORES
 from zkd.storage.generation import remove_tree
 from zkd.system import rights
+from zkd.system.files import sync_folder
 
 if TYPE_CHECKING:
     from zkd.config import Config

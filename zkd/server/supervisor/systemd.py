@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from zkd.base.errors import OperatorError
 from zkd.server.supervisor.workers import Worker
+from zkd.system.files import replace_bytes
 
 QUICK_DEATHS_MAX: Final = 10
 """A process counts as dead after this number of exits soon after its start."""
@@ -97,9 +98,7 @@ class Systemd:
         """Answer the unit's ExecReload."""
         if self._reload_answer is not None:
             with contextlib.suppress(OSError):
-                draft = self._reload_answer.with_suffix(".new")
-                draft.write_text(json.dumps(result))
-                draft.replace(self._reload_answer)
+                replace_bytes(self._reload_answer, json.dumps(result).encode(), sync="nothing")
 
     def starting(self, workers: Iterable[Worker]) -> None:
         """One of the processes that start has been heard of: they may take their time, unless one
