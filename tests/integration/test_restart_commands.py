@@ -16,7 +16,7 @@ from tests.unit.cli.test_status import NOT_ALLOWED, SRVR, answering
 from zkd.client.access import Access
 from zkd.client.server_status import ServerStatus
 from zkd.ensemble import stop_watch
-from zkd.ensemble.operator_command import failure_of
+from zkd.ensemble.rolling import failure_of
 from zkd.ensemble.stop_watch import StopWatch
 
 

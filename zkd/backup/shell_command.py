@@ -1,8 +1,4 @@
-"""One run of an operator's shell command.
-
-The command has a session of its own, so signals for zkd do not reach it. It is ended if it makes no
-progress for too long, and if this process ends for any reason.
-"""
+"""One unattended run of an operator's shell command, which is ended if it makes no progress."""
 
 from __future__ import annotations
 
@@ -11,7 +7,6 @@ import io
 import os
 import select
 import shlex
-import signal
 import subprocess
 import time
 from collections.abc import Iterator
@@ -21,24 +16,14 @@ from typing import Any, BinaryIO, Final
 from zkd.base.errors import OperatorError
 from zkd.config.kinds import show_ms
 from zkd.config.redaction import Redactor
+from zkd.system import shell
 
 NAME: Final = "{name}"
 """Stands for the name of a file in a command."""
-_POLL_S: Final = 0.05
 _ERROR_BYTES: Final = 600
 """How much of the end of a command's standard error a message shows."""
 _KEPT_BYTES: Final = 16 * _ERROR_BYTES
 """More is kept than is shown, so that a secret at the cut is still recognised."""
-_FROM_ENVIRONMENT: Final = 'eval "unset ZKD_COMMAND; $ZKD_COMMAND"'
-"""Every user of the machine can read the arguments of a shell, but not its environment."""
-GRACE_S: Final = 2
-"""The time between SIGTERM and SIGKILL, in which a command can release its locks."""
-_GUARD: Final = (
-    "read group && ! read finished && kill -s TERM -- -$group && "
-    f"sleep {GRACE_S} && kill -s KILL -- -$group"
-)
-"""A script that reads a process group, and ends the group if its input closes without a second
-line. The kernel closes the input when this process ends, also by SIGKILL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,56 +43,18 @@ class ShellCommand:
         hangs, and at the end if it has failed. A command that is not read to its end is ended.
         """
         text = self.text.replace(NAME, shlex.quote(name)) if name else self.text
-        with (
-            self._start(_GUARD, subprocess.PIPE, subprocess.DEVNULL) as guard,
-            self._start(text, source or subprocess.DEVNULL, subprocess.PIPE) as process,
-        ):
+        with contextlib.ExitStack() as stack:
             try:
-                _send_line(guard, str(process.pid))
-                yield io.BufferedReader(_Output(self, name, process, source))
-            finally:
-                if process.returncode is None:
-                    _end_group(process)
-                _send_line(guard, "finished")
-
-    def _start(self, text: str, stdin: BinaryIO | int, output: int) -> subprocess.Popen[bytes]:
-        try:
-            return subprocess.Popen(
-                _FROM_ENVIRONMENT,
-                env=os.environ | {"ZKD_COMMAND": text},
-                shell=True,
-                bufsize=0,
-                stdin=stdin,
-                stdout=output,
-                stderr=output,
-                start_new_session=True,
-            )
-        except (OSError, ValueError) as error:
-            raise OperatorError(f"the command cannot be started: {error}", self.key) from None
+                process = stack.enter_context(shell.detached(text, source))
+            except (OSError, ValueError) as error:
+                raise OperatorError(f"the command cannot be started: {error}", self.key) from None
+            yield io.BufferedReader(_Output(self, name, process, source))
 
     def run(self, name: str, source: BinaryIO | None = None) -> None:
         """Run the command to its end and discard its output. Raises OperatorError."""
         with self.output(name, source) as printed:
             while printed.read(io.DEFAULT_BUFFER_SIZE):
                 continue
-
-
-def _send_line(guard: subprocess.Popen[bytes], line: str) -> None:
-    assert guard.stdin is not None
-    with contextlib.suppress(BrokenPipeError):  # systemd signals all processes of a unit
-        guard.stdin.write(f"{line}\n".encode())
-
-
-def _end_group(process: subprocess.Popen[bytes]) -> None:
-    """Send SIGTERM to the processes of a command, and SIGKILL to those that outlast GRACE_S."""
-    deadline = time.monotonic() + GRACE_S
-    with contextlib.suppress(ProcessLookupError, PermissionError):
-        os.killpg(process.pid, signal.SIGTERM)
-        while time.monotonic() < deadline:
-            time.sleep(_POLL_S)
-            process.poll()
-            os.killpg(process.pid, 0)
-        os.killpg(process.pid, signal.SIGKILL)
 
 
 class _Output(io.RawIOBase):
@@ -136,7 +83,7 @@ class _Output(io.RawIOBase):
         offset, since = self._offset(), time.monotonic()
         while True:
             ended = self._process.poll() is not None
-            ready = self._ready(0 if ended else _POLL_S)
+            ready = self._ready(0 if ended else shell.POLL_S)
             for descriptor in ready:
                 data = os.read(descriptor, len(buffer))
                 if not data:

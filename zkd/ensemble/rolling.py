@@ -13,12 +13,12 @@ from typing import Any
 from zkd.base.errors import OperatorError
 from zkd.client.access import Access
 from zkd.ensemble.member import Ensemble, Member, ids
-from zkd.ensemble.operator_command import failure_of
 from zkd.ensemble.order import hindrances, irreplaceable, order
 from zkd.ensemble.stop_watch import StopWatch
 from zkd.ensemble.survey import look_again, members_of
 from zkd.ensemble.template import check, filled
 from zkd.local.listeners import local_addresses
+from zkd.system import shell
 
 HERE = "systemctl restart zkd"
 SSH = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10"
@@ -202,3 +202,15 @@ def _is_here(host: str) -> bool:
         return bool(local_addresses(host))
     except OperatorError:
         return False
+
+
+def failure_of(command: str, within_s: float) -> str:
+    """Run a command; return how it failed, with its last ten lines of output, or an empty text."""
+    status, output = shell.run(command, within_s)
+    if status == 0:
+        return ""
+    how = f"failed with exit status {status}"
+    if status is None:
+        how = f"was terminated after {within_s:g} s (--command-timeout)"
+    lines = output.splitlines()[-10:]
+    return f"this command {how}: {command}" + "".join(f"\n  {line}" for line in lines)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -13,6 +14,7 @@ from zkd.base.errors import OperatorError
 from zkd.ensemble.secured.handover import make_directory, pinned, set_access
 from zkd.installation import shipped
 from zkd.local import units
+from zkd.system import shell
 from zkd.system.ownership import ROOT, give_to_owner
 from zkd.system.service_user import SERVICE_NAME
 
@@ -29,7 +31,7 @@ def service_user(*, create: bool) -> pwd.struct_passwd | None:
     if os.geteuid() != ROOT:
         return None
     if create and _user() is None:
-        _run(["systemd-sysusers", str(shipped("systemd") / "zkd.sysusers")])
+        _run(shlex.join(["systemd-sysusers", str(shipped("systemd") / "zkd.sysusers")]))
     return _user()
 
 
@@ -58,7 +60,7 @@ def start_service(config: Path, user: pwd.struct_passwd) -> str:
     for directory in service.data:
         give_to_owner(directory)
     for step in (*service.user_steps(), *service.starting_steps()):
-        _run(["sh", "-c", step], f"see `journalctl -u {service.name}`, then repeat this command")
+        _run(step, f"see `journalctl -u {service.name}`, then repeat this command")
     return service.name
 
 
@@ -85,8 +87,7 @@ def start_process(
         )
 
 
-def _run(words: list[str], mend: str = "") -> None:
-    done = subprocess.run(words, capture_output=True, text=True, check=False)
-    if done.returncode:
-        said = " ".join(done.stderr.split())
-        raise OperatorError(f"this command failed: {said}", words[-1], mend)
+def _run(command: str, mend: str = "") -> None:
+    status, output = shell.run(command)
+    if status != 0:
+        raise OperatorError(f"this command failed: {' '.join(output.split())}", command, mend)
