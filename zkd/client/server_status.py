@@ -70,6 +70,12 @@ class ServerStatus:
     """Whether waiting cannot help, because the client's own settings do not fit this port."""
     symptoms: Symptoms = field(default_factory=Symptoms)
     """What `facts["problems"]` was made from."""
+    waits: bool = False
+    """Whether the server has answered that it does not serve."""
+    hindrance: str = ""
+    """The reason that a waiting zkd server gives."""
+    other_id: int | None = None
+    """The member that has answered at the address of the member that was asked."""
 
     @property
     def usable(self) -> bool:
@@ -91,7 +97,7 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
             srvr = ""
             _by_isro(status, ask(host, port, "isro", timeout_s, tls))
         elif "Mode:" not in srvr:
-            status.error = _why_not_serving(srvr)
+            _not_serving(status, srvr)
             status.facts |= _held(srvr)
             if not status.error:
                 _guess(status, tls, _CLOSED)
@@ -185,11 +191,12 @@ def _reasons(statuses: list[ServerStatus]) -> str:
     return "; ".join(f"{server}: {error}" for server, error in found.items())
 
 
-def _why_not_serving(srvr: str) -> str:
-    """The first line of an answer without statistics, and the reason if zkd gives one."""
+def _not_serving(status: ServerStatus, srvr: str) -> None:
+    """Record the first line of an answer without statistics, and the reason if zkd gives one."""
     first, _, rest = srvr.strip().partition("\n")
     reasons = [line.removeprefix(REASON) for line in rest.splitlines() if line.startswith(REASON)]
-    return ": ".join([first, *reasons])
+    status.error, status.hindrance = ": ".join([first, *reasons]), ": ".join(reasons)
+    status.waits = "not currently serving" in first
 
 
 def _held(srvr: str) -> dict[str, Any]:

@@ -12,7 +12,6 @@ from typing import Any, Final
 from zkd.diagnosis.problems import Problem, problems
 from zkd.diagnosis.readings import Reading
 from zkd.ensemble.member import Member
-from zkd.ensemble.survey import ANSWERS
 from zkd.metrics.render import percentile_ms
 from zkd.status.events import Event
 from zkd.status.top import TopLists
@@ -117,7 +116,7 @@ def figures_of(
 def _role(member: Member) -> str:
     """Return a member's role, which is empty if it does not serve. The role is unknown if the
     server lines name no client ports, and another member answers at the guessed address."""
-    return UNKNOWN if ANSWERS in (member.status.error or "") else member.mode
+    return member.mode if member.status.other_id is None else UNKNOWN
 
 
 def _state(member: Member, is_own: bool) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from typing import Any
 from zkd.client.access import Access
 from zkd.config.servers import PeerAddress, ServerLine
 from zkd.ensemble.member import Ensemble, Member
-from zkd.ensemble.survey import ANSWERS, asked_alone
+from zkd.ensemble.survey import asked_alone
 
 OPEN, CLOSED, SILENT = "open", "closed", "no answer"
 TAKES_OVER, NO_LEADER = "it takes over the leader's data", "no leader"
@@ -100,9 +100,9 @@ def still_there(old: ServerLine, timeout_s: float) -> Iterator[str]:
 def _does_not_serve(joiner: Joiner) -> str:
     number, member = joiner.line.id, joiner.member
     place, error = member.status.server, member.status.error or ""
-    if ANSWERS in error:
+    if (other := member.status.other_id) is not None:
         return (
-            f"{error.partition(ANSWERS)[0]} answers at {place}, not server {number}: give the "
+            f"server {other} answers at {place}, not server {number}: give the "
             f"client port of server {number} behind a semicolon, or the number in the file myid "
             "of this one"
         )
@@ -114,7 +114,7 @@ def _does_not_serve(joiner: Joiner) -> str:
             + ("; if it runs, give its client port behind a semicolon" if runs else "")
         )
     head = f"server {number} runs at {place}, but does not serve"
-    reason = error.partition(": ")[2]
+    reason = member.status.hindrance
     if reason.startswith(TAKES_OVER):
         return f"{head} yet: {reason}. Try again later"
     if reason.startswith(NO_LEADER):

@@ -56,7 +56,7 @@ class Member:
     @property
     def waits(self) -> bool:
         """Whether it runs and has no leader yet, so that it serves no client."""
-        return "not currently serving" in (self.status.error or "")
+        return self.status.waits
 
     @property
     def zxid(self) -> int | None:

@@ -20,8 +20,6 @@ from zkd.config.servers import Membership, ServerLine, parse_membership
 from zkd.ensemble.member import Ensemble, Member, behind
 
 CONFIG_NODE = "/zookeeper/config"
-ANSWERS = " answers there"
-"""Behind the name of another server than the one that was asked."""
 _MEMBERSHIP = "membership: \n"
 _LINES = ("server.", "group.", "weight.", "version=")
 
@@ -166,8 +164,8 @@ def _checked(line: ServerLine, status: ServerStatus) -> ServerStatus:
     found = status.facts.get("server_id", line.id)
     if found == line.id:
         return status
-    why = f"server {found}{ANSWERS}: give the address of server {line.id}, too"
-    return ServerStatus(status.server, error=why)
+    why = f"server {found} answers there: give the address of server {line.id}, too"
+    return ServerStatus(status.server, error=why, other_id=found)
 
 
 def membership_at(server: str, access: Access) -> Membership | None:

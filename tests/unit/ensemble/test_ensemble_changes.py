@@ -208,31 +208,30 @@ def test_a_server_that_is_not_ready_cannot_join(
 @pytest.mark.parametrize(
     ("reason", "message"),
     [
-        (": it takes over the leader's data (following - discovery)", "Try again later"),
-        (": no leader: a quorum of the voting servers has to run", "the lines of all members"),
-        (": server 4 has data of epoch 5, but ...", "does not serve: server 4 has data of epoch 5"),
+        ("it takes over the leader's data (following - discovery)", "Try again later"),
+        ("no leader: a quorum of the voting servers has to run", "the lines of all members"),
+        ("server 4 has data of epoch 5, but ...", "does not serve: server 4 has data of epoch 5"),
         ("", "move version-2 out of its dataDir"),
     ],
 )
 def test_a_server_that_runs_and_does_not_serve_is_told_apart(reason: str, message: str) -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
-    error = f"This ZooKeeper instance is not currently serving requests{reason}"
-    member = Member(wanted, ServerStatus("h4:2181", error=error))
+    member = Member(wanted, ServerStatus("h4:2181", waits=True, hindrance=reason))
     (found,) = faults(Joiner(wanted, member, [Reached(wanted.addresses[0], OPEN, CLOSED)]))
     assert found.startswith("server 4 runs at h4:2181, but does not serve")
     assert message in found
 
 
 @pytest.mark.parametrize(
-    ("election", "error", "message"),
+    ("election", "other", "message"),
     [
-        (OPEN, "Connection refused", "if it runs, give its client port behind a semicolon"),
-        (OPEN, "server 1 answers there: ...", "server 1 answers at h4:2181, not server 4"),
-        (CLOSED, "Connection refused", "Start it first"),
+        (OPEN, None, "if it runs, give its client port behind a semicolon"),
+        (OPEN, 1, "server 1 answers at h4:2181, not server 4"),
+        (CLOSED, None, "Start it first"),
     ],
 )
-def test_a_wrong_client_port_is_named(election: str, error: str, message: str) -> None:
+def test_a_wrong_client_port_is_named(election: str, other: int | None, message: str) -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
-    member = Member(wanted, ServerStatus("h4:2181", error=error))
+    member = Member(wanted, ServerStatus("h4:2181", error="no", other_id=other))
     found = list(faults(Joiner(wanted, member, [Reached(wanted.addresses[0], election, CLOSED)])))
     assert message in found[-1]

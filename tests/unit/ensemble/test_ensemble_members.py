@@ -93,7 +93,7 @@ def test_a_member_that_does_not_answer_has_a_line_and_a_reason() -> None:
 
 
 def test_a_member_that_serves_proves_a_quorum() -> None:
-    other = ServerStatus("a:2181", error="server 1 answers there: give the address of server 2")
+    other = ServerStatus("a:2181", error="give the address of server 2", other_id=1)
     found = ensemble(answered("a:2181", "follower"), other, other)
     assert row(found.members[1])[TITLES.index("Role")] == "not asked"
     assert "a quorum exists" in remarks(found)[-1]

@@ -7,7 +7,6 @@ from typing import Any
 from zkd.client.addresses import DEFAULT_PORT
 from zkd.ensemble.member import Ensemble, Member
 from zkd.ensemble.strength import strength_of
-from zkd.ensemble.survey import ANSWERS
 
 _UNITS = "KMGT"
 TITLES = ("", "Server", "Role", "Zxid", "Lag", "Epoch", "ms", "Version", "Clients", "Disk")
@@ -44,7 +43,7 @@ def _text(value: object) -> str:
 
 def _silence(member: Member) -> str:
     """In the place of the role of a member that serves nobody."""
-    if ANSWERS in (member.status.error or ""):
+    if member.status.other_id is not None:
         return "not asked"
     return "waits" if member.waits else "no answer"
 
