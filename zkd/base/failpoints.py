@@ -124,11 +124,6 @@ def armed() -> bool:
     return bool(_armed)
 
 
-def register(names: dict[str, str]) -> None:
-    """Make the fail points of another room known: name -> the window it opens."""
-    NAMES.update(names)
-
-
 def _parse(action: str) -> _Point:
     kind, *arguments = action.split(":")
     numbers = [float(a) for a in arguments]

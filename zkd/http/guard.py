@@ -27,7 +27,6 @@ from zkd.base.escape import printable
 if TYPE_CHECKING:
     from zkd.config import Config
 
-LOCAL: Final = "localhost"
 PRIVATE: Final = (".localhost", ".internal", ".svc", ".cluster.local")
 """Domains in which no public site can have a name: containers and Kubernetes use them."""
 PORTS: Final = {"http": 80, "https": 443}

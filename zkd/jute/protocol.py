@@ -112,18 +112,6 @@ class CreateMode:
     PERSISTENT_SEQUENTIAL_WITH_TTL: Final = 6
 
 
-class KeeperState:
-    """Connection states in a watch event; a server sends SYNC_CONNECTED alone."""
-
-    DISCONNECTED: Final = 0
-    SYNC_CONNECTED: Final = 3
-    AUTH_FAILED: Final = 4
-    CONNECTED_READ_ONLY: Final = 5
-    SASL_AUTHENTICATED: Final = 6
-    CLOSED: Final = 7
-    EXPIRED: Final = -112
-
-
 class WatcherType:
     """Type codes of checkWatches and removeWatches."""
 

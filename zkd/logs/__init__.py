@@ -2,7 +2,7 @@
 
 An event's name is stable and dotted; what varies is in fields. A level that is switched off costs
 one call of an empty function. `setup` is called once in each process, after the fork; before it,
-everything from info on goes to standard error. `reload` reads the YAML file again.
+everything from info on goes to standard error. A reload calls it again.
 
 Repetition: of one event (and one value of `per`, if it is given) at most `rate` lines in a second
 are written; what is left out is counted in one line with `repeated=N` when the second is over, by
@@ -100,7 +100,6 @@ class _Root:
 
     def __init__(self) -> None:
         self.settings = LogSettings()
-        self.path: Path | None = None
         self.server = ""
         self.process = "library"
         self.sinks: list[Sink] = [open_sink(output, "") for output in self.settings.outputs]
@@ -217,13 +216,22 @@ def get(name: str) -> Log:
 
 
 def setup(path: Path | None, process: str = "library", *, server: str = "") -> None:
-    """Take the settings of a YAML file (None: info and above to stderr). Once per process.
+    """Take the settings of a YAML file (None: info and above to stderr).
 
     `process`: whose name the lines of libraries carry. `server`: the configuration's name. Sinks
     are opened anew, so it is right after a fork. Raises OperatorError; nothing has changed then.
     """
-    _use(path, server)
-    _root.process = process
+    settings = read_settings(path) if path is not None else LogSettings()
+    sinks = [open_sink(output, server) for output in settings.outputs]
+    old = _root.sinks
+    _root.process, _root.server = process, server
+    _root.settings, _root.sinks = settings, sinks
+    _root.thresholds.clear()
+    _root.limiter = RateLimiter(settings.rate)
+    for log in _root.logs.values():
+        log.bind()
+    for sink in old:
+        sink.close()
     if _bridge not in logging.getLogger().handlers:
         logging.getLogger().addHandler(_bridge)
 
@@ -232,25 +240,6 @@ def report_thread_failure(failure: threading.ExceptHookArgs) -> None:
     """For `threading.excepthook`: log the exception that has ended a thread."""
     name = failure.thread.name if failure.thread is not None else ""
     get(_root.process).exception("thread.failed", failure.exc_value, thread=name)
-
-
-def reload() -> None:
-    """Read the YAML file again. Raises OperatorError; the old settings then stay."""
-    _use(_root.path, _root.server)
-
-
-def _use(path: Path | None, server: str) -> None:
-    settings = read_settings(path) if path is not None else LogSettings()
-    sinks = [open_sink(output, server) for output in settings.outputs]
-    old = _root.sinks
-    _root.path, _root.server = path, server
-    _root.settings, _root.sinks = settings, sinks
-    _root.thresholds.clear()
-    _root.limiter = RateLimiter(settings.rate)
-    for log in _root.logs.values():
-        log.bind()
-    for sink in old:
-        sink.close()
 
 
 def feed_events(feed: Feed | None) -> None:

@@ -36,13 +36,6 @@ def is_valid(path: str) -> bool:
     return _VALID(path) is not None
 
 
-def validate(path: str | None) -> str:
-    """The path itself; raises ClientRefusal(BAD_ARGUMENTS) if no node may have it."""
-    if path is None or not is_valid(path):
-        raise ClientRefusal(Err.BAD_ARGUMENTS)
-    return path
-
-
 def is_below(path: str, parent: str) -> bool:
     """Whether a path is this one or below it."""
     return f"{path}/".startswith(f"{parent.rstrip('/')}/")

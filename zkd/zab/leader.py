@@ -23,7 +23,6 @@ from zkd.config.servers import Membership
 from zkd.jute.codec import Malformed
 from zkd.jute.protocol import Op
 from zkd.jute.quorum import (
-    PROTOCOL_VERSION,
     Kind,
     Packet,
     appoint,
@@ -59,8 +58,6 @@ from zkd.zab.reconfiguration import next_leader, stays_leader
 from zkd.zab.votes import ServerState, Vote
 from zkd.zab.zxid import COUNTER_MAX, counter_of, text
 
-_VERSION_DATA = PROTOCOL_VERSION.to_bytes(4, "big")
-_EPOCH_MAX = 0x7FFFFFFF
 MOVE_WITHIN_MS = 1000
 """The next leader, and who goes along, have a tickTime to answer, and so long at least."""
 STOP_WITHIN_MS = 500

@@ -19,8 +19,6 @@ COUNTER_MAX: Final = 0xFFFFFFFF
 LOWEST: Final = -(1 << 63)
 """Long.MIN_VALUE: below every zxid; also the leader and the epoch in the vote of an observer."""
 
-_EPOCH_MAX: Final = 0x7FFFFFFF
-
 
 def epoch_of(zxid: int) -> int:
     return zxid >> 32
@@ -28,15 +26,6 @@ def epoch_of(zxid: int) -> int:
 
 def counter_of(zxid: int) -> int:
     return zxid & COUNTER_MAX
-
-
-def make(epoch: int, counter: int) -> int:
-    """The zxid of an epoch (an int of Java: signed 32 bits) and a counter; ValueError beyond."""
-    if not -_EPOCH_MAX - 1 <= epoch <= _EPOCH_MAX:
-        raise ValueError(f"epoch {epoch} does not fit into 32 bits")
-    if not 0 <= counter <= COUNTER_MAX:
-        raise ValueError(f"counter {counter} does not fit into 32 bits")
-    return epoch << 32 | counter
 
 
 def is_new_epoch(zxid: int) -> bool:

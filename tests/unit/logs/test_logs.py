@@ -172,14 +172,14 @@ def test_levels_change_at_run_time(tmp_path: Path) -> None:
     path = tmp_path / "logging.yaml"
     before = path.read_text()
     path.write_text("level: debug\n" + before)
-    logs.reload()
+    logs.setup(path)
     log.debug("a.two")
     path.write_text("level: loud\n")
     with pytest.raises(OperatorError, match="loud is not a level"):
-        logs.reload()
+        logs.setup(path)
     log.debug("a.three")
     path.write_text(before)
-    logs.reload()
+    logs.setup(path)
     log.debug("a.four")
     assert re.findall(r"a\.\w+", target.read_text()) == ["a.two", "a.three"]
 
@@ -324,7 +324,7 @@ def _moved_by_logrotate(target: Path) -> None:
 
 def _moved_and_read_again(target: Path) -> None:
     target.rename(f"{target}.1")
-    logs.reload()
+    logs.setup(target.with_name("logging.yaml"))
 
 
 def _removed_with_its_folder(target: Path) -> None:

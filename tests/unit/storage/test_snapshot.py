@@ -127,7 +127,8 @@ def test_damage_is_found(tmp_path: Path, packed: bool) -> None:
     engine.close()
     content = made.read_bytes()
     found = 0
-    for at in range(10, len(content), len(content) // 40):
+    used = [at for at, byte in enumerate(content) if byte]  # large pages are mostly empty
+    for at in used[10 :: len(used) // 40]:
         damaged = tmp_path / made.name
         damaged.write_bytes(content[:at] + bytes([content[at] ^ 0xFF]) + content[at + 1 :])
         found += verify(damaged, tmp_path, TREE) != []

@@ -110,6 +110,7 @@ def test_a_restore_that_kept_the_log_is_passed_over(tmp_path: Path) -> None:
     before = Model()
     killed(tmp_path, before, "/a")
     replaced(tmp_path, early)
+    killed(tmp_path, Model(), "/b")  # its digest identifies the next snapshot as this log's
     replaced(tmp_path, kept(tmp_path, "again"), ExistingData.KEEP_LOG)
     assert undone(tmp_path).zxid == before.zxid
     assert dump(tmp_path) == expected(before)

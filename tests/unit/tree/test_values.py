@@ -23,7 +23,6 @@ EXTENDED = TreeSettings(extended_types_enabled=True)
 )
 def test_valid_paths(path: str) -> None:
     assert paths.is_valid(path)
-    assert paths.validate(path) == path
 
 
 BAD_RANGES = [(0, 0x1F), (0x7F, 0x9F), (0xD800, 0xF8FF), (0xFFF0, 0xFFFF), (0x10000, 0x10FFFF)]
@@ -37,9 +36,6 @@ BAD_RANGES = [(0, 0x1F), (0x7F, 0x9F), (0xD800, 0xF8FF), (0xFFF0, 0xFFFF), (0x10
 )
 def test_invalid_paths(path: str) -> None:
     assert not paths.is_valid(path)
-    with pytest.raises(ClientRefusal) as refused:
-        paths.validate(path)
-    assert refused.value.code == Err.BAD_ARGUMENTS
 
 
 def test_every_character_is_judged_as_by_its_ranges() -> None:
@@ -55,8 +51,6 @@ def test_parents() -> None:
     for path in ("a", "/a\0"):
         with pytest.raises(ClientRefusal):
             paths.parent_and_name(path)
-    with pytest.raises(ClientRefusal):
-        paths.validate(None)
 
 
 # ---- ACLs

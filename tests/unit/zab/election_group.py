@@ -181,7 +181,7 @@ class Group:
             self.trace.append((self.now_ms, server.sid, "established", epoch))
         else:
             if zxid.epoch_of(server.zxid) < server.epoch:
-                server.zxid = zxid.make(server.epoch, 0)
+                server.zxid = server.epoch << 32
             server.zxid += 1
 
     def _follow(self, server: Server) -> None:

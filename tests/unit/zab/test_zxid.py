@@ -20,16 +20,9 @@ from zkd.zab import zxid
 )
 def test_epoch_and_counter_make_the_zxid(value: int, epoch: int, counter: int, text: str) -> None:
     assert (zxid.epoch_of(value), zxid.counter_of(value)) == (epoch, counter)
-    assert zxid.make(epoch, counter) == value
     assert zxid.text(value) == text
 
 
-@pytest.mark.parametrize(("epoch", "counter"), [(1 << 31, 0), (0, 1 << 32), (0, -1)])
-def test_what_does_not_fit_is_refused(epoch: int, counter: int) -> None:
-    with pytest.raises(ValueError, match="does not fit"):
-        zxid.make(epoch, counter)
-
-
 def test_only_counter_zero_stands_for_a_new_epoch() -> None:
-    assert zxid.is_new_epoch(zxid.make(7, 0))
-    assert not zxid.is_new_epoch(zxid.make(7, 1))
+    assert zxid.is_new_epoch(7 << 32)
+    assert not zxid.is_new_epoch(7 << 32 | 1)
