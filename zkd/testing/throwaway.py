@@ -214,7 +214,7 @@ class Server:
         return {"supervisor": supervisor} | named
 
     def kill(self, name: str) -> int:
-        """Kill one process of the server (SIGKILL) and return its id.
+        """Kill one process of the server (SIGKILL), wait until it has ended, and return its id.
 
         The supervisor restarts the process. If "supervisor" itself is killed, all others exit too;
         call `start` afterwards. Raises KeyError if there is no such process now.
@@ -224,7 +224,7 @@ class Server:
         if name == "supervisor" and self._process is not None:
             self._process.wait()
             self._process = None
-            _wait_gone(pids.values())
+        _wait_gone(pids.values() if name == "supervisor" else [pids[name]])
         return pids[name]
 
 
