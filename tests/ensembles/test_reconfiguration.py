@@ -62,7 +62,7 @@ class Changing(Ensemble):
 
 def members(client: KazooClient) -> dict[int, str]:
     """The roles in /zookeeper/config, after a sync."""
-    client.sync("/")
+    client.retry(client.sync, "/")
     found = {}
     for line in client.get(CONFIG)[0].decode().split("\n"):
         key, _, value = line.partition("=")

@@ -119,14 +119,14 @@ class Ensemble:
         return found[0]
 
     def all_serve(self) -> None:
-        """Wait until every running server serves."""
-        until(
-            lambda: all(
-                mode(server.port) in ("leader", "follower", "observer")
-                for server in self.servers.values()
-                if server.running
-            )
-        )
+        """Wait until every running server serves, and one of them leads. Followers of a leader that
+        has just ended do not count."""
+
+        def serve() -> bool:
+            modes = {mode(server.port) for server in self.servers.values() if server.running}
+            return modes - {"follower", "observer"} == {"leader"}
+
+        until(serve, why=self.modes)
 
     def kill(self, sid: int) -> None:
         """SIGKILL of the whole server."""

@@ -34,7 +34,7 @@ from tests.harness.ensemble import RETRY
 from tests.harness.network import Hosts, Loopback
 from tests.harness.servers import Server, ServerFailed, Zkd, folder_for
 from tests.harness.waiting import WITHIN_S, until_async
-from tests.harness.words import four_letters_async
+from tests.harness.words import four_letters_async, role
 from zkd.testing.ports import stable_ports
 
 APACHE, ZKD = "A", "Z"
@@ -505,6 +505,10 @@ class BlockingEnsemble:
     def mode(self, sid: int) -> str:
         """leader, follower, observer; "" while it serves nobody."""
         return asyncio.run(self._members.mode(sid))
+
+    def role(self, sid: int) -> str:
+        """The mode of a member that must serve."""
+        return role(self.ports[sid])
 
     def serves(self, *sids: int) -> None:
         """Wait until these serve."""

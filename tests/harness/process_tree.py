@@ -15,12 +15,15 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from tests.harness.waiting import until
 from zkd.testing.throwaway import Server
 
 WITHIN_S = 30.0
 _PR_SET_PDEATHSIG = 1
 _libc = ctypes.CDLL(None, use_errno=True)
 _TITLE = re.compile(rb"^zkd: (frontend \d+|peer|storage|admin)\b")
+held_ports: list[int] = []
+"""The client ports of the servers that are inside `still`."""
 
 
 def die_with_parent() -> None:
@@ -150,12 +153,20 @@ def hold(*pids: int) -> None:
 
 @contextlib.contextmanager
 def still(server: Server, *names: str) -> Iterator[None]:
-    """Some processes of a server stand still meanwhile; all, if none is named."""
-    pids = [pid for name, pid in server.pids().items() if not names or name in names]
+    """Some processes of a server stand still meanwhile; all, if none is named. A named process that
+    is being started is waited for."""
+
+    def chosen() -> list[int]:
+        running = server.pids()
+        return [running[name] for name in names or running] if set(names) <= set(running) else []
+
+    pids = until(chosen, why=f"{names} do not run")
+    held_ports.append(server.port)
     try:
         hold(*pids)
         yield
     finally:
+        held_ports.remove(server.port)
         for pid in pids:
             os.kill(pid, signal.SIGCONT)
 

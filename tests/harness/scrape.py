@@ -36,7 +36,7 @@ class Scraped:
         return text
 
     def text(self) -> str:
-        return again(self.once)
+        return again(self.once, self.server.port)
 
     def samples(self) -> dict[str, float]:
         return parsed(self.text())

@@ -13,6 +13,7 @@ import struct
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from types import TracebackType
 from typing import Self
 from weakref import WeakSet
@@ -328,6 +329,17 @@ class Wire:
             return False
         self._pending += data
         return True
+
+    def is_read(self) -> bool:
+        """Whether a server on this machine has read all that was sent. /proc/net/tcp may lack a
+        connection while others come and go; the answer is then False."""
+        ends = tuple(
+            f":{end[1]:04X}" for end in (self.socket.getpeername(), self.socket.getsockname())
+        )
+        rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines()[1:])
+        return any(
+            (row[1][-5:], row[2][-5:]) == ends and row[4].endswith(":00000000") for row in rows
+        )
 
     def wait_closed(self) -> bytes:
         """Read until the server closes; what came before that."""

@@ -9,6 +9,7 @@ import socket
 from collections.abc import Callable
 from typing import TypeVar
 
+from tests.harness.process_tree import held_ports
 from tests.harness.waiting import until
 
 TIMES = 3
@@ -55,13 +56,14 @@ def served(port: int, word: str) -> str:
 
 def complete(port: int, word: str) -> str:
     """The answer of a server that serves, with what all its processes say."""
-    return again(lambda: served(port, word))
+    return again(lambda: served(port, word), port)
 
 
-def again(ask: Callable[[], Answer]) -> Answer:
+def again(ask: Callable[[], Answer], client_port: int = 0) -> Answer:
     """The first answer in which no process is missing. One that is missing three times is not just
-    late, and the third answer says so."""
-    for _ in range(TIMES - 1):
+    late, and the third answer says so. A server of which the test has stopped a process is asked
+    once."""
+    for _ in range(0 if client_port in held_ports else TIMES - 1):
         with contextlib.suppress(OSError):
             answer = ask()
             if not LATE.search(str(answer)):
@@ -75,9 +77,15 @@ def mode(port: int) -> str:
     return found.group(1) if found else ""
 
 
+def role(port: int) -> str:
+    """The mode of a server that must serve. `mode` is also empty if the peer answers late."""
+    found: str = until(lambda: mode(port), why="the server serves nobody")
+    return found
+
+
 def metric(port: int, name: str) -> float:
     """A number that `mntr` shows, named without `zk_`."""
-    lines = served(port, "mntr").splitlines()
+    lines = complete(port, "mntr").splitlines()
     return float(dict(line.split("\t", 1) for line in lines)[f"zk_{name}"])
 
 

@@ -70,7 +70,7 @@ ELSEWHERE = {
 def numbers(server: Server) -> dict[str, float]:
     """What mntr says, without `zk_`; words are left out."""
     found = {}
-    for line in words.served(server.port, "mntr").splitlines():
+    for line in words.complete(server.port, "mntr").splitlines():
         name, _, value = line.partition("\t")
         try:
             found[name.removeprefix("zk_")] = float(value)

@@ -19,7 +19,7 @@ from tests.harness.ports import free_port
 from tests.harness.process_tree import still
 from tests.harness.scrape import Scraped, exporting, parsed
 from tests.harness.waiting import quickest, until
-from tests.harness.words import four_letters
+from tests.harness.words import complete
 from zkd.server.admin.metrics import Starts, lag
 from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import BATCH_BYTES, LogPurged
@@ -82,7 +82,7 @@ def test_a_scrape_has_apaches_names_with_sensible_values(scraped: Scraped) -> No
 
 
 def test_a_scrape_has_the_names_of_mntr(scraped: Scraped) -> None:
-    mntr = four_letters(scraped.server.port, "mntr")
+    mntr = complete(scraped.server.port, "mntr")
     plain = set(re.findall(r"(?m)^zk_((?!avg_|min_|max_|cnt_|sum_|p\d|\w*_zkd_|zkd_)\w+)\t", mntr))
     shown = {name.partition("{")[0] for name in scraped.samples()}
     assert plain - shown - {"version", "server_state"} == set()
@@ -102,7 +102,7 @@ def test_the_commit_counter_shows_in_a_scrape(scraped: Scraped) -> None:
         client.set("/counted", b"x")
     name = 'zkd_namespace_changes_total{namespace="counted"}'
     until(lambda: scraped.samples().get(name) == 5)
-    assert scraped.samples()['zkd_observer_lag_txns{observer="commit_counter"}'] == 0
+    until(lambda: scraped.samples()['zkd_observer_lag_txns{observer="commit_counter"}'] == 0)
 
 
 def test_a_process_that_does_not_answer_counts_with_its_last_word(scraped: Scraped) -> None:

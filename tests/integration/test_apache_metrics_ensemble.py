@@ -13,7 +13,7 @@ from tests.harness.ports import free_port
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.wire import Client
-from tests.harness.words import four_letters, mode
+from tests.harness.words import complete, four_letters, mode
 from tests.integration.apache_metrics import moves, numbers, value
 from zkd.testing.throwaway import Server
 
@@ -99,7 +99,7 @@ def test_words_of_a_leader_and_its_learners(ensemble: Ensemble) -> None:
     by_role = roles(ensemble)
     client = ensemble.client(ensemble.leader())
     client.create("/words", b"x" * 1000)
-    srvr = four_letters(by_role["leader"].port, "srvr")
+    srvr = complete(by_role["leader"].port, "srvr")
     [(last, least, greatest)] = re.findall(r"sizes last/min/max: (\d+)/(\d+)/(\d+)", srvr)
     assert 0 < int(least) <= int(last) <= int(greatest)
     assert int(greatest) > 1000
@@ -110,8 +110,8 @@ def test_words_of_a_leader_and_its_learners(ensemble: Ensemble) -> None:
     session = f"0x{client.client_id[0]:x}\t"
     for role in ("follower", "observer"):
         until(lambda role=role: session in four_letters(by_role[role].port, "dump"))
-        assert "Global Sessions(" in four_letters(by_role[role].port, "dump")
-        assert "broadcast\n" in four_letters(by_role[role].port, "mntr")
+        assert "Global Sessions(" in complete(by_role[role].port, "dump")
+        assert "broadcast\n" in complete(by_role[role].port, "mntr")
     # All voters have one address here, so it may take the follower for any of them.
     assert numbers(by_role["observer"])["observer_master_id"] in {1, 2, 3}
 

@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 from tests.harness.ports import free_port
+from tests.harness.process_tree import lives
 from tests.harness.scrape import Scraped, exporting
 from tests.harness.small_disk import fill, mounted
 from tests.harness.waiting import until
@@ -374,13 +375,6 @@ def test_a_read_only_destination_names_the_command_that_opens_it_to_the_units(
     assert (status, "Read-only" in printed, "zkd install-service" in printed) == (2, True, True)
 
 
-def _is_running(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return False
-
-
 @pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGKILL], ids=["SIGTERM", "SIGKILL"])
 def test_a_backup_that_was_killed_is_finished_by_the_next_one(
     backups: Backups, tmp_path: Path, ending: signal.Signals
@@ -395,7 +389,7 @@ def test_a_backup_that_was_killed_is_finished_by_the_next_one(
         assert "another zkd backup" in backups.run()[1]
         process.send_signal(ending)
         assert process.wait(60) != 0
-        until(lambda: not _is_running(int(stall.read_text())))
+        until(lambda: not lives(int(stall.read_text())))
     assert [len(data) for name, data in backups.files().items() if "tree" in name] == [50]
     assert "there is no backup" in backups.run("list")[1]
     backups.grow()

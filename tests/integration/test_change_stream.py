@@ -180,7 +180,7 @@ def test_a_reader_goes_on_at_another_member() -> None:
         listener = Listener(ports[1], "/changes?after=0")
         assert listener.paths("/a") == ["/a"]
         three.members[1].stop()
-        client.retry(client.create, "/b")
+        client.retry(client.ensure_path, "/b")
         listener.port = ports[2]
         assert listener.paths("/b") == ["/b"]
 

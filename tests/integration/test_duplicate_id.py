@@ -60,7 +60,7 @@ def test_a_member_that_is_apache_zookeeper_keeps_its_place() -> None:
         for sid, kind in ((1, ZKD), (2, APACHE), (3, ZKD)):
             ensemble.start(sid, kind)
         ensemble.serves(1, 2, 3)
-        role = ensemble.mode(2)
+        role = ensemble.role(2)
         time.sleep(STOOD_S)
         own = ensemble.lines | lines([2])
         copied = member(2, own, {})
@@ -70,7 +70,7 @@ def test_a_member_that_is_apache_zookeeper_keeps_its_place() -> None:
             true = f"other=127.0.0.1:{ensemble.lines[2].split(':')[2]}"
             until(lambda: {true} <= set(names_two(copied.log).split()))
             until(lambda: "Got a short response from server" in ensemble.log(2))
-            assert ensemble.mode(2) == role
+            assert ensemble.role(2) == role
             assert mode(copied.port) == ""
         finally:
             copied.close()

@@ -36,6 +36,7 @@ def test_a_request_at_a_follower_that_waited_too_long_is_answered_in_its_turn() 
             with still(follower, "peer"):
                 client.send(wire.request(2, wire.SET_DATA, wire.set_data("/n", b"", -1)))
                 client.send(wire.request(3, wire.SYNC, wire.text("/n")))
+                until(client.is_read)
                 time.sleep(1.5)  # what is tested is the passing of time
             client.send(wire.request(4, wire.SET_DATA, wire.set_data("/n", b"", -1)))
         assert answers(client, 4) == [(1, 0), (2, Err.THROTTLED_OP), (3, Err.THROTTLED_OP), (4, 0)]
@@ -55,6 +56,7 @@ def test_what_a_leader_answers_behind_a_sync_waits_for_it() -> None:
             client.send(wire.request(3, wire.SYNC, wire.text("/n")))
             client.send(wire.request(4, wire.SET_DATA, b"\0\0\0\7"))
             client.send(wire.request(5, wire.SET_DATA, wire.set_data("/n", b"", -1)))
+            until(client.is_read)
             time.sleep(0.3)  # nobody answers before a quorum does
         assert answers(client, 5) == [
             (1, 0), (2, Err.MARSHALLING_ERROR), (3, 0), (4, Err.MARSHALLING_ERROR), (5, 0),

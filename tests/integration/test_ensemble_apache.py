@@ -43,7 +43,7 @@ def led_by(mixed: BlockingEnsemble, kinds: dict[int, str], first: tuple[int, int
         mixed.start(sid, kinds[sid])
         mixed.serves(sid)
     leader = max(first)
-    assert mixed.mode(leader) == "leader"
+    assert mixed.role(leader) == "leader"
     return leader
 
 
@@ -194,7 +194,7 @@ def test_the_plan_of_a_restore_says_whether_the_leader_would_refuse_it(
     mixed.start(2, leads)
     config = mixed.start(1, ZKD).config
     mixed.serves(1, 2)
-    assert mixed.mode(2) == "leader"
+    assert mixed.role(2) == "leader"
     client = mixed.client(1)
     client.create("/app")
     assert run_zkd("snapshot", config, "--output", tmp_path / "tree.zkd")[0] == 0

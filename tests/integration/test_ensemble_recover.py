@@ -9,7 +9,7 @@ from kazoo.client import KazooClient
 
 from tests.harness.servers import Zkd
 from tests.harness.waiting import until
-from tests.harness.words import four_letters, mode
+from tests.harness.words import four_letters, role
 from tests.integration.conftest import RunZkd
 from tests.integration.test_ensemble_changes import Members, members
 
@@ -47,7 +47,7 @@ def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> No
         assert (status, "the only member now" in text) == (0, True), text
         assert config.with_name("zoo.cfg.before-recovery").read_text() == before
         last.start()
-        assert mode(last.port) == "leader"
+        assert role(last.port) == "leader"
         client = KazooClient(last.hosts)
         client.start()
         assert client.get("/kept")[0] == b"x"

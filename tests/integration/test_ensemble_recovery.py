@@ -6,11 +6,11 @@ import contextlib
 import os
 import signal
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.harness.ensemble import Ensemble, Writer, wipe
+from tests.harness.process_tree import descendants, title
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
 
@@ -30,11 +30,7 @@ def test_each_server_killed_in_turn_under_load_loses_nothing() -> None:
 
 def snapshot_child(peer: int) -> int | None:
     """The process in which a peer sends or receives a snapshot."""
-    for task in Path(f"/proc/{peer}/task").iterdir():
-        for pid in (task / "children").read_text().split():
-            if b"snapshot_child" in Path(f"/proc/{pid}/cmdline").read_bytes():
-                return int(pid)
-    return None
+    return next((pid for pid in descendants(peer) if "snapshot_child" in title(pid)), None)
 
 
 @pytest.fixture

@@ -225,6 +225,7 @@ def test_clients_that_go_on_creating_are_told_of(ensemble: Ensemble) -> None:
     assert answer.status == 500
     assert "clients continued to write" in answer.json["error"]
     assert restore(one, taken).status == 200
+    client.sync("/")
     assert client.get_children("/busy") == []
 
 
@@ -250,6 +251,7 @@ def test_what_was_interrupted_is_finished_by_doing_it_again(ensemble: Ensemble) 
     assert "send the snapshot again" in answer.json["error"]
     until(lambda: ask_all(port_of(one), "/readyz").status == 200)
     assert restore(one, taken).status == 200
+    client.sync("/")
     assert client.get_children("/torn") == ["first"]
     after = read_tree(address(one))
     assert after["/torn"].stat[CVERSION] > before["/torn"].stat[CVERSION]
@@ -289,7 +291,7 @@ def test_a_member_of_apache_zookeeper(leads: str) -> None:
     with BlockingEnsemble(2, **SETTINGS) as mixed:
         servers = [mixed.start(1, other), mixed.start(2, leads)]
         mixed.serves(1, 2)
-        assert mixed.mode(2) == "leader"
+        assert mixed.role(2) == "leader"
         zkd = servers[1 if leads == ZKD else 0]
         client = mixed.client(1, 2)
         furnish(zkd.address, TOP)

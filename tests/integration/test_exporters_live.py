@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.server
 import json
 import re
+import select
 import socket
 import subprocess
 import threading
@@ -112,8 +113,10 @@ def exported() -> Iterator[Exported]:
 
 def test_statsd_gets_growth_and_gauges_with_tags(exported: Exported) -> None:
     client = exported.scraped.server.client()
+    until(lambda: exported.collector.requests, 120)  # the SDK is imported with a low priority
     exported.statsd.recv(65536)  # the first time only says where counting begins
-    until(lambda: exported.collector.requests)
+    while select.select([exported.statsd], [], [], 0)[0]:  # a full socket would lose datagrams
+        exported.statsd.recv(65536)
     for _ in range(7):
         client.create("/s/n", b"x", sequence=True, makepath=True)
     client.get_children("/s")

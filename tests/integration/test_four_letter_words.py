@@ -136,10 +136,14 @@ def test_stmk_takes_its_mask_from_the_bytes_behind_it(pair: Pair) -> None:
 
 
 def test_sizes_are_those_of_the_folders(pair: Pair) -> None:
-    sizes = dict(line.split(": ") for line in words.complete(pair.zkd, "dirs").splitlines())
-    assert set(sizes) == {"datadir_size", "logdir_size"}
-    assert all(int(size) > 0 for size in sizes.values())
-    assert f"dataDirSize={sizes['datadir_size']}\n" in words.complete(pair.zkd, "conf")
+    def agree() -> bool:
+        """A file may grow between the two answers."""
+        sizes = dict(line.split(": ") for line in words.complete(pair.zkd, "dirs").splitlines())
+        assert set(sizes) == {"datadir_size", "logdir_size"}
+        assert all(int(size) > 0 for size in sizes.values())
+        return f"dataDirSize={sizes['datadir_size']}\n" in words.complete(pair.zkd, "conf")
+
+    until(agree)
 
 
 WATCH = wire.text("/last") + wire.int_(0)
@@ -198,10 +202,11 @@ def test_a_client_that_waits_for_its_reads_has_latency() -> None:
                 wire.request(7, wire.SET_DATA, wire.set_data("/a", b"z", -1)),
                 wire.request(8, wire.GET_DATA, wire.watched("/a")),
             )
+            until(client.is_read)
             time.sleep(0.1)  # the latency itself
         client.receive()
         client.receive()
-        cons = four_letters(server.port, "cons")
+        cons = words.complete(server.port, "cons")
         [(last, least, average)] = re.findall(r"llat=(\d+),minlat=(\d+),avglat=(\d+)", cons)
         assert "lop=GETD" in cons
         assert "lcxid=0x8," in cons
@@ -248,7 +253,7 @@ def test_words_are_asked_of_all_front_ends() -> None:
         sessions = {f"0x{client.client_id[0]:x}" for client in clients}
         cons = words.complete(server.port, "cons")
         assert set(re.findall(r"sid=(0x[0-9a-f]+)", cons)) == sessions
-        assert "Connections: 4\n" in words.complete(server.port, "srvr")
+        until(lambda: "Connections: 4\n" in words.complete(server.port, "srvr"))
         assert words.complete(server.port, "dump").count("\t/n") == 3
 
 

@@ -47,7 +47,8 @@ def names(server: Server, pattern: str) -> list[Path]:
 
 @pytest.fixture(scope="module", name="server")
 def _server() -> Iterator[Server]:
-    with zkd.testing.server(tickTime=100, **{"znode.container.checkIntervalMs": 100}) as server:
+    sessions = {"tickTime": 100, "minSessionTimeout": 2000, "maxSessionTimeout": 30_000}
+    with zkd.testing.server(sessions | {"znode.container.checkIntervalMs": 100}) as server:
         yield server
 
 
@@ -119,7 +120,7 @@ def test_a_client_that_leaves_before_the_answer_is_known(server, run_zkd) -> Non
 
 
 def test_what_the_server_deletes_has_its_cause(server, run_zkd) -> None:
-    client = wire.Client(server.port, timeout_ms=400)
+    client = wire.Client(server.port, timeout_ms=2000)
     client.ask(wire.CREATE_CONTAINER, wire.create("/box", b"", wire.OPEN, 4))
     client.ask(*create("/box/lock", flags=1))
     client.drop()

@@ -5,7 +5,6 @@ Storage is stopped (SIGSTOP) where requests must be in flight for as long as a t
 
 from __future__ import annotations
 
-import functools
 import re
 import struct
 import time
@@ -189,9 +188,9 @@ def test_requests_of_a_connection_that_lost_its_session_do_not_stay_in_flight() 
             back = wire.Wire(server.port)
             with still(server, "peer"):  # which four-letter words wait for, too
                 back.send(wire.connect_request(session=told.session, password=told.password))
-                until(functools.partial(is_read, back))
+                until(back.is_read)
                 old.send(*sets("/n", 15))
-                until(functools.partial(is_read, old))
+                until(old.is_read)
             answer = back.receive()
             assert answer is not None
             assert wire.connected(answer).session == told.session
@@ -201,17 +200,6 @@ def test_requests_of_a_connection_that_lost_its_session_do_not_stay_in_flight() 
             old = back
         old.drop()
         assert version(server, "/n") == 0
-
-
-def is_read(client: wire.Wire) -> bool:
-    """Has the server taken everything that this client has sent (proc(5), /proc/net/tcp)?"""
-    ours, theirs = client.socket.getsockname()[1], client.socket.getpeername()[1]
-    ends = f":{theirs:04X}", f":{ours:04X}"
-    for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
-        fields = line.split()
-        if (fields[1][-5:], fields[2][-5:]) == ends:
-            return fields[4].endswith(":00000000")
-    raise AssertionError("the server has no such connection")
 
 
 @pytest.mark.parametrize("drop", ["true", "false"])
@@ -261,7 +249,7 @@ def test_a_request_that_waited_too_long_is_not_done_and_says_so() -> None:
         client = created(server, "/n")
         with still(server, "peer"):
             client.send(*sets("/n", 5))
-            until(functools.partial(is_read, client))
+            until(client.is_read)
             time.sleep(2.5)  # what is tested is the passing of time
         assert answers(client, 5) == [Err.THROTTLED_OP] * 5
         assert version(server, "/n") == 0

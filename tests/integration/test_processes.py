@@ -19,6 +19,7 @@ from tests.harness.admin import ON, ask, port_of
 from tests.harness.process_tree import title
 from tests.harness.trees import zxid_on_disk
 from tests.harness.waiting import quickest, until
+from tests.integration.directories import pss_bytes
 from zkd import testing
 from zkd.config import load
 from zkd.storage.check import check
@@ -105,12 +106,7 @@ def test_a_small_server_takes_less_than_100_mib() -> None:
         until(lambda: ask(port, "/readyz").status == 200)
         for i in range(200):
             client.create(f"/n{i}", b"x" * 100)
-        assert sum(pss_bytes(pid) for pid in server.pids().values()) < 100 << 20
-
-
-def pss_bytes(pid: int) -> int:
-    lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
-    return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("Pss:"))
+        assert pss_bytes(server.pids().values()) < 100 << 20
 
 
 def test_no_process_outlives_the_supervisor(server: testing.Server) -> None:

@@ -108,7 +108,7 @@ def test_with_apache_zookeeper(secrets: tuple[Path, dict[str, str]]) -> None:
         ensemble.start(1, APACHE)
         ensemble.start(2, ZKD)
         ensemble.serves(1, 2)
-        assert ensemble.mode(2) == "leader"
+        assert ensemble.role(2) == "leader"
         ensemble.start(3, APACHE)
         ensemble.serves(3)
         client = ensemble.client()
@@ -116,6 +116,6 @@ def test_with_apache_zookeeper(secrets: tuple[Path, dict[str, str]]) -> None:
         ensemble.kill(2)
         ensemble.start(2, ZKD)
         ensemble.serves(1, 2, 3)
-        assert ensemble.mode(2) == "follower"
+        assert ensemble.role(2) == "follower"
         client.create("/b", b"2")
         assert {"/a", "/b"} <= seen(ensemble.ports[2]).keys()

@@ -17,7 +17,7 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.ports import free_port
-from tests.harness.process_tree import title
+from tests.harness.process_tree import processes
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd.config import keys
@@ -154,7 +154,7 @@ def test_every_reloadable_key_changes_at_once_and_the_server_goes_on(served: Ser
     served.write(**lines)
     line = served.reload()
     assert [key for key in changes if key not in line] == []
-    front_end = next(pid for pid in children(served.process.pid) if "frontend 1" in title(pid))
+    front_end = processes(served.process.pid)["frontend 1"]
     os.kill(front_end, signal.SIGKILL)
     until(lambda: served.told().count("frontend.joined") >= 1)
     for _ in range(4):
@@ -170,7 +170,3 @@ def another(key: keys.Key) -> str:
     if isinstance(key.default, bool):
         return "false" if key.default else "true"
     return "0.5" if isinstance(key.default, float) else "77"
-
-
-def children(pid: int) -> list[int]:
-    return [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]

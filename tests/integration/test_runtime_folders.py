@@ -79,7 +79,7 @@ def test_sockets_move_when_their_place_cannot_be_made_again(tmp_path: Path) -> N
         shutil.rmtree(login)
         login.write_text("")
         server.kill("peer")
-        client.retry(client.create, "/a")
+        client.retry(client.ensure_path, "/a")
         found = of_a_running_server(server.data_dir, tmp_path / "none")
         assert found == default_runtime_dir(server.data_dir, {})
         until(lambda: "Mode: standalone" in four_letters(server.port, "srvr", 2.0))

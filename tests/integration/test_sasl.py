@@ -23,7 +23,7 @@ from kazoo.security import make_acl
 from tests.harness import apache, kerberos, wire
 from tests.harness.kerberos import Realm, environment
 from tests.harness.waiting import until
-from tests.harness.words import four_letters
+from tests.harness.words import complete
 from zkd import testing
 from zkd.client import session as zkclient
 from zkd.jute.protocol import Err, Op
@@ -197,7 +197,7 @@ def test_a_client_of_another_ensemble_finds_its_own(wired: Wired) -> None:
         lost = wired(blue)
         lost.send(wire.request(-4, Op.AUTH, wire.auth(b"ensemble", b"red")))
         assert lost.receive() is None
-        told = four_letters(blue.port, "mntr")
+        told = complete(blue.port, "mntr")
         for what, count in (("success", 1), ("fail", 1), ("skip", 0)):
             assert f"zk_ensemble_auth_{what}\t{count}\n" in told
 

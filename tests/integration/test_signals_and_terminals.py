@@ -17,6 +17,7 @@ import pytest
 
 from tests.harness import wire, words
 from tests.harness.ports import free_port
+from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from zkd import testing
 from zkd.server.stacks import COMPILED
@@ -151,12 +152,9 @@ def test_a_process_that_hangs_is_in_the_answer_too_and_one_may_be_asked_alone(
 ) -> None:
     pids = server.pids()
     since = len(server.log.read_text())
-    os.kill(pids["admin"], signal.SIGSTOP)
-    try:
+    with still(server, "admin"):
         os.kill(pids["supervisor"], signal.SIGQUIT)
         until(lambda: any("is in state T" in line for line in logged(server, since)))
-    finally:
-        os.kill(pids["admin"], signal.SIGCONT)
     since = len(server.log.read_text())
     time.sleep(0.5)  # a process answers twice a second at most
     os.kill(pids["peer"], signal.SIGQUIT)

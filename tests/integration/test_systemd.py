@@ -20,6 +20,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.ports import free_port
+from tests.harness.process_tree import hold
 
 UNITS = Path(__file__).resolve().parents[2] / "systemd"
 WITHIN_S = 30.0
@@ -144,7 +145,7 @@ def test_the_watchdog_is_fed_until_the_supervisor_stands_still(tmp_path: Path) -
         told.until("READY=1")
         for _ in range(3):
             told.until("WATCHDOG=1")
-        process.send_signal(signal.SIGSTOP)
+        hold(process.pid)
         assert told.silent("WATCHDOG=1", for_s=1.5)
         process.send_signal(signal.SIGCONT)
         told.until("WATCHDOG=1")

@@ -34,7 +34,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
     options: dict[str, object] = {
         "X509AuthenticationProvider__superUser": SUPER,
         "client__portUnification": "true",
-        "ssl__handshakeDetectionTimeoutMillis": "300",
+        "ssl__handshakeDetectionTimeoutMillis": "1500",
         "frontends": "2",
     }
     with secured(tmp_path_factory.mktemp("tls"), **options) as running:

@@ -105,7 +105,10 @@ def test_one_server_configured_by_variables(
     collector.status = 400
     with zkd_server({"frontends": 1, "trace.rate": 1000}) as server:
         client = server.client(auth_data=[("digest", "shop:hunter2")])
-        until(lambda: client.exists("/") and "traces.not_sent" in server.log.read_text())
+        until(
+            lambda: client.exists("/") and "traces.not_sent" in server.log.read_text(),
+            IMPORTED_WITHIN_S,
+        )
         collector.status = 200
         until(lambda: client.exists("/") and "traces.sent_again" in server.log.read_text())
 

@@ -49,7 +49,16 @@ _BLOCK = re.compile(
 State = str | Callable[[], object]
 """What brings about the state that a section begins with: a command, or a function."""
 _HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
-_READS = re.compile(r"(\{ )?zkd (status|shell (-+\w+ \S+ )*(get|ls)) ")
+_READS = re.compile(
+    r"""(\{\ )?(
+        zkd\ (status|top|timeline|locks|sessions|tenants|requests|history|du|sql|doctor\ digest)\b
+      | zkd\ ensemble\ (status|zk\d) | zkd\ shell\ (-+\w+\ \S+\ )*(get|ls)\b
+      | (grep|jq|journalctl)\b
+      | (echo\ \w+\ \|\ )?curl\ (?!.*(-d|--data|-X))
+    )""",
+    re.VERBOSE,
+)
+"""The commands that change nothing, and may therefore be repeated."""
 _END = "end-of-output"
 AGAIN_FOR_S = 15.0
 WITHIN_S = 180.0

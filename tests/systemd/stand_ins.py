@@ -1,7 +1,8 @@
 """Programs on the PATH of `pages.follow_here`, where there is no systemd.
 
 `systemctl start|stop|restart|reload zkd` and `journalctl -u zkd` do for one server with the
-configuration /etc/zkd/zoo.cfg what the service does: a start returns when the server serves.
+configuration /etc/zkd/zoo.cfg what the service does: a start returns when the server serves, and a
+reload when the server has logged it.
 `ssh zk2 COMMAND` runs the command here, and `systemctl` in it is about the server with the
 configuration /etc/zkd/zk2.cfg. `pip` writes its arguments to /var/tmp/pip.log and installs nothing.
 """
@@ -14,8 +15,13 @@ from pathlib import Path
 _SYSTEMCTL = r"""#!/bin/bash
 action=$1 config=/etc/zkd/${ZKD_HOST:-zoo}.cfg pid=/var/tmp/${ZKD_HOST:-zkd}.pid
 [ "$2" = zkd ] || { echo "there is only zkd here, not $2"; exit 1; }
+reloads() { grep -cE 'reload\.(done|refused|needs_restart)' /var/tmp/${ZKD_HOST:-zkd}.log; }
 case $action in
-  reload) kill -HUP "$(cat $pid)"; sleep 0.5 ;;
+  reload)
+    before=$(reloads)
+    kill -HUP "$(cat $pid)"
+    for _ in {1..600}; do [ "$(reloads)" = "$before" ] && sleep 0.05 || exit 0; done
+    echo "the server has not logged the reload"; exit 1 ;;
   stop | restart) kill "$(cat $pid)"; tail --pid="$(cat $pid)" -s 0.05 -f /dev/null ;;
 esac
 case $action in

@@ -151,7 +151,7 @@ def test_a_restart_keeps_sessions(booted: Machine, zkd: str) -> None:
 def test_a_server_that_dies_or_hangs_is_started_anew(booted: Machine, zkd: str) -> None:
     booted.run(f"systemctl kill --kill-whom=main -s KILL {zkd}")
     booted.until(f"systemctl show --value -p NRestarts {zkd}", "1")
-    booted.until(f"systemctl is-active {zkd} || true", "active")
+    booted.until(f"systemctl show -p ActiveState {zkd}", "=active")
     assert "yes" in booted.told("zkd shell get /kept")
 
     booted.run(
@@ -161,7 +161,7 @@ def test_a_server_that_dies_or_hangs_is_started_anew(booted: Machine, zkd: str) 
     )
     booted.run(f"systemctl kill --kill-whom=main -s STOP {zkd}")
     booted.until(f"journalctl -u {zkd}", "Watchdog timeout")
-    booted.until(f"systemctl is-active {zkd} || true", "active")
+    booted.until(f"systemctl show -p ActiveState {zkd}", "=active")
     assert "yes" in booted.told("zkd shell get /kept")
 
 

@@ -17,6 +17,7 @@ from zkd.config.document import differences, markdown, sample
 from zkd.config.key import Action
 from zkd.config.pending import is_pending
 from zkd.config.resolve import BUILT_IN_PROVIDERS
+from zkd.plugins import loader
 
 ROOT = Path(__file__).parents[3]
 DOCUMENT = ROOT / "docs" / "configuration.md"
@@ -234,5 +235,4 @@ def test_check_knows_the_plugins(tmp_path: Path) -> None:
 
 
 def test_the_classes_that_are_known_are_those_of_the_plugins() -> None:
-    loader = pytest.importorskip("zkd.plugins.loader")
     assert set(loader.JAVA_PROVIDERS) == set(BUILT_IN_PROVIDERS)
