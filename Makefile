@@ -1,5 +1,5 @@
 # make run: a standalone server on 127.0.0.1:2181, data in ./zkd-data (ZKD_PORT, ZKD_DATA).
-# make test: the whole test suite. Both set up all they need.
+# make quick: a verdict in two minutes. make test: the whole test suite. All set up what they need.
 SHELL := /bin/bash
 ifndef PYTHON
 # The distribution's Python, if it will do, before others: it is built for speed
@@ -20,18 +20,55 @@ JOBS ?= $(shell nproc)
 TEST_JOBS ?= $(shell expr $(JOBS) + 1)  # tests wait more than they compute
 # zkd's extra of that name, and what kazoo needs for it. Both are built, against libkrb5-dev.
 KERBEROS := gssapi kerberos
+KERBEROS_PACKAGES := gcc libkrb5-dev
+# What tests need of Debian: Apache ZooKeeper, the C client's library, Node.js, systemd, a wall clock
+# that jumps, curl, a Kerberos realm, a browser, programs for backups, tools for Java and Go.
+SYSTEM_PACKAGES := gcc zookeeper libzookeeper-mt-dev libssl-dev npm procps systemd faketime curl \
+    prometheus krb5-kdc krb5-admin-server krb5-user chromium restic rclone maven \
+    default-jdk-headless golang-go
+# This file exists when the cache has the jars that these sources name. All checkouts share it.
+DOWNLOADED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/zkd/downloaded-$(firstword $(shell cat \
+    tests/downloads.py tests/clients/builds.py tests/harness/reference.py \
+    tests/applications/kafka/cluster.py 2>/dev/null | cksum))
 
 PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt
 
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 
-.PHONY: access applications clients run test compile check docs bench chaos simulation large moments backups crowds apache-folders ensembles repetitions runbooks alerts console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
+# $(call outdated,FILE,SOURCES): a shell condition, true if FILE is missing or older than a source.
+outdated = { [ ! -e $(1) ] || [ -n "$$(find $(2) -newer $(1))" ]; }
+
+.PHONY: announce quick access applications clients run test compile check docs bench chaos simulation large moments backups crowds apache-folders ensembles repetitions runbooks alerts console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
 	    --set dataDir=$(ZKD_DATA)
 
-test: $(VENV)/.kerberos $(VENV)/.compiled system
+# No Debian package, no compiler and no root. The choice of tests: docs/development/tests.md.
+quick: $(VENV)/.dev
+	$(BIN)/ruff check .
+	$(BIN)/ruff format --check .
+	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins
+	$(BIN)/python -m pytest -q -n $(JOBS) --dist loadfile --no-loadscope-reorder \
+	    -m 'not (slow or heavy or apache or skipif)' \
+	    tests/contract tests/integration/test_smoke.py tests/project tests/unit $(PYTEST_ARGS)
+
+# What `make test` is about to install, and how long each step takes.
+announce:
+	@echo "make test, with the times on two cores:"
+	@missing=$$(./.ci/system-packages --missing $(sort $(SYSTEM_PACKAGES) $(KERBEROS_PACKAGES))); \
+	    [ -z "$$missing" ] || echo "- installs Debian packages with apt-get, as root: $$missing"
+	@! $(call outdated,$(VENV)/.kerberos,pyproject.toml constraints.txt) || \
+	    echo "- installs Python packages into $(VENV): 1 to 2 minutes"
+	@[ "$$ZKD_COMPILE" = 0 ] || ! $(call outdated,$(VENV)/.compiled,hatch_build.py $(COMPILED)) || \
+	    echo "- compiles the modules that serve requests: 3 to 5 minutes"
+	@[ -e $(DOWNLOADED) ] || \
+	    echo "- downloads jars and a Go module into $(dir $(DOWNLOADED)): 1 to 2 minutes"
+	@echo "- runs the tests: about 14 minutes (make quick: 2 minutes)"
+
+test: announce $(VENV)/.kerberos $(VENV)/.compiled system
+	@[ -e $(DOWNLOADED) ] || { $(BIN)/python -m tests.downloads && touch $(DOWNLOADED); } || \
+	    echo "the tests that need this download will try it again"
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins tests  # hundreds of servers start faster
 	$(BIN)/python -m pytest -n $(TEST_JOBS) --dist loadfile --no-loadscope-reorder $(PYTEST_ARGS)
 
@@ -203,12 +240,13 @@ setup: $(VENV)/.kerberos $(VENV)/.compiled downloads
 # The jars of the tests and their Java and Go programs, in ~/.cache/zkd.
 downloads: $(VENV)/.dev system
 	$(BIN)/python -m tests.downloads
+	@touch $(DOWNLOADED)
 
 # The modules that serve requests as machine code, after a change: docs/development/building.md.
 compile: $(VENV)/.compiled
 
 # Without a compiler zkd stays plain Python, until `make` finds one (status 3 of hatch_build.py).
-$(VENV)/.compiled: hatch_build.py $(COMPILED) | $(VENV)/.run
+$(VENV)/.compiled: hatch_build.py $(COMPILED) | $(VENV)/.run $(VENV)/.headers
 	@$(BIN)/python hatch_build.py && touch $@ || [ $$? = 3 ]
 
 $(VENV)/bin/python:
@@ -219,11 +257,15 @@ $(VENV)/.run: pyproject.toml constraints.txt | $(VENV)/bin/python
 	@echo "installing what zkd needs into $(VENV): less than a minute"
 	@$(BIN)/python -m pip uninstall --quiet --yes zkd 2>/dev/null  # zkd-server's name before 0.2
 	$(PIP) -e '.[compile]'
+	@touch $@
+
+$(VENV)/.headers: | $(VENV)/bin/python
 	@$(BIN)/python -c 'import os, sysconfig as s; os.stat(s.get_paths()["include"] + "/Python.h")' \
 	    2>/dev/null || ./.ci/system-packages python3-dev
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.run
+	@echo "installing what the tests need into $(VENV): about a minute"
 	$(PIP) -e '.[compile,dev]'
 	@touch $@
 
@@ -232,17 +274,13 @@ $(VENV)/.docs: $(VENV)/.run
 	@touch $@
 
 # Built for tests alone, so not for speed: that would take three times as long.
-$(VENV)/.kerberos: $(VENV)/.dev
-	@./.ci/system-packages gcc libkrb5-dev
+$(VENV)/.kerberos: $(VENV)/.dev | $(VENV)/.headers
+	@./.ci/system-packages $(KERBEROS_PACKAGES)
 	CFLAGS='-O0 -g0' $(PIP) $(KERBEROS) || echo "Kerberos cannot be built here: its tests are skipped"
 	@touch $@
 
-# What tests need of Debian: Apache ZooKeeper, the C client's library, Node.js, systemd, a wall clock
-# that jumps, curl, a Kerberos realm, a browser, programs for backups, tools for Java and Go.
 system:
-	@./.ci/system-packages gcc zookeeper libzookeeper-mt-dev libssl-dev npm procps systemd faketime curl \
-	    prometheus krb5-kdc krb5-admin-server krb5-user chromium restic rclone maven default-jdk-headless \
-	    golang-go
+	@./.ci/system-packages $(SYSTEM_PACKAGES)
 
 clean:
 	find zkd zkd__mypyc*.so -name '*.so' -delete

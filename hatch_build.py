@@ -170,6 +170,10 @@ PLAIN = 3
 """The exit status of this program when the modules stay plain Python."""
 REASON_FILE = "zkd/not_compiled.txt"
 """Where a wheel of plain Python keeps the reason."""
+STALE = """\
+{} is older than its source (outdated compiled modules: {}).
+  to compile again: make compile
+  to use plain Python, at once: ZKD_COMPILE=0 make compile"""
 PROGRESS = "zkd: "
 """Begins the lines of the compiling process that are shown at once."""
 
@@ -244,7 +248,7 @@ def compile_into(target: Path) -> list[Path]:
 
     Raises CannotCompile, and OSError where files cannot be written.
     """
-    say("compiling the modules that serve requests: one to two minutes (ZKD_COMPILE=0 skips this)")
+    say("compiling the modules that serve requests: a few minutes (ZKD_COMPILE=0 skips this)")
     with tempfile.TemporaryDirectory(prefix="zkd-compile-") as folder:
         ignored = shutil.ignore_patterns("*.so", "__pycache__")
         shutil.copytree(ROOT / "zkd", Path(folder, "zkd"), ignore=ignored)
@@ -380,11 +384,9 @@ def main(arguments: list[str]) -> int:
         print(*MODULES)
         return 0
     if arguments == ["--check"]:
-        for path in stale(ROOT):
-            print(
-                f"{path.relative_to(ROOT)} is older than its source: make compile", file=sys.stderr
-            )
-        return 1 if stale(ROOT) else 0
+        if older := stale(ROOT):
+            print(STALE.format(older[0].relative_to(ROOT), len(older)), file=sys.stderr)
+        return 1 if older else 0
     if arguments:
         print("usage: python hatch_build.py [--list | --check]", file=sys.stderr)
         return 0 if arguments[0] in ("-h", "--help") else 2

@@ -36,7 +36,7 @@ def pytest_configure(config: pytest.Config) -> None:
     command = [sys.executable, str(ROOT / "hatch_build.py"), "--check"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        pytest.exit(f"compiled modules are older than their sources:\n{done.stderr}", 4)
+        pytest.exit(done.stderr, 4)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -59,12 +59,14 @@ def reason_of_plain_wheel(sources: Path, **settings: str) -> str:
     return reason
 
 
+@pytest.mark.heavy
 def test_a_build_without_a_compiler_ends_with_plain_python(sources: Path) -> None:
     reason = reason_of_plain_wheel(sources, CC="no-such-compiler")
     assert reason.startswith("there was no C compiler (no-such-compiler)")
     assert "apt-get install gcc python3-dev" in reason
 
 
+@pytest.mark.heavy
 def test_a_compiler_that_is_killed_ends_with_plain_python(sources: Path) -> None:
     compiler = sources / "compiler"
     compiler.write_text("#!/bin/sh\necho 'gcc: fatal error: Killed signal' >&2\nexit 1\n")
@@ -73,6 +75,7 @@ def test_a_compiler_that_is_killed_ends_with_plain_python(sources: Path) -> None
     assert reason == "compiling failed: gcc: fatal error: Killed signal"
 
 
+@pytest.mark.heavy
 def test_a_type_error_ends_with_plain_python(sources: Path) -> None:
     with (sources / "zkd" / "tree" / "paths.py").open("a") as module:
         module.write("\nnumber: int = 'text'\n")
@@ -111,3 +114,14 @@ def test_no_sqlite_with_the_wal_reset_bug_is_accepted() -> None:
     required = map(Requirement, PROJECT["project"]["dependencies"])
     (apsw,) = (one for one in required if one.name == "apsw")
     assert "3.51.2.0" not in apsw.specifier
+
+
+def test_an_outdated_compiled_module_is_named_with_both_remedies(tmp_path: Path) -> None:
+    program = shutil.copy(ROOT / "hatch_build.py", tmp_path)
+    (tmp_path / "zkd").mkdir()
+    (tmp_path / "zkd" / "moved.abi3.so").touch()
+    command = [sys.executable, program, "--check"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert (done.returncode, done.stderr.split()[0]) == (1, "zkd/moved.abi3.so")
+    assert ": make compile\n" in done.stderr
+    assert ": ZKD_COMPILE=0 make compile\n" in done.stderr

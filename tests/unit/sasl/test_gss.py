@@ -16,6 +16,8 @@ from zkd.base.errors import OperatorError
 from zkd.sasl.gss import GssClient, GssServer, Login, default_realm
 from zkd.sasl.mechanism import SaslFailed
 
+pytestmark = pytest.mark.heavy
+
 SERVICE = "zkquorum/localhost"
 
 

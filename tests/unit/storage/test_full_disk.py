@@ -17,6 +17,8 @@ from zkd.storage.check import check
 from zkd.storage.engine import Engine, LogFull
 from zkd.storage.reader import open_tree
 
+pytestmark = pytest.mark.heavy
+
 MIB = 1 << 20
 SETTINGS = replace(
     SMALL,

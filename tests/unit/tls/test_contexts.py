@@ -244,6 +244,7 @@ DHE = {
 """OpenSSL does not list these where the machine's policy forbids DHE."""
 
 
+@pytest.mark.heavy
 def test_names_of_cipher_suites() -> None:
     """Against OpenSSL's own list, as far as certificates are used."""
     command = ["openssl", "ciphers", "-stdname", "ALL:COMPLEMENTOFALL"]

@@ -441,6 +441,7 @@ def tls(tmp_path_factory: pytest.TempPathFactory) -> sockets.Security:
     return sockets.Security(server_tls=lambda: server, client_tls=lambda: client)
 
 
+@pytest.mark.heavy
 def test_links_work_under_tls(on_loop: OnLoop, tls: sockets.Security) -> None:
     async def work() -> None:
         settings = LinkSettings(security=tls)
