@@ -121,10 +121,16 @@ def test_statsd_gets_growth_and_gauges_with_tags(exported: Exported) -> None:
         client.create("/s/n", b"x", sequence=True, makepath=True)
     client.get_children("/s")
     lines = exported.statsd_lines(8)  # and /s; a create that was refused is none
+
+    def has_come(pattern: str) -> bool:
+        """A report has several datagrams."""
+        lines.extend(exported.statsd.recv(65536).decode().splitlines())
+        return any(re.match(pattern, line) for line in lines)
+
+    until(lambda: has_come(r"zk\.znode_count:\d+\|g"))
+    until(lambda: has_come(r"zk\.updatelatency:.*quantile:0\.99"))
     for line in lines:
         assert re.fullmatch(r"zk\.\w+:-?[\d.e+-]+\|[gc]\|#env:test(,\w+:[^|,\s]+)*", line), line
-    assert any(re.match(r"zk\.znode_count:\d+\|g", line) for line in lines)
-    assert any(re.match(r"zk\.updatelatency:.*quantile:0\.99", line) for line in lines)
 
 
 def test_a_collector_gets_sums_gauges_and_histograms(exported: Exported) -> None:
