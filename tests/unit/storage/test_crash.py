@@ -18,6 +18,8 @@ from storage_model import dump, expected, open_engine
 from zkd.base.failpoints import NAMES
 from zkd.storage.check import check
 
+pytestmark = pytest.mark.heavy
+
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
 

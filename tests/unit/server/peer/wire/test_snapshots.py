@@ -30,6 +30,8 @@ from zkd.storage.settings import StorageSettings
 from zkd.storage.snap_stream import write_stream
 from zkd.tree.settings import TreeSettings
 
+pytestmark = pytest.mark.heavy
+
 TREE = TreeSettings(extended_types_enabled=True)
 SETTINGS = StorageSettings(tree=TREE, reserve_bytes=0, log_wal_bytes=65536)
 ZXID = 3 << 32 | 9
