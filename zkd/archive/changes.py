@@ -9,7 +9,7 @@ from typing import Final
 from zkd.archive.callers import Caller, Callers
 from zkd.archive.segment import Segment
 from zkd.jute import txn
-from zkd.jute.changes import EXPIRED, TxnChange, changes
+from zkd.jute.changes import TxnChange, changes
 from zkd.jute.codec import int_
 from zkd.jute.names import ZNODE_WRITES
 from zkd.jute.protocol import Op
@@ -54,25 +54,27 @@ class ChangeFinder:
         for body in segment.containing(self._needles):
             entry = txn.decode(body)
             header = entry.header
+            expired = header.type == Op.CLOSE_SESSION and not header.cxid
             for change in self._applied(entry):
                 path = change.path
-                if path != self._path and not (self._recursive and is_below(path, self._path)):
+                wanted = path == self._path or (self._recursive and is_below(path, self._path))
+                if not wanted or change.type not in ZNODE_WRITES:
                     continue
-                self._note_owner(change)
-                expired = change.cause == EXPIRED
+                if change.type != Op.SET_DATA:
+                    self._note_owner(change)
                 caller = None if expired else callers.find(header.session, header.zxid)
                 yield HistoryEntry(header, change.type, path, change.record, caller)
 
     def _applied(self, entry: txn.DecodedTxn) -> list[TxnChange]:
-        """Return the changes that a transaction has made to znodes. The end of a session need not
+        """Return the changes of a transaction unless it has failed. The end of a session need not
         name its ephemeral znodes, so the ones that the session was seen to create are added."""
         header, found = entry.header, changes(entry)
-        if header.type == Op.MULTI and any(one.type == Op.ERROR for one in found):
+        if header.type == Op.MULTI and Op.ERROR in [one.type for one in found]:
             return []
         if header.type == Op.CLOSE_SESSION and (seen := self._ephemerals.get(header.session)):
             unnamed = sorted(seen - {one.path for one in found})
             found += [TxnChange(header, Op.DELETE, path, None) for path in unnamed]
-        return [one for one in found if one.type in ZNODE_WRITES]
+        return found
 
     def _note_owner(self, change: TxnChange) -> None:
         path, session = change.path, change.header.session
