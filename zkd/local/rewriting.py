@@ -12,22 +12,18 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-import socket
 import tempfile
-import threading
 from collections import deque
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from struct import Struct
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
-from zkd.bus.places import trusted_places
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.jute.codec import int_, string
 from zkd.jute.protocol import Err, Op
-from zkd.jute.records import ConnectRequest, ConnectResponse
+from zkd.local.trusted import HEADER_BYTES, TrustedSession
 from zkd.snapshots.taking import DEFAULT_FORMAT, take
 from zkd.storage.difference import Difference
 from zkd.storage.snapshot import opened
@@ -38,17 +34,11 @@ ROUNDS: Final = 8
 """The second finds nothing if no client writes and no node has changed its kind."""
 BATCH_PARTS: Final = 100
 BATCH_BYTES: Final = 128 << 10
-HEADER_BYTES: Final = 8
-"""Of a request: xid and opcode."""
 IN_FLIGHT_PARTS: Final = 200
 """A leader prepares a batch in 2 to 4 ms; its clients wait for no more than two of them."""
 SESSION_MS: Final = 40_000
-PINGS_EACH_TIMEOUT: Final = 4
 ANSWER_WITHIN_S: Final = 60.0
-PING: Final = -2
 AGAIN: Final = "repeat the command, or send the snapshot again; the finished part is kept"
-
-_reply: Final = Struct(">iqi").unpack_from
 
 
 def put_back(
@@ -133,28 +123,18 @@ def write(session: Session, parts: Iterable[bytes], frame_max: int) -> None:
     session.settle()
 
 
-class Session:
-    """A session at a front-end of this server, by its socket for the admin process.
+class Session(TrustedSession):
+    """The session of a restore. It limits the number of parts that are in progress.
 
-    Raises OperatorError for whatever goes wrong, and cannot be used then; from the beginning if the
-    leader does not know REWRITE.
+    Raises OperatorError for every failure, after which it cannot be used. The constructor fails if
+    the leader does not know REWRITE.
     """
 
     def __init__(self, runtime_dir: Path) -> None:
-        self.zxid = 0
-        """The zxid of the last answer: the server has applied everything up to it."""
-        self._sent: deque[int] = deque()
-        """Parts of each request that is not answered."""
-        self._xid = 0
-        self._ended = threading.Event()
-        self._sending = threading.Lock()
-        self._socket = connect_trusted(runtime_dir)
-        self._socket.settimeout(ANSWER_WITHIN_S)
-        self._read = self._socket.makefile("rb")
-        self._send_frame(ConnectRequest(0, 0, SESSION_MS, 0, bytes(16), False).encode())
-        timeout_ms = ConnectResponse.from_bytes(self._frame()).timeOut
-        pause_s = timeout_ms / 1000 / PINGS_EACH_TIMEOUT
-        threading.Thread(target=self._ping, args=(pause_s,), daemon=True).start()
+        super().__init__(runtime_dir, SESSION_MS, ANSWER_WITHIN_S, AGAIN)
+        self._parts: deque[int] = deque()
+        """The number of parts in each request that is not answered."""
+        self.keep_alive()  # comparing two large trees may take longer than the session timeout
         try:
             self._prove()
         except OperatorError:
@@ -162,12 +142,11 @@ class Session:
             raise
 
     def _prove(self) -> None:
-        """Ask the leader. Apache ZooKeeper's says nothing to what it does not know, so another
-        request follows, which it refuses: to delete the root."""
-        with self._sending:
-            self._send(0, Op.REWRITE, b"")
-            self._send(0, Op.DELETE, string("/") + int_(-1))
-        first, _ = self._answer(), self._answer()
+        """Check that the leader knows REWRITE. Apache ZooKeeper does not answer an unknown request,
+        so a request follows that it refuses: to delete the root."""
+        self.request(Op.REWRITE, b"")
+        self.request(Op.DELETE, string("/") + int_(-1))
+        (first, _), _ = self.reply(), self.reply()
         if first:
             raise OperatorError(
                 "the leader does not run this version of zkd, so it cannot restore a live ensemble",
@@ -177,83 +156,18 @@ class Session:
 
     def send(self, op: int, body: bytes, parts: int = 1) -> None:
         """Send a request, once there is room for it."""
-        while self._sent and sum(self._sent) + parts > IN_FLIGHT_PARTS:
+        while self._parts and sum(self._parts) + parts > IN_FLIGHT_PARTS:
             self._take()
-        with self._sending:
-            self._send(parts, op, body)
+        self._parts.append(parts)
+        self.request(op, body)
 
     def settle(self) -> None:
-        """Wait until all is answered."""
-        while self._sent:
+        """Wait until every request is answered."""
+        while self._parts:
             self._take()
 
-    def close(self) -> None:
-        """End the session, if it can be done."""
-        self._ended.set()
-        with contextlib.suppress(OperatorError), self._sending:
-            self._send(0, Op.CLOSE_SESSION, b"")
-        with contextlib.suppress(OperatorError):
-            while self._sent:
-                self._answer()
-        self._read.close()
-        self._socket.close()
-
-    def _ping(self, pause_s: float) -> None:
-        """Comparing two large trees may take longer than a session lives."""
-        while not self._ended.wait(pause_s):
-            with contextlib.suppress(OperatorError), self._sending:
-                self._send_frame(int_(PING) + int_(Op.PING))
-
     def _take(self) -> None:
-        err = self._answer()
+        err, _ = self.reply()
+        self._parts.popleft()
         if err not in (Err.OK, Err.NO_NODE):  # a client has deleted it: the next round sees it
             raise OperatorError(f"a write was refused: error {err}", "the ensemble", AGAIN)
-
-    def _answer(self) -> int:
-        """The error code of the oldest request."""
-        while True:
-            xid, zxid, err = _reply(self._frame())
-            if xid != PING:
-                self._sent.popleft()
-                self.zxid = max(self.zxid, zxid)
-                return int(err)
-
-    def _send(self, parts: int, op: int, body: bytes) -> None:
-        self._sent.append(parts)
-        self._xid += 1  # a follower tells the answers apart by it
-        self._send_frame(int_(self._xid) + int_(op) + body)
-
-    def _send_frame(self, frame: bytes) -> None:
-        try:
-            self._socket.sendall(int_(len(frame)) + frame)
-        except OSError as error:
-            raise _lost(error) from error
-
-    def _frame(self) -> bytes:
-        try:
-            head = self._read.read(4)
-            frame = self._read.read(int.from_bytes(head, "big"))
-        except OSError as error:
-            raise _lost(error) from error
-        if len(head) < 4 or len(frame) < int.from_bytes(head, "big"):
-            raise _lost("the connection was closed")
-        return frame
-
-
-def _lost(why: object) -> OperatorError:
-    return OperatorError(
-        f"the connection to the ensemble was lost during the restore: {why}", "this server", AGAIN
-    )
-
-
-def connect_trusted(runtime_dir: Path) -> socket.socket:
-    """Connect to the first front-end that answers."""
-    for place in trusted_places(runtime_dir):
-        found = socket.socket(socket.AF_UNIX)
-        try:
-            found.connect(str(place))
-        except OSError:
-            found.close()
-        else:
-            return found
-    raise OperatorError("no front-end of this server answers", str(runtime_dir), AGAIN)

@@ -6,32 +6,27 @@ the caller. So the leader checks the ACL, and the audit log and the history name
 
 from __future__ import annotations
 
-import json
-import socket
-from contextlib import closing, suppress
-from typing import BinaryIO, Final
+from contextlib import closing
+from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.config.gate import LATE
-from zkd.jute.codec import buffer, int_, int_at, string
+from zkd.jute.codec import Reader, buffer, int_, string
 from zkd.jute.protocol import Err, Op, Perm
-from zkd.jute.records import ConnectRequest, Stat
-from zkd.local.rewriting import connect_trusted
+from zkd.jute.records import Create2Response, Stat
+from zkd.local.trusted import HEADER_BYTES, TrustedSession
 from zkd.server.admin.console import values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.tree import acl as acls
 from zkd.tree.paths import parent_and_name
-from zkd.tree.stat import STAT_BYTES
 
 SESSION_MS: Final = 20_000
 ANSWER_WITHIN_S: Final = 15.0
 VERSION_MIN: Final = -(1 << 31)
 VERSION_MAX: Final = (1 << 31) - 1
 ANY_VERSION: Final = -1
-ERR_AT: Final = 12
-"""Where the error code is in a reply."""
 REFUSALS: Final[dict[int, tuple[str, str]]] = {
     Err.NO_NODE: ("no_node", "The znode has been deleted meanwhile."),
     Err.NO_AUTH: ("no_auth", "The ACL does not allow this change."),
@@ -50,7 +45,8 @@ def set_data(call: Call) -> Json:
     """Set the data of a znode that has the given version."""
     path, data, version = call.path(), call.data(), _version(call.body.get("version"))
     call.znode(path, Perm.WRITE)
-    return _with_stat(path, _write(call, Op.SET_DATA, string(path) + buffer(data) + version))
+    stat = Stat.decode(_write(call, Op.SET_DATA, string(path) + buffer(data) + version))
+    return {"path": path, "stat": values.stat_fields(stat)}
 
 
 def create(call: Call) -> Json:
@@ -58,7 +54,8 @@ def create(call: Call) -> Json:
     path, data = call.path(), call.data()
     parent = call.znode(parent_and_name(path)[0], Perm.CREATE)
     request = string(path) + buffer(data) + acls.expand(parent.acl) + int_(0)
-    return _with_stat(path, _write(call, Op.CREATE2, request))
+    stat = Create2Response.decode(_write(call, Op.CREATE2, request)).stat
+    return {"path": path, "stat": values.stat_fields(stat)}
 
 
 def delete(call: Call) -> Json:
@@ -75,45 +72,20 @@ def _version(value: object) -> bytes:
     return int_(value)
 
 
-def _with_stat(path: str, reply: bytes) -> Json:
-    return {"path": path, "stat": values.stat_fields(Stat.from_bytes(reply[-STAT_BYTES:]))}
-
-
-def _write(call: Call, op: int, body: bytes) -> bytes:
-    """Send one request as the caller, and return its reply. Raises ApiError."""
-    request = int_(1) + int_(op) + body
-    if len(request) > call.config.jute_maxbuffer:
-        limit = call.config.jute_maxbuffer
+def _write(call: Call, op: int, body: bytes) -> Reader:
+    """Send one request as the caller, and return a reader of its reply. Raises ApiError."""
+    if HEADER_BYTES + len(body) > (limit := call.config.jute_maxbuffer):
         raise ApiError("too_large", f"The request is longer than jute.maxbuffer ({limit} bytes).")
-    who = json.dumps([call.origin.address or "0.0.0.0", call.port, call.caller.identities])
     outcome = "Nothing was changed."
     try:
-        link = connect_trusted(call.console.site.runtime_dir())
-        with closing(link), link.makefile("rb") as replies:
-            link.settimeout(ANSWER_WITHIN_S)
-            _send(link, ConnectRequest(0, 0, SESSION_MS, 0, bytes(16), False).encode())
-            _receive(replies)
+        runtime_dir = call.console.site.runtime_dir()
+        with closing(TrustedSession(runtime_dir, SESSION_MS, ANSWER_WITHIN_S)) as session:
             outcome = "The change may have been made: read the znode again."
-            _send(link, int_(0) + int_(Op.AUTH) + who.encode())
-            _send(link, request)
-            reply = _receive(replies)
-            with suppress(OSError):  # then the session expires
-                _send(link, int_(2) + int_(Op.CLOSE_SESSION))
-                _receive(replies)
+            session.act_for(call.origin.address or "0.0.0.0", call.port, call.caller.identities)
+            session.request(op, body)
+            err, reply = session.reply()
     except (OSError, OperatorError) as error:
         raise ApiError("unavailable", f"The server accepts no writes now. {outcome}") from error
-    if err := int_at(reply, ERR_AT):
+    if err:
         raise ApiError(*REFUSALS.get(err, ("refused", f"The server answered with error {err}.")))
     return reply
-
-
-def _send(link: socket.socket, frame: bytes) -> None:
-    link.sendall(int_(len(frame)) + frame)
-
-
-def _receive(replies: BinaryIO) -> bytes:
-    length = int.from_bytes(replies.read(4), "big")
-    frame = replies.read(length)
-    if not length or len(frame) < length:
-        raise ConnectionError("the front-end has closed the connection")
-    return frame
