@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -256,8 +257,8 @@ def test_commands_name_a_failed_login_also_after_the_connection_has_ended(users_
         client = zkclient.Client(server.hosts, auth=[("sasl", "ann:guess")])
         client.start()
         try:
-            until(lambda: client.trouble.startswith("AUTH_FAILED"))
-            until(lambda: client._kazoo.client_state == "CLOSED")
+            until(lambda: client.trouble.startswith("the login has failed"))
+            until(lambda: "zkd client" not in [one.name for one in threading.enumerate()])
             assert client.wait_connected(0)
             with pytest.raises(zkclient.ZkError) as raised:
                 client.who_am_i()

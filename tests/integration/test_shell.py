@@ -8,14 +8,17 @@ from pathlib import Path
 import pytest
 
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
+from tests.harness.forwarder import Forwarder
 from tests.harness.waiting import until
 from tests.integration.shells import Run, Target, connected
 from tests.integration.shells import root as root
 from tests.integration.shells import run as run
 from tests.integration.shells import target as target
 from zkd.cli.shell_session import Shell
-from zkd.client.session import NO_WATCHER, Client, ZkError, walk
-from zkd.client.text import OPEN_ACL
+from zkd.client.session import Client, ZkError
+from zkd.client.subtree.reading import walk
+from zkd.jute.protocol import Err
+from zkd.jute.records import WORLD_ALL
 
 # -- one-shot ------------------------------------------------------------------------------------
 
@@ -77,7 +80,7 @@ def test_deep_and_wide_trees_are_walked_in_few_round_trips(target: Target, root:
         results = [client.send(_create(client, path)) for path in wide]
         for result in results:
             client.receive(result, None)
-        client.create(f"{wide[0]}/deep", None, OPEN_ACL, 0)
+        client.create(f"{wide[0]}/deep", None, WORLD_ALL, 0)
         assert list(walk(client, root)) == [root, *wide, f"{wide[0]}/deep"]
         assert client.descendants_count(root) == 451
 
@@ -85,7 +88,7 @@ def test_deep_and_wide_trees_are_walked_in_few_round_trips(target: Target, root:
 def _create(client: Client, path: str):  # type: ignore[no-untyped-def]
     from zkd.client import requests as zkrequests
 
-    return zkrequests.create(client.full(path), None, OPEN_ACL, 0, 0)
+    return zkrequests.create(client.full(path), None, WORLD_ALL, 0, 0)
 
 
 def test_kinds_of_nodes(run: Run, root: str) -> None:
@@ -315,7 +318,7 @@ def test_json_of_reading_commands(run: Run, root: str) -> None:
 
 def test_a_chroot_is_not_seen(target: Target, root: str) -> None:
     with connected(target.hosts + root) as (client, events):
-        assert client.create("/in", b"", OPEN_ACL, 1) == "/in"
+        assert client.create("/in", b"", WORLD_ALL, 1) == "/in"
         assert client.children("/")[0] == ["in"]
         assert client.ephemerals() == ["/in"]
         client.get("/in", watch=True)
@@ -332,7 +335,7 @@ def test_events_come_in_order_and_persistent_watches_stay(target: Target, root: 
     with connected(target.hosts) as (client, events):
         client.children(root, watch=True)
         client.exists(f"{root}/a", watch=True)
-        client.create(f"{root}/a", None, OPEN_ACL, 0)
+        client.create(f"{root}/a", None, WORLD_ALL, 0)
         client.add_watch(root, recursive=True)
         client.set(f"{root}/a", b"1")
         client.delete(f"{root}/a")
@@ -356,22 +359,22 @@ def test_watches_are_removed_and_told(target: Target, root: str) -> None:
         assert [event.type for event in events[1:]] == ["DataWatchRemoved", "ChildWatchRemoved"]
         with pytest.raises(ZkError) as refused:
             client.remove_watches(root, 3, local=False)
-        assert refused.value.code == NO_WATCHER
+        assert refused.value.code == Err.NO_WATCHER
         client.set(root, b"unseen")
         client.sync(root)
         assert len(events) == 3
 
 
 def test_watches_are_set_again_after_a_reconnection(target: Target, root: str) -> None:
-    with connected(target.hosts, timeout_s=10.0) as (client, events):
+    with Forwarder(target.hosts) as line, connected(line.hosts, timeout_s=10.0) as (client, events):
         session = client.session_id
         client.get(root, watch=True)
         client.add_watch(root, recursive=True)
-        client._kazoo._connection._socket.shutdown(2)
+        line.cut()
         until(lambda: [e.state for e in events[-2:]] == ["Disconnected", "SyncConnected"])
         assert client.session_id == session
         with connected(target.hosts) as (other, _):
-            other.create(f"{root}/new", None, OPEN_ACL, 0)
+            other.create(f"{root}/new", None, WORLD_ALL, 0)
             other.set(root, b"x")
         until(lambda: len(events) == 5)
     assert [(event.type, event.path) for event in events[3:5]] == [

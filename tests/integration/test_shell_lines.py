@@ -28,7 +28,7 @@ from zkd import cli
 from zkd.cli.shell_prompt import ShellCompleter, open_history
 from zkd.cli.shell_session import Shell
 from zkd.client.session import Client
-from zkd.client.text import OPEN_ACL
+from zkd.jute.records import WORLD_ALL
 
 # -- lines from a pipe, beside zkCli -------------------------------------------------------------
 
@@ -137,7 +137,7 @@ def test_commands_options_and_paths_are_completed(target: Target, root: str) -> 
     try:
         assert shell.client.wait_connected(WITHIN_S)
         for name in ("alpha", "alps", "beta"):
-            shell.client.create(f"{root}/{name}", None, OPEN_ACL, 0)
+            shell.client.create(f"{root}/{name}", None, WORLD_ALL, 0)
         assert completions(shell, "getA") == ["getAcl", "getAllChildrenNumber"]
         assert completions(shell, f"get {root}/al") == ["alpha", "alps"]
         assert completions(shell, f"ls -s {root}/") == ["alpha", "alps", "beta"]

@@ -12,9 +12,10 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from tests.integration.conftest import RunZkd
-from zkd.client.session import CONNECTION_LOSS, Client, ZkError
+from zkd.client.session import Client, ZkError
 from zkd.client.subtree.lines import Znode
 from zkd.client.subtree.writing import Writer
+from zkd.jute.protocol import Err
 from zkd.testing import Server
 from zkd.testing import server as zkd_server
 
@@ -252,7 +253,7 @@ def test_answers_that_are_lost_and_clients_that_come_between(
     def lossy(self: Client, result: object, path: str | None) -> object:
         answer = receive(self, result, path)
         if next(answers) % 40 == 0:
-            raise ZkError(CONNECTION_LOSS, path)
+            raise ZkError(Err.CONNECTION_LOSS, path)
         return answer
 
     def late(self: Writer, znodes: dict[str, Znode], there: Any) -> None:

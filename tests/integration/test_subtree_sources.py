@@ -67,7 +67,7 @@ def test_keys_of_consul_replace_only_their_own_data(
         client.create("/kv", b"mine", acl=acl)
         client.create("/kv/a", b"old", acl=acl)
         command = ("subtree", "import", file, server.hosts, "--to", "/kv", "--replace")
-        assert "--format consul" in run_zkd(*command)[1]
+        assert "--input-format consul" in run_zkd(*command)[1]
         assert run_zkd(*command, "--format", "consul") == (
             0,
             "2 created, 1 changed, 0 deleted, 1 left alone\n",

@@ -5,7 +5,6 @@ Exit status 0 only if there was a result and every answer was right.
 
 from __future__ import annotations
 
-import json
 import sys
 from typing import Any
 
@@ -13,10 +12,9 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from zkd.cli.connecting import connecting
-from zkd.client.access import Access
-from zkd.client.addresses import address_of, split
-from zkd.client.load import WORKLOADS, Plan, Result, run
+from zkd.cli import options
+from zkd.client.load import WORKLOADS, Plan, Result, plan_for, run
+from zkd.client.target import Target
 
 LIMITED_FROM = 0.85
 """Share of a core from which the generator counts as the limit."""
@@ -61,13 +59,12 @@ def _table(found: dict[str, Any]) -> Table:
 
 
 @click.command()
-@click.argument("server", required=False, metavar="[HOST:PORT|CONFIG]")
-@connecting(30.0, "Session timeout.")
+@options.server(options.SESSION_S)
 @click.option("--workload", type=click.Choice(WORKLOADS), default="get", show_default=True)
 @click.option("--conns", default=8, show_default=True, help="Sessions.", type=click.IntRange(1))
-@click.option(
-    "--depth", default=1, show_default=True, help="Outstanding requests of each connection.",
-    type=click.IntRange(1),
+@options.option(
+    "--outstanding", "depth", old=["--depth"], default=1, show_default=True,
+    type=click.IntRange(1), help="Outstanding requests of each connection.",
 )  # fmt: skip
 @click.option(
     "--size", default=100, show_default=True, help="Size of a znode in bytes.",
@@ -77,18 +74,21 @@ def _table(found: dict[str, Any]) -> Table:
     "--keys", default=1000, show_default=True, help="Number of znodes that are read and written.",
     type=click.IntRange(1),
 )  # fmt: skip
-@click.option("--seconds", default=5.0, show_default=True, type=click.FloatRange(0.1))
-@click.option("--warmup", default=1.0, show_default=True, type=click.FloatRange(0))
-@click.option("--reads", default=0.9, show_default=True, help="mixed: the share of reads.")
+@options.option(
+    "--duration", "seconds", old=["--seconds"], type=options.DURATION, default="5s",
+    show_default=True, help="How long to measure.",
+)  # fmt: skip
 @click.option(
-    "--root",
-    default="/zkd-bench",
-    show_default=True,
-    help="The path below which the znodes are created.",
+    "--warmup", type=options.DURATION_OR_0, default="1s", show_default=True,
+    help="How long the load runs before the measurement.",
+)  # fmt: skip
+@click.option("--reads", default=0.9, show_default=True, help="mixed: the share of reads.")
+@options.path(
+    "The znodes are created below this path.", name="root", old=["--root"], default="/zkd-bench"
 )
 @click.option("--keep", is_flag=True, help="Keep the znodes afterwards.")
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-def bench(access: Access, as_json: bool, **options: Any) -> None:
+@options.as_json()
+def bench(target: Target, as_json: bool, **choices: Any) -> None:
     """Measure a server: requests per second, latency, and whether every answer was correct.
 
     The load comes from Python on this machine. It takes CPU time from a server on the same machine,
@@ -97,20 +97,13 @@ def bench(access: Access, as_json: bool, **options: Any) -> None:
 
     Of several servers it measures the first. It deletes only the znodes that this run has created.
     """
-    servers, chroot = split(access.hosts)
-    server, logins = access.for_session(servers[0])
-    host, port = address_of(server)
-    if access.given is None and access.target == "localhost" and not access.secure:
-        host = "127.0.0.1"
-    options["root"] = chroot.rstrip("/") + options["root"]
-    timeout_ms = int(min(access.timeout_s * 1000, 2**31 - 1))
-    plan = Plan(host, port, timeout_ms=timeout_ms, tls=access.context(), logins=logins, **options)
+    plan = plan_for(target, **choices)
     console = Console(stderr=True, highlight=False)
     with console.status("connecting", spinner="line") as status:
         result = run(plan, status.update)
     found = summary(plan, result)
     if as_json:
-        click.echo(json.dumps(found))
+        options.print_json(found)
     else:
         Console(highlight=False).print(_table(found))
     for line in result.complaints:

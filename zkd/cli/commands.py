@@ -51,10 +51,10 @@ TABLE = {
     "locks": Entry("zkd.cli.diagnosis.locks", "locks", "Show who holds a lock and who waits."),
     "shell": Entry("zkd.cli.shell", "shell", "Read and change znodes, like zkCli."),
     "subtree": Entry(
-        "zkd.cli.subtree.transfer", "subtree", "Save a subtree in a file, and create it from one."
+        "zkd.cli.subtree", "subtree", "Save a subtree in a file, and create it from one."
     ),
-    "cp": Entry("zkd.cli.subtree.copy", "cp", "Copy znodes within an ensemble."),
-    "du": Entry("zkd.cli.subtree.usage", "du", "Show where the znodes and their bytes are."),
+    "cp": Entry("zkd.cli.subtree", "cp", "Copy znodes within an ensemble."),
+    "du": Entry("zkd.cli.subtree", "du", "Show where the znodes and their bytes are."),
     "sessions": Entry("zkd.cli.sessions", "sessions", "List sessions and their ephemerals."),
     "tenants": Entry("zkd.cli.tenants", "tenants", "Show each tenant's usage and limits."),
     "requests": Entry("zkd.cli.requests", "requests", "Show a server's last requests."),

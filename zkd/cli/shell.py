@@ -17,13 +17,14 @@ from dataclasses import replace
 import click
 
 from zkd.base.errors import OperatorError
-from zkd.cli.connecting import in_a_session
+from zkd.cli import options
 from zkd.cli.shell_commands import COMMANDS
 from zkd.cli.shell_session import Quit, Shell, names, run_lines
-from zkd.client.access import Access
+from zkd.cli.shell_text import Arguments, ShellError
 from zkd.client.addresses import config_in
-from zkd.client.session import REQUEST_MAX, Client, Event
-from zkd.client.text import Arguments, ShellError
+from zkd.client.requests import REQUEST_MAX
+from zkd.client.session import Client, Event
+from zkd.client.target import Target
 
 _SERVER_OPTIONS = ("-s", "-server", "--server")
 _ADDRESSES = re.compile(r"(\[[^\]]+\]|[\w.-]+):\d{1,5}(,(\[[^\]]+\]|[\w.-]+):\d{1,5})*(/.*)?")
@@ -32,7 +33,7 @@ _DATA_AT = {"create": 1, "set": 1}
 
 
 class Typist:
-    """The person at the terminal from which one command is run. `always`: he agrees to all."""
+    """The person at the terminal from which one command is run. `always`: agree to all."""
 
     def __init__(self, *, always: bool = False) -> None:
         self.always = always
@@ -52,32 +53,18 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
     return [name for name in names() if name.startswith(incomplete)]
 
 
-@click.command(
-    context_settings={
-        "allow_interspersed_args": False,
-        "help_option_names": ["-h", "--help"],
-    }
-)
-@click.option(
-    "-s", "--server", "-server", "hosts",
-    metavar="HOST:PORT,...|CONFIG",
-    help="Servers, with an optional /chroot at the end, or the configuration file of one.",
-)  # fmt: skip
-@in_a_session
-@click.option(
-    "-timeout", "timeout_ms", type=click.IntRange(min=1), metavar="MS",
-    help="--timeout in milliseconds, as in zkCli.",
-)  # fmt: skip
+@click.command(context_settings={"allow_interspersed_args": False})
+@options.server(options.SESSION_S, argument=False, old=["-server"])
+@click.option("-timeout", "timeout_ms", type=click.IntRange(min=1), hidden=True)
 @click.option("-waitforconnection", "_wait", is_flag=True, hidden=True, expose_value=False)
 @click.option("-r", "--read-only", is_flag=True, help="Accept a server in read-only mode.")
-@click.option("-y", "--yes", is_flag=True, help="Delete many znodes without asking.")
-@click.option("--json", "as_json", is_flag=True, help="Print answers as JSON.")
+@options.yes("Delete many znodes without asking.")
+@options.as_json("Print answers as JSON.")
 @click.argument("words", nargs=-1, metavar="[COMMAND [ARGUMENT]...]", shell_complete=_complete)
 @click.pass_context
 def shell(
     context: click.Context,
-    hosts: str | None,
-    access: Access,
+    target: Target,
     timeout_ms: int | None,
     read_only: bool,
     yes: bool,
@@ -87,17 +74,20 @@ def shell(
     """Read and change znodes, like zkCli.
 
     Without COMMAND the shell reads commands from the terminal or standard input; `help` lists them.
+    The addresses in SERVER may be followed by a /chroot.
     """
     behind, words = server_behind(words)
     _refuse_options_behind(context, words)
-    if behind and hosts is not None:
-        raise click.UsageError(f"two servers are given: {hosts} and, after the command, {behind}")
+    if behind and (first := target.given or target.data):
+        raise click.UsageError(f"two servers are given: {first} and, after the command, {behind}")
     _refuse_server_as_command(words)
-    timeout = access.timeout_s if timeout_ms is None else timeout_ms / 1000
-    access = replace(access, timeout_s=timeout, given=behind or hosts)
+    if context.params["servers"] == "" and not behind:  # a script's variable is not set
+        raise OperatorError("--server is empty", "", "give HOST:PORT")
+    timeout = target.timeout_s if timeout_ms is None else timeout_ms / 1000
+    target = replace(target, timeout_s=timeout, given=behind or target.given)
 
     def warn_of_size(size: int) -> None:
-        known = access.config and access.config.jute_maxbuffer
+        known = target.config and target.config.jute_maxbuffer
         limit = known or REQUEST_MAX
         if size > limit:
             run.err(
@@ -107,21 +97,21 @@ def shell(
 
     def connect(hosts: str, listener: Callable[[Event], None]) -> Client:
         try:
-            hosts = access.with_ports(hosts)
+            hosts = target.with_ports(hosts)
         except OperatorError as error:
             raise ValueError(error.what) from None
-        return access.client(
+        return target.client(
             hosts, timeout, read_only=read_only, listener=listener, on_large=warn_of_size
         )
 
     run = Shell(
-        access.hosts,
+        target.hosts,
         connect,
         as_json=as_json,
         announce=not words,
         person=Typist(always=yes) if sys.stdin.isatty() and sys.stderr.isatty() else None,
         connect_timeout_s=timeout,
-        tls=access.context(),
+        tls=target.context(),
     )
     context.exit(_one_shot(run, words) if words else _lines(run, yes))
 
@@ -178,7 +168,7 @@ def _connect(run: Shell) -> None:
         run.connect(run.hosts)
     except ShellError as error:
         mend = "give HOST:PORT,HOST:PORT, with /CHROOT at the end if there is one"
-        raise OperatorError("these are not server addresses", error.message, mend) from None
+        raise OperatorError("these are not server addresses", str(error), mend) from None
 
 
 def _one_shot(run: Shell, words: tuple[str, ...]) -> int:

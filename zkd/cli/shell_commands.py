@@ -15,30 +15,27 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from zkd.base.escape import printable
-from zkd.client import requests as rq
-from zkd.client.session import Client, ZkError, walk
+from zkd.cli.shell_text import Arguments, ShellError, hex_dump, java_list, stat_lines
+from zkd.client.session import Client, ZkError
+from zkd.client.subtree.lines import TTL_MAX_MS
+from zkd.client.subtree.reading import walk
 from zkd.client.text import (
-    OPEN_ACL,
-    Arguments,
-    ShellError,
     check_path,
     code_message,
     data_object,
-    hex_dump,
-    java_list,
     parse_acl,
     permissions,
-    stat_lines,
+    some_of,
     stat_object,
 )
+from zkd.jute.codec import wrap_int
+from zkd.jute.protocol import CreateMode, Err, WatcherType
+from zkd.jute.records import ACL, WORLD_ALL
 
 CONFIG_NODE = "/zookeeper/config"
 DELETE_BATCH = 1000
 ASK_ABOVE = 1000
 """A person is asked before more znodes than that are deleted."""
-NAMED = 10
-"""How many paths one message names."""
-TTL_MAX_MS = (1 << 40) - 1
 WATCH_MODES = ("PERSISTENT", "PERSISTENT_RECURSIVE")
 _REMOVABLE = {"c": 1, "d": 2, "p": 4, "r": 5, "a": 3}
 
@@ -151,7 +148,7 @@ def ls(shell: Surroundings, a: Arguments) -> None:
 
 
 def _ls_subtree(shell: Surroundings, path: str, watch: bool) -> None:
-    """All that may be read. What may not is named at the end, and the command has failed."""
+    """List the readable znodes. If an ACL hides some, name them at the end and fail."""
     refused: list[str] = []
     paths = walk(shell.client, path, watch, refused)
     if shell.as_json:
@@ -165,9 +162,7 @@ def _ls_subtree(shell: Surroundings, path: str, watch: bool) -> None:
 
 
 def _left_out(refused: list[str]) -> str:
-    shown = ", ".join(map(printable, refused[:NAMED]))
-    more = f" and {len(refused) - NAMED} more" if len(refused) > NAMED else ""
-    return f"not shown, because this session may not read them: the children of {shown}{more}"
+    return f"not shown, because this session may not read them: the children of {some_of(refused)}"
 
 
 @command("ls2", "path [watch]", "w", arguments=1, most=2, reads=True)
@@ -205,7 +200,7 @@ def stat(shell: Surroundings, a: Arguments) -> None:
     watch = _deprecated_watch(shell, a, "stat path [watch]", "stat [-w] path")
     found = shell.client.exists(path, watch)
     if found is None:
-        raise ZkError(-101, path)
+        raise ZkError(Err.NO_NODE, path)
     if shell.as_json:
         shell.emit({"path": path, "stat": stat_object(found)})
     else:
@@ -224,7 +219,7 @@ def get_acl(shell: Surroundings, a: Arguments) -> None:
         shell.emit({"path": path, "acl": rows, "stat": stat_object(found)})
         return
     for entry in acl:
-        scheme, ident = printable(entry.id.scheme), printable(entry.id.id)
+        scheme, ident = printable(entry.id.scheme or ""), printable(entry.id.id or "")
         shell.out(f"'{scheme},'{ident}\n: {permissions(entry.perms)}")
     if a.has("s"):
         shell.out("\n".join(stat_lines(found)))
@@ -322,13 +317,13 @@ def create(shell: Surroundings, a: Arguments) -> None:
     path = a.words[0]
     check_path(path + "0" if a.has("s") else path)
     data = a.words[1].encode() if len(a.words) > 1 else None
-    acl = _acl(shell, a.words[2]) if len(a.words) > 2 else OPEN_ACL
+    acl = _acl(shell, a.words[2]) if len(a.words) > 2 else WORLD_ALL
     try:
         shell.err(f"Created {printable(shell.client.create(path, data, acl, mode, ttl_ms))}")
     except ZkError as error:
-        if error.code == -120:
+        if error.code == Err.EPHEMERAL_ON_LOCAL_SESSION:
             shell.err("Unable to create ephemeral node on a local session")
-        elif error.code == -114:
+        elif error.code == Err.INVALID_ACL:
             shell.err(code_message(error))
         raise
 
@@ -345,13 +340,17 @@ def _create_mode(a: Arguments) -> int:
     if ttl and container:
         raise ShellError("TTLs cannot be used with Container znodes")
     if container:
-        return rq.CONTAINER
+        return CreateMode.CONTAINER
     if ttl:
-        return rq.SEQUENTIAL_TTL if sequential else rq.TTL
-    return (rq.EPHEMERAL if ephemeral else 0) | (rq.SEQUENTIAL if sequential else 0)
+        return (
+            CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL
+            if sequential
+            else CreateMode.PERSISTENT_WITH_TTL
+        )
+    return CreateMode.EPHEMERAL * ephemeral | CreateMode.PERSISTENT_SEQUENTIAL * sequential
 
 
-def _acl(shell: Surroundings, text: str) -> list[Any]:
+def _acl(shell: Surroundings, text: str) -> list[ACL]:
     acl, complaints = parse_acl(text)
     for complaint in complaints:
         shell.err(complaint)
@@ -373,7 +372,11 @@ def set_data(shell: Surroundings, a: Arguments) -> None:
 
 
 def _version(a: Arguments) -> int:
-    return a.number("v", -1, "-v argument must be an int value")
+    complaint = "-v argument must be an int value"
+    version = a.number("v", -1, complaint)
+    if version != wrap_int(version):
+        raise ShellError(complaint)
+    return version
 
 
 @command("delete", "[-v version] path", "", "v", arguments=1, most=2)
@@ -502,5 +505,5 @@ def add_watch(shell: Surroundings, a: Arguments) -> None:
 @command("removewatches", "path [-c|-d|-a] [-l]", "cdpral", arguments=1)
 def remove_watches(shell: Surroundings, a: Arguments) -> None:
     """Remove this session's watches on a node; -l: locally, even without a server."""
-    kind = next((number for flag, number in _REMOVABLE.items() if a.has(flag)), 3)
+    kind = next((number for flag, number in _REMOVABLE.items() if a.has(flag)), WatcherType.ANY)
     shell.client.remove_watches(check_path(a.words[0]), kind, a.has("l"))

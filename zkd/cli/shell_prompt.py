@@ -20,7 +20,7 @@ from zkd.base.escape import printable
 from zkd.cli.shell_commands import COMMANDS
 from zkd.cli.shell_session import Quit, Shell, names
 from zkd.client.session import ZkError
-from zkd.client.text import ShellError
+from zkd.client.text import Refused
 
 SECRETIVE = ("addauth",)
 """Commands that carry passwords: their lines are not written to the history file."""
@@ -74,7 +74,7 @@ class ShellCompleter(Completer):
         parent, _, beginning = word.rpartition("/")
         try:
             children, _ = self._shell.client.children(parent or "/")
-        except (ZkError, ShellError):
+        except (ZkError, Refused):
             return
         yield from _matching(sorted(children), beginning)
 

@@ -9,7 +9,6 @@ events are printed as they come, and after `close` every command says "Not conne
 from __future__ import annotations
 
 import difflib
-import json
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,11 +17,14 @@ from typing import Any
 import zkd.cli.shell_quota
 from zkd.base.escape import printable
 from zkd.cli.shell_commands import COMMANDS, Command, Person
+from zkd.cli.shell_text import Arguments, ShellError, harmless, split
+from zkd.client.connection import CLOSED
 from zkd.client.server_status import DIAGNOSIS_S, wait_for
 from zkd.client.server_status import reason as reasons
-from zkd.client.session import CONNECTION_LOSS, Client, Event, ZkError
-from zkd.client.text import Arguments, ShellError, explain, harmless, split
+from zkd.client.session import Client, Event, ZkError
+from zkd.client.text import Refused, explain, json_line
 from zkd.client.tls import Tls
+from zkd.jute.protocol import Err
 
 HISTORY_SHOWN = 11
 NOT_FOUND = 127
@@ -70,12 +72,14 @@ class Shell:
         self._connect = connect
         self._tls = tls
         self._client: Client | None = None
+        self._login_refused = False
+        """Whether a command has reported that the client's login has failed."""
 
     # -- what commands see ---------------------------------------------------------------------
 
     @property
     def client(self) -> Client:
-        if self._client is None or not self._client.alive:
+        if self._client is None or self._client.state == CLOSED or self._login_refused:
             raise ShellError("Not connected")
         return self._client
 
@@ -89,17 +93,14 @@ class Shell:
         return printable(text) if sys.stdout.isatty() else text
 
     def emit(self, value: Mapping[str, Any]) -> None:
-        text = json.dumps(value, ensure_ascii=False)
-        if not text.isprintable():  # JSON allows it, but a terminal would obey
-            text = "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
-        print(text)
+        print(json_line(value))
 
     # -- the connection ------------------------------------------------------------------------
 
     def connect(self, hosts: str) -> None:
         """Leave the present session and begin to connect to these hosts."""
         self.close()
-        self.hosts = hosts
+        self.hosts, self._login_refused = hosts, False
         if self.announce:
             self.out(f"Connecting to {hosts}")
         try:
@@ -139,12 +140,13 @@ class Shell:
             self.status = 0
         except ZkError as error:
             self.err(explain(error))
-            if error.code == CONNECTION_LOSS and (reason := self._hindrance()):
+            self._login_refused = self._client is not None and not self._client.alive
+            if error.code == Err.CONNECTION_LOSS and (reason := self._hindrance()):
                 self.err(f"{self.hosts}: {reason}")
             self.status = 1
-        except ShellError as error:
-            self.err(error.message)
-            self.status = error.status
+        except Refused as error:
+            self.err(str(error))
+            self.status = error.status if isinstance(error, ShellError) else 1
         sys.stdout.flush()
         return self.status
 
@@ -184,7 +186,7 @@ class Shell:
         return reasons(hosts, min(self.connect_timeout_s, DIAGNOSIS_S), self._tls)
 
     def _wait_connected(self) -> None:
-        """Wait for a connection, and do not keep to oneself what hinders it. Raises ShellError."""
+        """Wait for a connection, and print what delays it. Raises ShellError."""
         within_s, began = self.connect_timeout_s, time.monotonic()
 
         def tell(why: str) -> None:
@@ -242,7 +244,7 @@ def _unknown(name: str) -> ShellError:
 
 
 def usage(name: str | None = None) -> str:
-    """How to write one command, or all. Raises ShellError for a name that is none."""
+    """How to write one command, or all. Raises ShellError for an unknown name."""
     if name is None:
         rows = ["ZooKeeper -server host:port cmd args"]
         return "\n".join(rows + [f"\t{_usage_line(one)}" for one in names()])

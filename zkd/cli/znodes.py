@@ -43,8 +43,7 @@ def node_text(node: SnapshotNode, with_data: bool) -> str:
     """Return a znode as lines for a terminal: its path, then one indented line for each field."""
     lines = [printable(node.path), f"  type = {type_text(node)}"]
     lines += [
-        f"  {name} = {field_text(name, value)}"
-        for name, value in client_stat(node)._asdict().items()
+        f"  {name} = {field_text(name, value)}" for name, value in vars(client_stat(node)).items()
     ]
     lines.append(f"  acl = {acl_text(node)}")
     if with_data:

@@ -286,7 +286,7 @@ def connected(access: Access) -> Iterator[Client]:
 
 def longest_request(access: Access) -> int:
     """`jute.maxbuffer` of the servers: the value in CONFIG, or else the default."""
-    from zkd.client.session import REQUEST_MAX
+    from zkd.client.requests import REQUEST_MAX
 
     return access.config.jute_maxbuffer if access.config is not None else REQUEST_MAX
 

@@ -25,31 +25,36 @@ import time
 from array import array
 from collections import Counter, deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import cast
+from typing import Any, cast
 
 import uvloop
 
 from zkd.base.errors import OperatorError
-from zkd.client.login import mechanism
+from zkd.client import login
+from zkd.client import requests as rq
+from zkd.client.addresses import address_of, split
+from zkd.client.target import Target
 from zkd.client.tls import Tls
+from zkd.jute.codec import string, vector
 from zkd.jute.protocol import Err, Op
+from zkd.jute.records import WORLD_ALL
 from zkd.sasl.mechanism import SaslFailed
 
 WORKLOADS = ("get", "exists", "set", "create", "mixed")
 PER_FOLDER = 1000
 SETUP_DEPTH = 64
 SILENCE_S = 30.0
-"""A server that answers nothing for so long has failed."""
+"""A server that answers nothing for this time has failed."""
 CLOSE_S = 1.0
 """How long a server may take to close the connection of a session that has ended."""
-_AUTH_XID = -4
 _STAT_BYTES = 68
 _HEAD = struct.Struct(">iiqi")
 """Length of the frame, then the reply's header."""
 _STAT = struct.Struct(">qqqqiiiqiiq")
-_OPEN_ACL = struct.pack(">iii5si6s", 1, 31, 5, b"world", 6, b"anyone")
+_OPEN_ACL = vector(entry.encode() for entry in WORLD_ALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +77,22 @@ class Plan:
     """Leave the nodes where they are."""
     tls: Tls | None = None
     logins: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+
+
+def plan_for(target: Target, root: str, **choices: Any) -> Plan:
+    """Return the plan for the first server of a target. `root` is relative to its chroot."""
+    servers, chroot = split(target.hosts)
+    server, logins = target.for_session(servers[0])
+    host, port = address_of(server)
+    if not target.is_named and target.server == "localhost" and not target.secure:
+        host = "127.0.0.1"
+    timeout_ms = int(min(target.timeout_s * 1000, login.TIMEOUT_MAX_MS))
+    connection: dict[str, Any] = {
+        "timeout_ms": timeout_ms,
+        "tls": target.context(),
+        "logins": logins,
+    }
+    return Plan(host, port, root=chroot.rstrip("/") + root, **connection, **choices)
 
 
 @dataclass(slots=True)
@@ -110,11 +131,6 @@ class _Request:
 Source = Callable[["_Session"], "_Request | None"]
 
 
-def _string(text: str) -> bytes:
-    data = text.encode()
-    return struct.pack(">i", len(data)) + data
-
-
 class Bench:
     """One run of a plan. All sessions share it."""
 
@@ -139,23 +155,23 @@ class Bench:
             f"{plan.root}/{key // PER_FOLDER:05d}/{key % PER_FOLDER:03d}"
             for key in range(plan.keys)
         ]
-        self._reads = [_string(path) + b"\0" for path in self.paths]
+        self._reads = [string(path) + b"\0" for path in self.paths]
 
     # -- requests ------------------------------------------------------------------------------
 
     def _create(self, path: str, key: int) -> _Request:
         value = self.values[key]
-        body = _string(path) + struct.pack(">i", len(value)) + value + _OPEN_ACL + b"\0\0\0\0"
+        body = string(path) + struct.pack(">i", len(value)) + value + _OPEN_ACL + b"\0\0\0\0"
         return _Request(Op.CREATE, path, key, body)
 
     def _set(self, key: int) -> _Request:
         value = self.values[key]
         path = self.paths[key]
-        body = _string(path) + struct.pack(">i", len(value)) + value + b"\xff\xff\xff\xff"
+        body = string(path) + struct.pack(">i", len(value)) + value + b"\xff\xff\xff\xff"
         return _Request(Op.SET_DATA, path, key, body)
 
     def _delete(self, path: str) -> _Request:
-        return _Request(Op.DELETE, path, -1, _string(path) + b"\xff\xff\xff\xff")
+        return _Request(Op.DELETE, path, -1, string(path) + b"\xff\xff\xff\xff")
 
     def _read(self, op: int) -> _Request:
         key = int(self.random.random() * self.plan.keys)
@@ -199,7 +215,7 @@ class Bench:
             raise OperatorError(
                 f"no znode could be created: {self.result.complaints[0]}",
                 f"{plan.host}:{plan.port}",
-                "give --root a new path below a znode in which this user may create znodes",
+                "give --path a new path below a znode in which this user may create znodes",
             )
         await self._do([self._create(path, key) for key, path in enumerate(self.paths)])
         await self._do([self._set(key) for key in range(plan.keys)])
@@ -351,44 +367,24 @@ class _Session(asyncio.Protocol):
 
     def greet(self) -> None:
         """Ask for a session."""
-        timeout_ms = self.bench.plan.timeout_ms
-        self._send(struct.pack(">iqiqi16sb", 0, 0, timeout_ms, 0, 16, bytes(16), 0))
+        self._send(login.greeting(self.bench.plan.timeout_ms))
 
     async def begin(self) -> None:
         """Wait for the session, and log in. Raises OSError or SaslFailed."""
-        await self._frame()
+        assert self._frames is not None
+        if not await self._frames.get():
+            raise ConnectionResetError("closed at the handshake")
         self._greeted = True
-        for scheme, credential in self.bench.plan.logins:
-            if scheme != "sasl":
-                await self._ask(
-                    _AUTH_XID, Op.AUTH, bytes(4) + _string(scheme) + _string(credential)
-                )
-                continue
-            login = mechanism(credential, self.bench.plan.host)
-            token = login.step(b"")
-            while token is not None:
-                self._xid += 1
-                answer = await self._ask(self._xid, Op.SASL, struct.pack(">i", len(token)) + token)
-                token = None if login.done else login.step(answer[4:])
+        steps = login.log_in(self.bench.plan.logins, self.bench.plan.host)
+        with suppress(StopIteration):
+            self._send(next(steps))
+            while True:
+                self._send(steps.send(await self._frames.get()))
         self._frames = None
 
-    async def _ask(self, xid: int, op: int, body: bytes) -> bytes:
-        """One step of a login; the body of the answer."""
-        self._send(struct.pack(">ii", xid, op) + body)
-        frame = await self._frame()
-        if err := _HEAD.unpack_from(frame)[3]:
-            raise SaslFailed(f"the server answers with error {err}")
-        return frame[_HEAD.size :]
-
-    async def _frame(self) -> bytes:
-        assert self._frames is not None
-        if frame := await self._frames.get():
-            return frame
-        raise ConnectionResetError("closed at the handshake")
-
-    def _send(self, body: bytes) -> None:
+    def _send(self, frame: bytes) -> None:
         if self._transport is not None and not self._closing:
-            self._transport.write(struct.pack(">i", len(body)) + body)
+            self._transport.write(frame)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._ended.set()
@@ -404,7 +400,7 @@ class _Session(asyncio.Protocol):
         """End the session, and wait until the connection has ended."""
         assert self._transport is not None
         if self._greeted:
-            self._send(struct.pack(">ii", self._xid + 1, Op.CLOSE_SESSION))
+            self._send(rq.Request(Op.CLOSE_SESSION).frame(self._xid + 1))
         else:
             self._transport.abort()
         self._closing = True
@@ -445,7 +441,7 @@ class _Session(asyncio.Protocol):
             if self._frames is None:
                 self._reply(data, at, end, now)
             else:
-                self._frames.put_nowait(data[at:end])
+                self._frames.put_nowait(data[at + 4 : end])
             at = end
         self._rest = data[at:]
         if self._frames is not None:

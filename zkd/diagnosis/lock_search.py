@@ -7,8 +7,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from zkd.client.session import NO_AUTH, NO_NODE, Client, ZkError
+from zkd.client.session import Client, ZkError
 from zkd.client.subtree.reading import Found, read, subtree
+from zkd.jute.protocol import Err
 from zkd.status.leaders import DATA_MAX, beside, leader_at, may_lead
 from zkd.status.locks import Lock, Znode, lock_of, related_paths
 
@@ -52,7 +53,7 @@ class _Tree:
         for found in read(self._client, [one for one in paths if one not in self.known], acl=False):
             if not isinstance(found, ZkError):
                 self.keep(found)
-            elif found.code not in (NO_AUTH, NO_NODE):
+            elif found.code not in (Err.NO_AUTH, Err.NO_NODE):
                 raise found
         return {path: self.known[path] for path in paths if path in self.known}
 
@@ -62,7 +63,7 @@ class _Tree:
         try:
             return _children(self._client, path, self._aside)
         except ZkError as error:
-            if error.code != NO_AUTH:
+            if error.code != Err.NO_AUTH:
                 raise
             self._aside.refused.append(path)
             return []
@@ -130,15 +131,15 @@ def _children(client: Client, path: str, search: Search) -> list[Znode]:
     try:
         names, _ = client.children(path)
     except ZkError as error:
-        if error.code != NO_NODE:
+        if error.code != Err.NO_NODE:
             raise
         return []
     children = []
     for found in read(client, [f"{path.rstrip('/')}/{name}" for name in names], acl=False):
         if not isinstance(found, ZkError):
             children.append(search.keep(found))
-        elif found.code == NO_AUTH and found.path is not None:
+        elif found.code == Err.NO_AUTH and found.path is not None:
             search.refused.append(found.path)
-        elif found.code != NO_NODE:
+        elif found.code != Err.NO_NODE:
             raise found
     return children

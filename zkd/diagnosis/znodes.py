@@ -6,13 +6,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from kazoo.protocol.serialization import stat_struct
-from kazoo.protocol.states import ZnodeStat
-
 from zkd.archive.history import time_text
 from zkd.base.escape import printable
 from zkd.base.units import hexadecimal
 from zkd.client.text import permissions
+from zkd.jute.records import Stat
 from zkd.plugins.api import SnapshotNode
 from zkd.tree import acl as acls
 from zkd.tree import stat as stats
@@ -31,9 +29,9 @@ def type_text(node: SnapshotNode) -> str:
     return f"ttl {ttl_ms(owner)} ms" if found == TTL else KIND_NAMES[found]
 
 
-def client_stat(node: SnapshotNode) -> ZnodeStat:
+def client_stat(node: SnapshotNode) -> Stat:
     """Return the Stat of a znode as a client sees it."""
-    return ZnodeStat._make(stat_struct.unpack(stats.client_stat(node.stat, SETTINGS)))
+    return Stat.from_bytes(stats.client_stat(node.stat, SETTINGS))
 
 
 def acl_entries(node: SnapshotNode) -> list[dict[str, str]]:
@@ -122,7 +120,7 @@ def _changed(one: SnapshotNode, other: SnapshotNode) -> dict[str, tuple[str, str
         changed["data"] = _size(one.data), _size(other.data)
     compared("acl", acl_text)
     compared("type", type_text)
-    mine, its = client_stat(one)._asdict(), client_stat(other)._asdict()
+    mine, its = vars(client_stat(one)), vars(client_stat(other))
     for name, value in mine.items():
         if value != its[name] and name != "dataLength":
             changed[name] = field_text(name, value), field_text(name, its[name])

@@ -122,7 +122,8 @@ def plan_of(make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool
 
 def carry_out(plan: Plan, access: Access) -> int:
     """Change the members; the version of the new configuration. Raises OperatorError."""
-    from zkd.client.session import CONNECTION_LOSS, ZkError
+    from zkd.client.session import ZkError
+    from zkd.jute.protocol import Err
 
     hosts = ",".join(one.status.server for one in plan.ensemble.members if one.status.usable)
     joining, leaving, members = plan.change.request()
@@ -131,7 +132,7 @@ def carry_out(plan: Plan, access: Access) -> int:
         with session(hosts, access) as client:
             data, _ = client.reconfig(joining, leaving, members, version)
     except ZkError as error:
-        if error.code == CONNECTION_LOSS and (found := _version_now(plan, access)) is not None:
+        if error.code == Err.CONNECTION_LOSS and (found := _version_now(plan, access)) is not None:
             return found
         what, mend = REFUSED.get(
             error.code,

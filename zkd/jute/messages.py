@@ -7,6 +7,7 @@ docs/development/client-protocol.md 7, 8.6 and 8.7.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cache
 from typing import Final
 
 from zkd.jute import records as rec
@@ -50,9 +51,18 @@ _END: Final = rec.MultiHeader(-1, True, -1).encode()
 
 
 def encode_multi(ops: Iterable[tuple[int, rec.Record]]) -> bytes:
-    """The body of a multi or multiRead."""
-    parts = [rec.MultiHeader(op, False, -1).encode() + record.encode() for op, record in ops]
-    return b"".join(parts) + _END
+    """Return the body of a multi or multiRead."""
+    return join_multi((op, record.encode()) for op, record in ops)
+
+
+def join_multi(ops: Iterable[tuple[int, bytes]]) -> bytes:
+    """Return the body of a multi or multiRead whose records are encoded already."""
+    return b"".join([_header(op) + record for op, record in ops]) + _END
+
+
+@cache
+def _header(op: int) -> bytes:
+    return rec.MultiHeader(op, False, -1).encode()
 
 
 def decode_multi(reader: Reader) -> list[tuple[int, rec.Record]]:

@@ -1,6 +1,6 @@
 """Declarative records of the client protocol, the transactions and what they share.
 
-A record is a value; its annotations say how each field is encoded. For tests, tools and
+A record is a value; its annotations say how each field is encoded. For the client, tests and
 slow paths: the hot paths of the server slice bytes instead.
 Source: `zookeeper.jute` of Apache ZooKeeper; docs/development/client-protocol.md 3 to 8.
 """
@@ -101,6 +101,9 @@ class Record:
 
     def __init__(self, *values: Any, **named: Any) -> None:
         names = self.names
+        if len(values) == len(names) and not named:
+            self.__dict__.update(zip(names, values, strict=True))
+            return
         given = dict(zip(names, values, strict=False)) | named
         whole = all(name in given or hasattr(type(self), name) for name in names)
         if not whole or len(given) != len(values) + len(named) or not given.keys() <= {*names}:
@@ -130,7 +133,9 @@ class Record:
     @classmethod
     def decode(cls: type[R], reader: Reader) -> R:
         """Read one record. Raises Malformed."""
-        return cls(*(one.read(reader) for _, one in _codecs(cls)))
+        record = object.__new__(cls)  # every field is there: the checks of __init__ are not needed
+        record.__dict__.update({name: one.read(reader) for name, one in _codecs(cls)})
+        return record
 
     @classmethod
     def from_bytes(cls: type[R], data: bytes) -> R:
@@ -365,14 +370,6 @@ class GetChildrenPageRequest(Record):
     path: UString
     after: UString
     limit: Int
-
-
-class GetChildrenPageResponse(Record):
-    """zkd's own (docs/clients.md)."""
-
-    children: Strings
-    more: Bool
-    stat: Stat
 
 
 class IntResponse(Record):

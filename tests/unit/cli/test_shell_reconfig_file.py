@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from zkd.cli.shell_commands import _members
-from zkd.client.text import ShellError
+from zkd.cli.shell_text import ShellError
 
 
 def test_a_file_may_have_commas_in_comments_continued_lines_and_latin_1(tmp_path: Path) -> None:

@@ -10,11 +10,11 @@ import pytest
 from zkd import cli
 from zkd.cli.shell import Typist, server_behind
 from zkd.cli.shell_commands import client_config
-from zkd.cli.shell_quota import format_track, parse_track
 from zkd.cli.shell_session import Quit, Shell, names, run_lines, usage
+from zkd.cli.shell_text import ShellError
 from zkd.client.access import PASSWORD, credential_of
+from zkd.client.quotas import format_track, parse_track
 from zkd.client.session import Client, Event
-from zkd.client.text import ShellError
 
 
 def no_connection(hosts: str, listener: Callable[[Event], None]) -> Client:

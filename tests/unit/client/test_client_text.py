@@ -1,85 +1,21 @@
-"""The shell's forms: command lines, options, paths, ACLs, dumps, errors, as zkCli has them."""
+"""Paths, ACLs and errors as zkCli has them."""
 
 from __future__ import annotations
 
 import pytest
-from kazoo.security import ACL, Id
 
 from zkd.client.session import ZkError
 from zkd.client.text import (
-    Arguments,
-    ShellError,
+    Refused,
     check_path,
     code_message,
     data_object,
     explain,
-    hex_dump,
     hexadecimal,
     parse_acl,
     permissions,
-    split,
 )
-
-
-@pytest.mark.parametrize(
-    ("line", "words"),
-    [
-        ("get /a", ["get", "/a"]),
-        ("  set   /a  'two words' ", ["set", "/a", "two words"]),
-        ('create /a "it\'s" acl', ["create", "/a", "it's", "acl"]),
-        ("create /a ''", ["create", "/a", ""]),
-        ("set /a x'y z'", ["set", "/a", "x'y", "z'"]),
-        ("", []),
-    ],
-)
-def test_a_line_is_split_as_zkcli_splits_it(line: str, words: list[str]) -> None:
-    assert split(line) == words
-
-
-OPTIONS = {"s": False, "w": False, "R": False, "v": True, "file": True}
-
-
-@pytest.mark.parametrize(
-    ("given", "options", "words"),
-    [
-        (["/a", "-s"], {"s": ""}, ["/a"]),
-        (["-sw", "/a"], {"s": "", "w": ""}, ["/a"]),
-        (["-v", "3", "/a"], {"v": "3"}, ["/a"]),
-        (["-v3", "/a"], {"v": "3"}, ["/a"]),
-        (["-v=3", "/a"], {"v": "3"}, ["/a"]),
-        (["-v", "-1"], {"v": "-1"}, []),
-        (["-file", "x"], {"file": "x"}, []),
-        (["/a", "-1"], {}, ["/a", "-1"]),
-        (["--", "-s"], {}, ["-s"]),
-        (["-"], {}, ["-"]),
-    ],
-)
-def test_options_may_stand_anywhere(
-    given: list[str], options: dict[str, str], words: list[str]
-) -> None:
-    arguments = Arguments(given, OPTIONS)
-    assert (arguments.options, arguments.words) == (options, words)
-
-
-@pytest.mark.parametrize(
-    ("given", "message"),
-    [
-        (["-x"], "Unrecognized option: -x"),
-        (["-sx"], "Unrecognized option: -sx"),
-        (["-s=1"], "Unrecognized option: -s"),
-        (["-v"], "Missing argument for option: v"),
-    ],
-)
-def test_wrong_options_are_refused(given: list[str], message: str) -> None:
-    with pytest.raises(ShellError, match=f"^{message}$"):
-        Arguments(given, OPTIONS)
-
-
-def test_an_option_that_must_be_a_number() -> None:
-    arguments = Arguments(["-v", "x"], OPTIONS)
-    with pytest.raises(ShellError, match="-v argument must be an int value"):
-        arguments.number("v", -1, "-v argument must be an int value")
-    assert Arguments([], OPTIONS).number("v", -1, "") == -1
+from zkd.jute.records import ACL, Id
 
 
 @pytest.mark.parametrize("path", ["/", "/a", "/a/b.c", "/.a", "/...", "/ä/日本"])
@@ -104,9 +40,9 @@ def test_good_paths(path: str) -> None:
     ],
 )
 def test_bad_paths_are_refused_in_apaches_words(path: str, message: str) -> None:
-    with pytest.raises(ShellError) as refused:
+    with pytest.raises(Refused) as refused:
         check_path(path)
-    assert refused.value.message == message
+    assert str(refused.value) == message
 
 
 def test_acls() -> None:
@@ -119,18 +55,6 @@ def test_acls() -> None:
     assert complaints == ["Unknown perm type: x", "nothing does not have the form scheme:id:perm"]
     assert permissions(31) == "cdrwa"
     assert permissions(3) == "rw"
-
-
-def test_hex_dump() -> None:
-    assert hex_dump(b"zkd\n" + bytes(range(0x61, 0x6E))).splitlines() == [
-        "         +-------------------------------------------------+",
-        "         |  0  1  2  3  4  5  6  7  8  9  a  b  c  d  e  f |",
-        "+--------+-------------------------------------------------+----------------+",
-        "|00000000| 7a 6b 64 0a 61 62 63 64 65 66 67 68 69 6a 6b 6c |zkd.abcdefghijkl|",
-        "|00000010| 6d                                              |m               |",
-        "+--------+-------------------------------------------------+----------------+",
-    ]
-    assert hex_dump(b"") == ""
 
 
 def test_errors_in_zkclis_words() -> None:

@@ -13,11 +13,10 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
-from kazoo.security import OPEN_ACL_UNSAFE
-
 from zkd.base.errors import OperatorError
 from zkd.client.subtree.lines import EPHEMERAL, PERSISTENT, Znode
-from zkd.client.text import ShellError, check_path
+from zkd.client.text import Refused, check_path
+from zkd.jute.records import WORLD_ALL
 from zkd.system import textfiles
 
 COMMANDS = {"etcd": "etcdctl get --prefix PREFIX -w json", "consul": "consul kv export PREFIX"}
@@ -60,7 +59,7 @@ def parse(content: bytes, form: str, name: str) -> KeyValues:
     for path in sorted(parents | values.keys()):
         _, data, leased = values.get(path, ("", b"", False))
         kind = EPHEMERAL if leased and path not in parents else PERSISTENT
-        znodes.append(Znode(path, data, tuple(OPEN_ACL_UNSAFE), kind))
+        znodes.append(Znode(path, data, WORLD_ALL, kind))
     return KeyValues(znodes, parents - values.keys())
 
 
@@ -109,7 +108,7 @@ def _path(key: str, where: str) -> str:
     path = key.removeprefix("/").removesuffix("/")
     try:
         check_path(f"/{path}")
-    except ShellError as error:
-        what = f"this key is not a valid path: {error.message[: 2 * _SHOWN]}"
+    except Refused as error:
+        what = f"this key is not a valid path: {str(error)[: 2 * _SHOWN]}"
         raise OperatorError(what, where, "remove or rename it") from None
     return path

@@ -19,10 +19,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from kazoo.security import ACL, Id
-
 from zkd.base.errors import OperatorError
-from zkd.client.text import ShellError, check_path, parse_acl, permissions
+from zkd.client.text import Refused, check_path, json_line, parse_acl, permissions
+from zkd.jute.records import ACL, Id
 from zkd.system import textfiles
 
 VERSION = 1
@@ -42,7 +41,7 @@ class Znode:
 
     path: str
     data: bytes | None
-    acl: tuple[Any, ...]
+    acl: tuple[ACL, ...]
     kind: str = PERSISTENT
     ttl_ms: int = 0
 
@@ -60,12 +59,12 @@ def joined(top: str, relative: str) -> str:
 
 
 def first_line(path: str, time: str, zxid: int) -> str:
-    return _line({"zkd_subtree": VERSION, "path": path, "time": time, "zxid": f"0x{zxid:x}"})
+    return json_line({"zkd_subtree": VERSION, "path": path, "time": time, "zxid": f"0x{zxid:x}"})
 
 
 def last_line(count: int, left_out: int = 0) -> str:
     """`left_out`: how many znodes could not be read, with all below them."""
-    return _line({"znodes": count} | ({"left_out": left_out} if left_out else {}))
+    return json_line({"znodes": count} | ({"left_out": left_out} if left_out else {}))
 
 
 def line_of(znode: Znode) -> str:
@@ -75,7 +74,7 @@ def line_of(znode: Znode) -> str:
     fields["kind"] = znode.kind
     if znode.kind == TTL:
         fields["ttl_ms"] = znode.ttl_ms
-    return _line(fields)
+    return json_line(fields)
 
 
 def _data_fields(data: bytes | None) -> dict[str, str | None]:
@@ -88,14 +87,6 @@ def _data_fields(data: bytes | None) -> dict[str, str | None]:
     if _CONTROL.search(text):
         return {"data_base64": base64.b64encode(data).decode()}
     return {"data": text}
-
-
-def _line(fields: dict[str, Any]) -> str:
-    """JSON in which a terminal finds nothing to obey: what is not printable is an escape."""
-    text = json.dumps(fields, ensure_ascii=False)
-    if text.isprintable():
-        return text
-    return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
 
 
 # -- reading -------------------------------------------------------------------------------------
@@ -159,7 +150,10 @@ def _objects(file: Iterable[bytes], name: str) -> Iterator[tuple[int, dict[str, 
             raise _fault("this line is not text in UTF-8", name, number) from None
         except (ValueError, RecursionError) as error:
             if number == 1 and line.strip() == b"[":
-                what, mend = "the file is a JSON array", "for Consul's keys give --format consul"
+                what, mend = (
+                    "the file is a JSON array",
+                    "for Consul's keys give --input-format consul",
+                )
                 raise OperatorError(what, f"{name}, line 1", mend) from None
             raise _fault(f"this line is not a JSON object: {error}", name, number) from None
         if not isinstance(fields, dict):
@@ -171,7 +165,7 @@ def _check_first(fields: dict[str, Any], where: str) -> None:
     version = fields.get("zkd_subtree")
     if version is None:
         what = "the first line does not say that this is a subtree"
-        mend = "give a file of `zkd subtree export`, or name its format with --format"
+        mend = "give a file of `zkd subtree export`, or name its format with --input-format"
         raise OperatorError(what, where, mend)
     if version not in (VERSION, str(VERSION)):
         what = f"the file has the format version {version!r}, this zkd reads {VERSION}"
@@ -199,8 +193,8 @@ def _parsed(fields: dict[str, Any]) -> Znode:
     if path:
         try:
             check_path(f"/{path}")
-        except ShellError as error:
-            raise _BadLine(error.message) from None
+        except Refused as error:
+            raise _BadLine(str(error)) from None
     if kind not in KINDS:
         raise _BadLine(f"{kind!r} is none of the kinds {', '.join(KINDS)}")
     if type(ttl_ms) is not int or (kind == TTL) != (0 < ttl_ms <= TTL_MAX_MS):
@@ -222,13 +216,13 @@ def _data(fields: dict[str, Any]) -> bytes | None:
         raise _BadLine(f"the data cannot be read: {error}") from None
 
 
-def _acl(entries: Any) -> tuple[Any, ...]:
+def _acl(entries: Any) -> tuple[ACL, ...]:
     if not isinstance(entries, list) or not entries:
         raise _BadLine('there is no acl, such as ["world:anyone:cdrwa"]')
     return tuple(_acl_entry(entry) for entry in entries)
 
 
-def _acl_entry(entry: Any) -> Any:
+def _acl_entry(entry: Any) -> ACL:
     scheme, colon, rest = entry.partition(":") if isinstance(entry, str) else ("", "", "")
     ident, colon_2, letters = rest.rpartition(":")
     if not colon or not colon_2:

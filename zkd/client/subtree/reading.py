@@ -5,24 +5,28 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from zkd.client import requests as rq
-from zkd.client.session import CONNECTION_LOSS, LISTING_BATCH, NO_AUTH, NO_NODE, Client, ZkError
-from zkd.client.subtree.lines import EPHEMERAL, PERSISTENT, Znode
+from zkd.client.session import LISTING_BATCH, Client, Sent, ZkError
+from zkd.client.subtree.lines import EPHEMERAL, PERSISTENT, Znode, joined
+from zkd.jute.protocol import Err, Op
+from zkd.jute.records import ACL, Stat
 
 Result = TypeVar("Result")
-SESSION_EXPIRED = -112
-LOST = (CONNECTION_LOSS, SESSION_EXPIRED)
+Progress = Callable[[str, int, int], None]
+"""Gets what is counted, the number done, and the total (0 if it is not known)."""
+LOST = (Err.CONNECTION_LOSS, Err.SESSION_EXPIRED)
 """Codes after which the same request may be sent again to another server."""
-BAD_ARGUMENTS = -8
 TRIES = 5
+TOLD_EVERY = 1000
+"""The number of znodes between two reports of progress."""
 OWN = "zookeeper"
 """The servers' own znodes below the root, which are no part of a subtree that begins there."""
 _AT_ONCE = 1000
-"""So many znodes are read before the children of any of them are listed."""
+"""The number of znodes that are read before the children of any of them are listed."""
 _TOGETHER = 25
-"""Znodes of one request. Each may have 1 MB."""
+"""The number of znodes in one request. Each may have 1 MB."""
 _IN_FLIGHT = 4
 
 
@@ -31,11 +35,11 @@ class Found(NamedTuple):
 
     path: str
     data: bytes | None
-    stat: Any
-    acl: tuple[Any, ...] = ()
+    stat: Stat
+    acl: tuple[ACL, ...] = ()
 
     def relative_to(self, top: str) -> Znode:
-        """The same as a znode of the subtree at `top`. Servers tell no client which znodes are
+        """Return it as a znode of the subtree at `top`. Servers tell no client which znodes are
         containers or have a time to live: these are persistent here."""
         path = self.path[len(top) :].lstrip("/")
         kind = EPHEMERAL if self.stat.ephemeralOwner else PERSISTENT
@@ -43,8 +47,8 @@ class Found(NamedTuple):
 
 
 def read(client: Client, paths: Sequence[str], *, acl: bool) -> Iterator[Found | ZkError]:
-    """Each of these znodes, or why it cannot be read. A lost connection is no reason."""
-    waiting: deque[tuple[Sequence[str], list[Any]]] = deque()
+    """Yield each znode, or the server's refusal. After a lost connection it is read again."""
+    waiting: deque[tuple[Sequence[str], list[Sent]]] = deque()
     for i in range(0, len(paths), _TOGETHER):
         if len(waiting) == _IN_FLIGHT:
             yield from _received(client, *waiting.popleft())
@@ -54,14 +58,15 @@ def read(client: Client, paths: Sequence[str], *, acl: bool) -> Iterator[Found |
         yield from _received(client, *waiting.popleft())
 
 
-def _asked(client: Client, paths: Sequence[str], acl: bool) -> list[Any]:
-    """The results to wait for: one of all data, then one of each ACL."""
-    data = rq.multi_read([rq.get_data(client.full(path), False) for path in paths])
-    return [client.send(one) for one in (data, *(rq.get_acl(client.full(p)) for p in paths if acl))]
+def _asked(client: Client, paths: Sequence[str], acl: bool) -> list[Sent]:
+    """Send one request for the data of all paths, then one for each ACL."""
+    full = [client.full(path) for path in paths]
+    acls = (rq.about(Op.GET_ACL, path) for path in full if acl)
+    return [client.send(one) for one in (rq.multi_read(Op.GET_DATA, full), *acls)]
 
 
 def patient(client: Client, action: Callable[[], Result]) -> Result:
-    """What `action` returns, which only reads. If the connection is lost, it is done again."""
+    """Return the result of an action that only reads. A lost connection repeats the action."""
     for _ in range(TRIES - 1):
         try:
             return action()
@@ -71,8 +76,8 @@ def patient(client: Client, action: Callable[[], Result]) -> Result:
     return action()
 
 
-def _received(client: Client, paths: Sequence[str], asked: list[Any]) -> list[Found | ZkError]:
-    """The answers to what was asked, which is asked again if the connection is lost."""
+def _received(client: Client, paths: Sequence[str], asked: list[Sent]) -> list[Found | ZkError]:
+    """Wait for the replies. If the connection is lost, send the requests again."""
     acl = len(asked) > 1
     first = [asked]
 
@@ -82,7 +87,7 @@ def _received(client: Client, paths: Sequence[str], asked: list[Any]) -> list[Fo
     try:
         return patient(client, answers)
     except ZkError as error:
-        if error.code != BAD_ARGUMENTS:  # that is more than the server puts into one answer
+        if error.code != Err.BAD_ARGUMENTS:  # that is more than the server puts into one answer
             raise
     return [patient(client, partial(_alone, client, path, acl)) for path in paths]
 
@@ -97,15 +102,14 @@ def _alone(client: Client, path: str, acl: bool) -> Found | ZkError:
         return error
 
 
-def _answers(client: Client, paths: Sequence[str], asked: list[Any]) -> list[Found | ZkError]:
+def _answers(client: Client, paths: Sequence[str], asked: list[Sent]) -> list[Found | ZkError]:
     found: list[Found | ZkError] = []
     for i, (path, answer) in enumerate(zip(paths, client.receive(asked[0], paths[0]), strict=True)):
         try:
             if isinstance(answer, int):
                 raise ZkError(answer, path)
-            data, stat = answer
-            acl = client.receive(asked[1 + i], path)[0] if len(asked) > 1 else ()
-            found.append(Found(path, data, stat, tuple(acl)))
+            acl = client.receive(asked[1 + i], path).acl if len(asked) > 1 else ()
+            found.append(Found(path, answer.data, answer.stat, acl))
         except ZkError as error:
             if error.code in LOST:
                 raise
@@ -121,7 +125,7 @@ def subtree(
     acl: bool = True,
     listed: Callable[[str, list[str]], None] = lambda path, names: None,
 ) -> Iterator[Found]:
-    """The znode `top` and all below it, each after its parent.
+    """Yield the znode `top` and all znodes below it, with their data, each after its parent.
 
     What vanishes meanwhile is left out. What this session may not read is left out with all below
     it, and its path is put into `refused`. `listed` hears the children of each znode that has any.
@@ -135,16 +139,11 @@ def subtree(
         while parents and len(paths) < _AT_ONCE:
             some = _some(parents, _AT_ONCE - len(paths))
             listings = patient(client, partial(client.children_of_many, some))
-            for path, names in zip(some, listings, strict=True):
-                if isinstance(names, int):
-                    _left_out(ZkError(names, path), refused)
-                    continue
-                names.sort()
+            for path, names in _listed(some, listings, refused):
                 if client.full(path) == "/" and OWN in names:
                     names.remove(OWN)
                 listed(path, names)
-                base = "" if path == "/" else path
-                paths.extend(f"{base}/{name}" for name in names)
+                paths.extend(joined(path, name) for name in names)
         some = [paths.popleft() for _ in range(min(_AT_ONCE, len(paths)))]
         found_parents = []
         for found in read(client, some, acl=acl):
@@ -160,7 +159,7 @@ def subtree(
 
 
 def _some(parents: list[tuple[str, int]], children: int) -> list[str]:
-    """Take the next parents, which have so many children together or a few more."""
+    """Take the next parents, until they have at least this number of children together."""
     taken: list[str] = []
     while parents and children > 0 and len(taken) < LISTING_BATCH:
         path, number = parents.pop()
@@ -169,8 +168,54 @@ def _some(parents: list[tuple[str, int]], children: int) -> list[str]:
     return taken
 
 
-def _left_out(error: ZkError, refused: list[str]) -> None:
-    if error.code == NO_AUTH and error.path is not None:
+def walk(
+    client: Client, top: str, watch: bool = False, refused: list[str] | None = None
+) -> Iterator[str]:
+    """Yield the paths of a subtree as `ls -R` lists them: a znode's children, then their subtrees.
+
+    Unlike `subtree`, it reads no data below `top`. Znodes that vanish meanwhile are left out.
+    `watch` sets a data watch on `top` and a child watch on every znode, at one round trip each.
+    Raises ZkError if `top` does not exist. A znode whose children may not be read is added to
+    `refused`; without that list it raises ZkError, too.
+    """
+    try:
+        client.get(top, watch)
+    except ZkError as error:
+        if error.code != Err.NO_AUTH or refused is None:
+            raise
+    yield top
+    pending: list[tuple[str, list[str] | None]] = [(top, None)]
+    while pending:
+        path, names = pending.pop()
+        if names is None:
+            try:
+                names = sorted(client.children(path, watch)[0])
+            except ZkError as error:
+                _left_out(error, refused)
+                continue
+        children = [joined(path, name) for name in names]
+        yield from children
+        children.reverse()
+        if watch:
+            pending += [(child, None) for child in children]
+        else:
+            pending += _listed(children, client.children_of_many(children), refused)
+
+
+def _listed(
+    paths: Sequence[str], listings: Sequence[list[str] | int], refused: list[str] | None
+) -> Iterator[tuple[str, list[str]]]:
+    """Yield each path that could be listed, with the sorted names of its children."""
+    for path, names in zip(paths, listings, strict=True):
+        if isinstance(names, int):
+            _left_out(ZkError(names, path), refused)
+        else:
+            yield path, sorted(names)
+
+
+def _left_out(error: ZkError, refused: list[str] | None) -> None:
+    """Skip a znode that has vanished, or note one that an ACL hides. Otherwise raise the error."""
+    if error.code == Err.NO_AUTH and refused is not None and error.path is not None:
         refused.append(error.path)
-    elif error.code != NO_NODE:
+    elif error.code != Err.NO_NODE:
         raise error

@@ -9,34 +9,28 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import Any
-
-from kazoo.security import ACL, Id
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.client import requests as rq
-from zkd.client.session import HEADER_BYTES, NO_AUTH, NO_NODE, Client, ZkError
+from zkd.client.session import Client, ZkError
 from zkd.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
 from zkd.client.subtree.reading import LOST, TRIES, Found, read, subtree
+from zkd.jute.protocol import CreateMode, Err
+from zkd.jute.records import ACL, Id
 from zkd.tree.acl import AclEntry
 from zkd.tree.acl_change import admits_readers_of, between
 
-NODE_EXISTS = -110
-UNIMPLEMENTED = -6
-RUNTIME_INCONSISTENCY = -2
-"""The code of the parts of a multi that would have been done if another had not failed."""
 BATCH = 500
 BATCH_BYTES = 256 * 1024
 """A longer request would keep the other clients waiting."""
-MAX_REQUEST = 0xFFFFF
-"""The default of jute.maxbuffer."""
 OPERATION_BYTES = 9
 """The header of each part of a multi."""
-MULTI_BYTES = HEADER_BYTES + OPERATION_BYTES
+MULTI_BYTES = rq.HEADER_BYTES + OPERATION_BYTES
 """The header and the end of a multi."""
-_MODES = {CONTAINER: rq.CONTAINER, TTL: rq.TTL}
+_MODES = {CONTAINER: CreateMode.CONTAINER, TTL: CreateMode.PERSISTENT_WITH_TTL}
 
 Tell = Callable[[str, str], None]
 """Hears what is done ("create", "change the data of", ...), and to which path."""
@@ -52,23 +46,16 @@ class Counts:
     deleted: int = 0
     ephemerals_skipped: int = 0
 
-    def as_object(self) -> dict[str, int]:
-        return asdict(self)
-
 
 def creation(path: str, znode: Znode) -> rq.Request:
-    mode = _MODES.get(znode.kind, rq.PERSISTENT)
+    mode = _MODES.get(znode.kind, CreateMode.PERSISTENT)
     return rq.create(path, znode.data, znode.acl, mode, znode.ttl_ms)
 
 
 def request_bytes(path: str, znode: Znode) -> int:
-    """The bytes of the longest request that this znode needs: it may get its data separately."""
+    """Return the size of the longest request for a znode, which may get its data separately."""
     empty = creation(path, dataclasses.replace(znode, data=None))
-    return max(_size(empty), _size(rq.set_data(path, znode.data, -1)))
-
-
-def _size(request: rq.Request) -> int:
-    return HEADER_BYTES + len(request.record)
+    return max(empty.size, rq.set_data(path, znode.data, -1).size)
 
 
 def _entries(acl: Iterable[Any]) -> list[AclEntry]:
@@ -90,7 +77,7 @@ class Writer:
         tell: Tell = lambda what, path: None,
         keep_acls: bool = False,
         keep_data: Container[str] = (),
-        max_request: int = MAX_REQUEST,
+        max_request: int = rq.REQUEST_MAX,
     ) -> None:
         """`ephemerals`: write ephemeral znodes as persistent ones, do not skip them. `replace`
         changes no ACL with `keep_acls`, and no data at the relative paths in `keep_data`.
@@ -98,7 +85,7 @@ class Writer:
         self.max_request = max_request
         self._empty: set[str] = set()
         """Znodes that this writer creates without their data, which do not fit the request."""
-        self._closing: dict[str, list[Any]] = {}
+        self._closing: dict[str, list[ACL]] = {}
         """The ACL that a znode needs before it gets data that its present readers may not read."""
         self.keep_acls = keep_acls
         self.keep_data = keep_data
@@ -143,12 +130,12 @@ class Writer:
                 self._do(znodes, there)
                 return
             except ZkError as error:
-                if error.code == UNIMPLEMENTED and any(z.kind == TTL for z in znodes.values()):
+                if error.code == Err.UNIMPLEMENTED and any(z.kind == TTL for z in znodes.values()):
                     mend = "set extendedTypesEnabled=true on all servers, and run this again"
                     what = "the servers do not allow TTL znodes"
                     raise OperatorError(what, error.path or self.top, mend) from None
                 lost = error.code in LOST
-                if not left or not (lost or error.code in (NODE_EXISTS, NO_NODE)):
+                if not left or not (lost or error.code in (Err.NODE_EXISTS, Err.NO_NODE)):
                     raise
                 if lost and not self.client.wait_connected(self.client.timeout_s):
                     raise
@@ -159,9 +146,9 @@ class Writer:
         """The znodes that exist, and whether their data and their ACL have to be changed."""
         there: dict[str, tuple[bool, bool]] = {}
         for path, found in zip(znodes, read(self.client, list(znodes), acl=False), strict=True):
-            if not isinstance(found, ZkError) or (found.code == NO_AUTH and not self.replace):
+            if not isinstance(found, ZkError) or (found.code == Err.NO_AUTH and not self.replace):
                 there[path] = (False, False)
-            elif found.code != NO_NODE:
+            elif found.code != Err.NO_NODE:
                 raise found
         if self.replace and there:
             paths = list(there)
@@ -174,7 +161,7 @@ class Writer:
                     )
                     if all(there[path]):
                         self._note_closing(path, _entries(found.acl), _entries(new.acl))
-                elif found.code == NO_NODE:
+                elif found.code == Err.NO_NODE:
                     del there[path]
                 else:
                     raise found
@@ -188,7 +175,7 @@ class Writer:
         """One request, or two if the data fit only into a request of their own."""
         full = self.client.full(path)
         whole = creation(full, znode)
-        if _size(whole) <= self.max_request or request_bytes(full, znode) > self.max_request:
+        if whole.size <= self.max_request or request_bytes(full, znode) > self.max_request:
             return [whole]
         self._empty.add(path)
         empty = creation(full, dataclasses.replace(znode, data=None))
@@ -212,7 +199,8 @@ class Writer:
                 continue
             codes = self.client.call(rq.multi(change for _, change in some), some[0][0])
             for (path, _), code in zip(some, codes, strict=True):
-                if code not in (0, RUNTIME_INCONSISTENCY):
+                # The other parts of a multi that has failed have these two codes.
+                if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
                     raise ZkError(code, path)
         # A multi cannot set an ACL. The new one may forbid to set the data, so it comes last.
         answers = [
@@ -229,7 +217,7 @@ class Writer:
         try:
             self.client.call(request, path)
         except ZkError as error:
-            if path in self._empty and error.code not in (*LOST, NODE_EXISTS):
+            if path in self._empty and error.code not in (*LOST, Err.NODE_EXISTS):
                 with suppress(ZkError):
                     self.client.call(rq.delete(self.client.full(path), 0), path)
             raise
@@ -248,11 +236,11 @@ class Writer:
                 elif znode.path and not known(znode.path):
                     surplus[found.path] = None
         except ZkError as error:
-            if self.plan and error.code == NO_NODE:
+            if self.plan and error.code == Err.NO_NODE:
                 return
             raise
         if refused:
-            raise ZkError(NO_AUTH, refused[0])
+            raise ZkError(Err.NO_AUTH, refused[0])
         paths = [path for path in reversed(surplus) if path not in kept]
         for path in paths:
             self.tell("delete", path)
@@ -271,7 +259,7 @@ def _above(path: str) -> Iterator[str]:
 
 
 def _batches(znodes: Iterable[Znode]) -> Iterator[list[Znode]]:
-    """Groups that are compared and written together."""
+    """Yield the groups of znodes that are compared and written together."""
     batch: list[Znode] = []
     size = 0
     for znode in znodes:
@@ -288,7 +276,7 @@ def _batches(znodes: Iterable[Znode]) -> Iterator[list[Znode]]:
 def _in_requests(
     changes: Sequence[tuple[str, rq.Request]], room: int
 ) -> Iterator[list[tuple[str, rq.Request]]]:
-    """The same changes in groups of at most `room` bytes; what is longer is alone."""
+    """Yield the changes in groups of at most `room` bytes; what is longer is alone."""
     group: list[tuple[str, rq.Request]] = []
     size = 0
     for change in changes:

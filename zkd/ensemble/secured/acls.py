@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from kazoo.security import ACL, Id
-
 from zkd.client.session import Client, ZkError
 from zkd.ensemble.secured.names import OPERATOR
 from zkd.jute.protocol import CreateMode, Err, Perm
+from zkd.jute.records import ACL, Id
 
 _ANYONE: Final = Id("world", "anyone")
 _FRESH: Final = {

@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 
 import pytest
-from kazoo.security import ACL, Id
 
 from zkd.base.errors import OperatorError
 from zkd.client.subtree import lines
 from zkd.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
-from zkd.client.text import OPEN_ACL
+from zkd.jute.records import ACL, WORLD_ALL, Id
 
-OPEN = tuple(OPEN_ACL)
+OPEN = tuple(WORLD_ALL)
 TOP = Znode("", b"top", OPEN)
 
 

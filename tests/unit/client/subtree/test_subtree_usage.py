@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkd.cli.subtree.usage import LISTING_BYTES, Usage, Usages
+from zkd.client.subtree.usage import LISTING_BYTES, Usage, Usages
 
 
 def test_znodes_count_for_all_that_are_above_them() -> None:

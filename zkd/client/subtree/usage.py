@@ -1,0 +1,97 @@
+"""Counts the znodes and the bytes of data below each child of a path."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from itertools import groupby
+
+from zkd.client.session import Client
+from zkd.client.subtree.reading import TOLD_EVERY, Progress, subtree
+from zkd.plugins.api import SnapshotNode
+
+LISTING_BYTES = 16 + 4 + 68
+"""The answer to getChildren2 without names: a header, their number and the stat."""
+NAME_BYTES = 4
+"""The length before each name."""
+
+
+@dataclass(slots=True)
+class Usage:
+    """The totals at and below a path. `listing`: the bytes of its longest answer to getChildren."""
+
+    path: str
+    znodes: int = 0
+    bytes: int = 0
+    listing: int = 0
+
+
+class Usages:
+    """Adds up the znodes below `top` for all paths down to a depth."""
+
+    def __init__(self, top: str, depth: int) -> None:
+        self.depth = depth
+        self.rows: dict[str, Usage] = {}
+        self._start = 0 if top == "/" else len(top)
+        self._top = top
+
+    def count_served(self, client: Client, progress: Progress) -> list[str]:
+        """Count the subtree on a server. Return the paths that an ACL hides. Raises ZkError."""
+        refused: list[str] = []
+        total = client.get(self._top)[1].numChildren and client.descendants_count(self._top) + 1
+        found = subtree(client, self._top, refused, acl=False, listed=self.listed)
+        for done, znode in enumerate(found, 1):
+            self.add(znode.path, len(znode.data or b""))
+            if not done % TOLD_EVERY:
+                progress("znodes", done, total)
+        return refused
+
+    def count_stored(self, nodes: Iterable[SnapshotNode], progress: Progress) -> None:
+        """Count the znodes of `stored_subtree`."""
+
+        def children() -> Iterator[tuple[str, str]]:
+            """Count each znode, and yield the parent and the name of each below the top."""
+            for done, node in enumerate(nodes, 1):
+                self.add(node.path, len(node.data or b""))
+                if not done % TOLD_EVERY:
+                    progress("znodes", done, 0)
+                if node.path != self._top:
+                    parent, _, name = node.path.rpartition("/")
+                    yield parent or "/", name
+
+        for parent, siblings in groupby(children(), key=lambda child: child[0]):
+            self.listed(parent, (name for _, name in siblings))
+
+    def add(self, path: str, size: int) -> None:
+        """Count a znode that has `size` bytes of data."""
+        for row in self._rows_of(path):
+            row.znodes += 1
+            row.bytes += size
+
+    def listed(self, path: str, names: Iterable[str]) -> None:
+        """Note how long the answer is that lists these children."""
+        size = LISTING_BYTES + sum(NAME_BYTES + len(name.encode()) for name in names)
+        for row in self._rows_of(path):
+            row.listing = max(row.listing, size)
+
+    def _rows_of(self, path: str) -> Iterator[Usage]:
+        """Yield the rows that count a path: the top, and its ancestors and itself to the depth."""
+        yield self._row(self._top)
+        end = self._start
+        for _ in range(self.depth):
+            if end >= len(path) or path == "/":
+                return
+            end = path.find("/", end + 1)
+            if end < 0:
+                end = len(path)
+            yield self._row(path[:end])
+
+    def _row(self, path: str) -> Usage:
+        row = self.rows.get(path)
+        if row is None:
+            row = self.rows[path] = Usage(path)
+        return row
+
+    def sorted(self) -> list[Usage]:
+        """Return the rows, the largest first. Rows of equal size are sorted by path."""
+        return sorted(self.rows.values(), key=lambda row: (-row.bytes, -row.znodes, row.path))
