@@ -20,9 +20,10 @@ from tests.harness.process_tree import still
 from tests.harness.scrape import Scraped, exporting, parsed
 from tests.harness.waiting import quickest, until
 from tests.harness.words import complete
-from zkd.server.admin.metrics import Starts, lag
+from zkd.server.admin.metrics import Starts
 from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import BATCH_BYTES, LogPurged
+from zkd.status.health import lag
 from zkd.storage.log import LOG_NAME, LogReader, LogWriter
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server

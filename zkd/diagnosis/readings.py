@@ -26,7 +26,6 @@ from zkd.metrics.registry import merge
 from zkd.metrics.render import monitor
 from zkd.status.answers import Gathered
 from zkd.status.events import Event, parse_events
-from zkd.status.four_letter_words import NOT_SERVING
 from zkd.status.top import TopLists, top_lists
 from zkd.storage.schema import signed, unsigned
 
@@ -117,18 +116,18 @@ class ServerReader:
 
     def _of_words(self) -> Reading:
         status = inquire(self.address, self._target.timeout_s, self._target.context())
-        facts, error = status.facts, status.error or ""
+        facts, reason = status.facts, status.hindrance if status.waits else status.error or ""
         reading = Reading(time.monotonic(), facts.get("mode", ""), facts.get("server_id", 0))
         reading.zxid = facts.get("zxid", "")
         reading.values = {name: facts[fact] for fact, name in _OF_SRVR.items() if fact in facts}
         reading.values |= status.symptoms.metrics
         reading.symptoms = replace(
             status.symptoms,
-            answers=status.serving or error.startswith(NOT_SERVING),
+            answers=status.serving or status.waits,
             serving=status.serving,
-            role="looking" if "no leader" in error else reading.role,
-            disk_full=error.endswith("the disk is full"),
-            reason=error.removeprefix(NOT_SERVING).removeprefix(": "),
+            role="looking" if reason.startswith("no leader") else reading.role,
+            disk_full=reason == "the disk is full",
+            reason=reason,
         )
         return reading
 

@@ -93,14 +93,6 @@ class Member:
         } | self.status.as_object()
 
 
-def behind(wanted: int, reached: int) -> int:
-    """How many transactions up to the zxid `wanted` a member that serves has not applied, if its
-    last one is `reached`. It has all of earlier epochs, or it would not serve."""
-    if reached >> 32 < wanted >> 32:
-        return wanted & 0xFFFFFFFF
-    return max(0, wanted - reached)
-
-
 def short_version(text: str) -> str:
     """The release in a server's version, which also tells when it was built."""
     if found := _ZKD.search(text):

@@ -17,7 +17,8 @@ from zkd.client.addresses import address_of, joined, split
 from zkd.client.server_status import ServerStatus, inquire, parse_srvr
 from zkd.client.words import ask
 from zkd.config.servers import Membership, ServerLine, parse_membership
-from zkd.ensemble.member import Ensemble, Member, behind
+from zkd.ensemble.member import Ensemble, Member
+from zkd.status.health import lag
 
 CONFIG_NODE = "/zookeeper/config"
 _MEMBERSHIP = "membership: \n"
@@ -208,9 +209,9 @@ def _compare_with_leader(ensemble: Ensemble, access: Access) -> None:
     for one in ensemble.members:
         if one.mode and one.zxid is not None:
             one.epoch = leader.zxid >> 32
-            one.lag = behind(leader.zxid, one.zxid)
+            one.lag = lag(one.zxid, leader.zxid)
             if one.lag:
-                one.lag = behind(leader.zxid, _zxid_at(one.status.server, access) or one.zxid)
+                one.lag = lag(_zxid_at(one.status.server, access) or one.zxid, leader.zxid)
 
 
 def _zxid_at(server: str, access: Access) -> int | None:

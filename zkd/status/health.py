@@ -1,4 +1,4 @@
-"""Two questions of those who look after a server from outside, and the answers with reasons. Pure.
+"""A server's liveness and readiness, with the reason of each check that fails. Pure.
 
     /livez     would it help to start this server again? no: 200, yes: 503
     /readyz    may new clients be sent to this server? yes: 200, no: 503
@@ -35,6 +35,12 @@ class Check:
     look: Callable[[Gathered, Config], str]
 
 
+def lag(zxid: int, committed: int) -> int:
+    """Count the transactions after `zxid` up to `committed`. If `zxid` is of an earlier epoch, only
+    the later epoch counts: a server that serves has all transactions of earlier epochs."""
+    return committed & COUNTER if zxid >> 32 < committed >> 32 else max(0, committed - zxid)
+
+
 def _processes(gathered: Gathered, config: Config) -> str:
     if not gathered.missing:
         return ""
@@ -66,7 +72,7 @@ def _disk(gathered: Gathered, config: Config) -> str:
 
 
 def _lag(gathered: Gathered, config: Config) -> str:
-    """Zxids of different epochs say nothing about a distance."""
+    """A front-end that is still in an earlier epoch does not count as lagging."""
     behind_ms = gathered.peer.get("behind_ms", 0) if gathered.peer is not None else 0
     if behind_ms and behind_ms > config.sync_limit * config.tick_time:
         return f"the server is {behind_ms / 1000:.0f} s behind its leader"
@@ -74,13 +80,12 @@ def _lag(gathered: Gathered, config: Config) -> str:
     if storage is None:
         return ""
     committed = storage["committed"]
-    behind = {
-        f["name"]: (committed & COUNTER) - (f["applied"] & COUNTER)
-        for f in gathered.answered
-        if f["applied"] >> 32 == committed >> 32
-    }
-    late = [f"{name} is {count} transactions behind" for name, count in behind.items()]
-    return ", ".join(text for text, n in zip(late, behind.values(), strict=True) if n > LAG_MAX)
+    return ", ".join(
+        f"{one['name']} is {count} transactions behind"
+        for one in gathered.answered
+        if one["applied"] >> 32 == committed >> 32
+        and (count := lag(one["applied"], committed)) > LAG_MAX
+    )
 
 
 CHECKS: Final[Mapping[str, Check]] = {

@@ -218,3 +218,23 @@ def test_problems_keep_the_released_exit_statuses(
         for command, code in ((["status", "--wait", "1h"], 0), (["doctor"], doctor)):
             assert cli.main([*command, address]) == code
             assert said in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("state", "codes"),
+    [
+        ("all is well", []),
+        ("writes wait", ["disk_full"]),
+        ("read-only mode", ["no_leader"]),
+        ("no quorum", ["no_leader"]),
+        ("one process is silent", ["process_silent"]),
+        ("clients are refused", ["connections_refused", "requests_throttled"]),
+        ("no connection is left", ["no_answer"]),
+    ],
+)
+def test_top_finds_the_problems_in_four_letter_words(
+    state: str, codes: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    with answering(STATES[state][0]) as address:
+        cli.main(["top", address, "--json", "-i", "200ms", "-t", "200ms"])
+    assert [one["code"] for one in json.loads(capsys.readouterr().out)["problems"]] == codes

@@ -9,8 +9,9 @@ import pytest
 from zkd.cli.ensemble.table import TITLES, as_object, print_table, remarks, row, short_size
 from zkd.client.server_status import ServerStatus
 from zkd.config.servers import parse_membership
-from zkd.ensemble.member import Ensemble, Member, behind, short_version
+from zkd.ensemble.member import Ensemble, Member, short_version
 from zkd.ensemble.strength import needed, strength_of
+from zkd.status.health import lag
 
 THREE = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n"
 GROUPS = "".join(f"server.{n}=h{n}:1:2\n" for n in range(1, 10))
@@ -38,7 +39,7 @@ def ensemble(*statuses: ServerStatus, lines: str = THREE) -> Ensemble:
     ],
 )
 def test_how_far_a_member_is_behind(wanted: int, reached: int, txns: int) -> None:
-    assert behind(wanted, reached) == txns
+    assert lag(reached, wanted) == txns
 
 
 @pytest.mark.parametrize(

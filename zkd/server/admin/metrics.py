@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from zkd.logs import Log
 
 STARTS_NAME: Final = "process-starts.json"
-COUNTER_BITS: Final = 0xFFFF_FFFF
 
 
 class AdminMetrics:
@@ -82,13 +81,6 @@ class AdminMetrics:
         """All values, up to date."""
         self._metrics.counter_set("zkd_process_starts_total").values = dict(self._starts.counts)
         return merge([self._metrics.dump(), supervisor_dump(os.getppid()), self.memory.dump()])
-
-
-def lag(zxid: int, committed: int) -> int:
-    """How many transactions lie between two zxids; of an earlier epoch only the later one's."""
-    if zxid >> 32 == committed >> 32:
-        return max(0, committed - zxid)
-    return committed & COUNTER_BITS if zxid < committed else 0
 
 
 class Starts:

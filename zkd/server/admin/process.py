@@ -32,12 +32,13 @@ from zkd.server.admin.counter_totals import CounterTotals
 from zkd.server.admin.event_recorder import EventRecorder
 from zkd.server.admin.exporters import ExporterRunner, access_settings, exporter_settings
 from zkd.server.admin.history import Recorder
-from zkd.server.admin.metrics import AdminMetrics, as_families, lag
+from zkd.server.admin.metrics import AdminMetrics, as_families
 from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import ObserverRunner, pages_of
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.traces import TraceRunner
+from zkd.status.health import lag
 
 if TYPE_CHECKING:
     from zkd.bus.sockets import Outbox

@@ -18,9 +18,9 @@ from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.runbooks import runbooks
 from zkd.server.admin.console.values import Json
-from zkd.server.admin.metrics import lag
 from zkd.status.answers import Gathered
 from zkd.status.environment import full_version
+from zkd.status.health import lag
 
 if TYPE_CHECKING:
     from zkd.config import Config
