@@ -73,8 +73,7 @@ NAMES = {
     "frontend.after-txns": "front-end: transactions have come, none is applied",
     "frontend.before-replies": "front-end: applied and written on the board, no reply has left",
 }
-"""Every fail point, and the window that it opens. A module of another room adds its own by
-`register` when it is imported."""
+"""Every fail point, and the window that it opens."""
 
 EXIT_CODE = 70
 """The exit status of action `exit`."""

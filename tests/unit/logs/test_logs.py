@@ -324,7 +324,7 @@ def _moved_by_logrotate(target: Path) -> None:
 
 def _moved_and_read_again(target: Path) -> None:
     target.rename(f"{target}.1")
-    logs.setup(target.with_name("logging.yaml"))
+    logs.setup(target.parents[1] / "logging.yaml")
 
 
 def _removed_with_its_folder(target: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -110,8 +111,9 @@ def test_a_restore_that_kept_the_log_is_passed_over(tmp_path: Path) -> None:
     before = Model()
     killed(tmp_path, before, "/a")
     replaced(tmp_path, early)
-    killed(tmp_path, Model(), "/b")  # its digest identifies the next snapshot as this log's
-    replaced(tmp_path, kept(tmp_path, "again"), ExistingData.KEEP_LOG)
+    # The model's transactions have no digests, so only a copy of the tree file fits its log.
+    (tree,) = (tmp_path / "data").glob("tree-*.db")
+    replaced(tmp_path, shutil.copy(tree, tmp_path / "again.zkd"), ExistingData.KEEP_LOG)
     assert undone(tmp_path).zxid == before.zxid
     assert dump(tmp_path) == expected(before)
 
