@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import time
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
@@ -137,8 +139,10 @@ def test_zkd_bench_finds_a_wrong_answer(fault: str, workload: str) -> None:
 def test_zkd_bench_without_a_server_says_where() -> None:
     with fake_server() as server:
         port = server.port
+    began = time.monotonic()
     with pytest.raises(OperatorError, match=str(port)):
-        benchload.run(plan(port, "get"))
+        benchload.run(replace(plan(port, "get"), timeout_ms=300))
+    assert time.monotonic() - began > 0.29, "it tries until the timeout"
 
 
 def test_zkd_bench_prints_json_and_fails_on_wrong_answers() -> None:

@@ -194,7 +194,7 @@ def test_the_benchmark_measures_no_refusals(closed: Closed, capsys: Capture) -> 
     assert cli.main(["bench", *profile, "--root", "/read-only/bench", *BRIEFLY]) == 2
     out, err = capsys.readouterr()
     assert not out
-    assert "--root" in err
+    assert "--path" in err
 
 
 def test_a_client_port_gets_no_probe_that_it_logs(closed: Closed) -> None:

@@ -48,6 +48,7 @@ PER_FOLDER = 1000
 SETUP_DEPTH = 64
 SILENCE_S = 30.0
 """A server that answers nothing for this time has failed."""
+RETRY_S = 0.2
 CLOSE_S = 1.0
 """How long a server may take to close the connection of a session that has ended."""
 _STAT_BYTES = 68
@@ -232,14 +233,20 @@ class Bench:
         return self.result
 
     async def _open(self, count: int) -> None:
+        """Open sessions. As in all commands, a refused connection is retried until the timeout."""
         loop = asyncio.get_running_loop()
         plan = self.plan
-        where = f"{plan.host}:{plan.port}"
+        where, end = f"{plan.host}:{plan.port}", loop.time() + plan.timeout_ms / 1000
         self.idle.clear()
         try:
             async with asyncio.timeout(SILENCE_S) as limit:
-                for number in range(count):
-                    await self._connect(number)
+                while len(self._sessions) < count:
+                    try:
+                        await self._connect(len(self._sessions))
+                    except ConnectionRefusedError:
+                        if loop.time() >= end:
+                            raise
+                        await asyncio.sleep(RETRY_S)
                     limit.reschedule(loop.time() + SILENCE_S)
                 await asyncio.gather(*(session.begin() for session in self._sessions))
         except SaslFailed as e:

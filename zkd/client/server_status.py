@@ -21,8 +21,7 @@ from zkd import __version__
 from zkd.client.addresses import address_of, split
 from zkd.client.probe import HTTP, TLS, spoken_at
 from zkd.client.tls import Tls, WrongHost
-from zkd.client.words import REFUSED, values_in
-from zkd.client.words import ask as ask
+from zkd.client.words import NOT_SERVING, REFUSED, ask, values_in
 from zkd.diagnosis.problems import Symptoms, problems
 
 if TYPE_CHECKING:
@@ -196,7 +195,7 @@ def _not_serving(status: ServerStatus, srvr: str) -> None:
     first, _, rest = srvr.strip().partition("\n")
     reasons = [line.removeprefix(REASON) for line in rest.splitlines() if line.startswith(REASON)]
     status.error, status.hindrance = ": ".join([first, *reasons]), ": ".join(reasons)
-    status.waits = "not currently serving" in first
+    status.waits = NOT_SERVING in first
 
 
 def _held(srvr: str) -> dict[str, Any]:
