@@ -42,12 +42,7 @@ LAYERS = (
 )
 """The highest first. A module belongs to the longest of these names that its own begins with."""
 
-EXCEPTIONS: dict[str, set[str]] = {
-    "zkd.local.histories": {
-        "zkd.cli.default_server",
-        "zkd.cli.files",
-    },
-}
+EXCEPTIONS: dict[str, set[str]] = {}
 """What is still imported upwards or sideways: the list may only shrink."""
 
 CIRCLES: list[set[str]] = []

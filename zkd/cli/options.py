@@ -56,6 +56,8 @@ class Duration(_Type):
     """A duration in seconds. `zero`: 0 is allowed. `bare`: the unit of a number without one."""
 
     name = "duration"
+    _LONGEST = 2_000_000
+    """In bare units, for `inf` and the like. Sockets and sessions count milliseconds in 31 bits."""
 
     def __init__(self, *, zero: bool = False, bare: str = "s") -> None:
         self._zero, self._bare_s = zero, kinds.MS.read(f"1{bare}").value / 1000
@@ -69,6 +71,7 @@ class Duration(_Type):
                 seconds = kinds.duration("s").read(text.strip()).value / 1000
             except (ValueError, OverflowError):
                 return None
+        seconds = min(seconds, self._LONGEST * self._bare_s)
         return float(seconds) if seconds > 0 or (self._zero and seconds == 0) else None
 
 

@@ -47,7 +47,7 @@ def init(
     """Create a CA in DIRECTORY, if it has none, and certificates signed by it.
 
     \b
-    zkd tls init certs --member zk1=zk1.example,10.0.0.1 --member zk2=zk2.example --client app
+    zkd tls init certs --member zk1=zk1.example,10.0.0.1 --client app
     """
     wanted = dict(map(_parsed, members))
     if config is not None:

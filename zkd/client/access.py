@@ -78,11 +78,6 @@ class Access:
         named = self.named or Profile()
         return str(named.servers or named.config or "localhost")
 
-    @property
-    def target(self) -> str:
-        """To be deleted: use `server`."""
-        return self.server
-
     @cached_property
     def config(self) -> Config | None:
         """The configuration, if `server` is a CONFIG."""

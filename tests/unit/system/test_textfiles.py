@@ -12,8 +12,8 @@ import pytest
 from zkd import config, logs
 from zkd.apache.folders import read_number
 from zkd.base.errors import OperatorError
-from zkd.cli.files import is_configuration
 from zkd.client.subtree import key_values, lines
+from zkd.local.server_files import is_configuration
 from zkd.logs.settings import read_settings
 from zkd.sasl import jaas, users
 from zkd.sasl.logins import JAAS_FILE, Logins

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 import sys
 
 import click
@@ -77,7 +76,7 @@ def health(context: click.Context, live: bool, as_json: bool) -> None:
 
 
 def _prepared(id_from_hostname: bool) -> files.ConfigFile:
-    source = files.prepare(os.environ, socket.gethostname() if id_from_hostname else None)
+    source = files.prepare(os.environ, os.uname().nodename if id_from_hostname else None)
     if names := dropped.names(os.environ, mounted=source.mounted):
         why = f"because {source.file} exists" if source.mounted else "in zkd"
         click.echo(printable(f"zkd: no effect {why}: {', '.join(names)}"), err=True)

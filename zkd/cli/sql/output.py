@@ -12,8 +12,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
-import apsw
-
 from zkd.base.escape import printable
 from zkd.cli.terminal import width
 from zkd.sql.query import Row
@@ -85,7 +83,7 @@ def _inert(cell: str) -> str:
     return f"'{cell}" if _FORMULA.match(cell) and not _NUMBER.fullmatch(cell) else cell
 
 
-def _member(name: str, value: apsw.SQLiteValue) -> tuple[str, object]:
+def _member(name: str, value: object) -> tuple[str, object]:
     if isinstance(value, bytes):
         text = text_of(value)
         if text is None:
@@ -98,7 +96,7 @@ def _cells(row: Row) -> list[str]:
     return ["NULL" if value is None else printable(_text(value)) for value in row]
 
 
-def _text(value: apsw.SQLiteValue) -> str:
+def _text(value: object) -> str:
     """Bytes that are not UTF-8 are written as a literal of SQL."""
     if not isinstance(value, bytes):
         return str(value)

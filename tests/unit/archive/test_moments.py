@@ -6,7 +6,7 @@ from datetime import datetime
 
 import pytest
 
-from zkd.cli.history.arguments import time_in
+from zkd.archive.moments import time_in
 
 
 def ms(text: str) -> float:

@@ -1,0 +1,97 @@
+"""Every way to name a server gives the same answer, for each way in which a command reaches it."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from zkd.client.target import Target
+from zkd.testing.throwaway import Server
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory) -> Path:
+    return tmp_path_factory.mktemp("server")
+
+
+@pytest.fixture(scope="module")
+def server(directory) -> Iterator[Server]:
+    with Server({"dataLogDir": directory / "log"}) as running:
+        running.client().create("/here", b"value", ephemeral=True)
+        yield running
+
+
+@pytest.fixture(scope="module")
+def config(server, directory) -> Path:
+    path = directory / "zoo.cfg"
+    path.write_text(
+        f"dataDir={server.data_dir}\ndataLogDir={directory}/log\nclientPort={server.port}\n"
+    )
+    return path
+
+
+def names(server: Server, config: Path) -> Iterator[list[object]]:
+    for name in (server.hosts, config, server.data_dir):
+        yield from ([name], ["-s", name])
+    yield ["--data", server.data_dir]
+    for line in (f"servers={server.hosts}", f"config={config}"):
+        profile = config.with_name("operator")
+        profile.write_text(line)
+        profile.chmod(0o600)
+        yield ["--profile", profile]
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        (["locks", "/here"], '"path": "/here"'),
+        (["sessions"], '"ephemerals": ["/here"]'),
+        (["show", "/here"], '"value"'),
+        (["sql", "select path from znodes where path = '/here'"], "/here"),
+    ],
+    ids=["port", "sockets", "history", "tree"],
+)
+def test_every_name_of_a_server_gives_one_answer(
+    server, config, run_zkd, command, expected
+) -> None:
+    for name in names(server, config):
+        words = ["sql", *name, command[1]] if command[0] == "sql" else [*command, *name]
+        status, text = run_zkd(*words, "--json")
+        assert (status, expected in text) == (0, True), (name, text)
+
+
+def test_the_server_in_the_current_directory_is_the_default(
+    server, run_zkd, tmp_path, monkeypatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("zkd.client.target._is_default_port_taken", lambda: False)
+    (tmp_path / "zkd-data").symlink_to(server.data_dir)
+    assert Target().hosts.endswith(f":{server.port}")
+    assert json.loads(run_zkd("sessions", "--json")[1])["sessions"]
+
+
+def test_files_are_not_removed_by_an_address(server, config, run_zkd) -> None:
+    profile = config.with_name("operator")
+    profile.write_text(f"servers={server.hosts}")
+    for name in ([server.hosts], ["--profile", profile]):
+        status, text = run_zkd("purge", *name)
+        assert status == 2
+        assert "does not find a server by its address" in text
+
+
+def test_a_copy_of_the_data_does_not_lead_to_the_original(server, run_zkd, tmp_path) -> None:
+    copy = shutil.copytree(server.data_dir, tmp_path / "copy")
+    for command in ("status", "sessions"):
+        status, text = run_zkd(command, copy)
+        assert status == 2
+        assert "no server is running on this data" in text
+
+
+def test_a_data_directory_names_the_missing_port(server, run_zkd, tmp_path) -> None:
+    status, text = run_zkd("status", server.data_dir, "--ca", tmp_path / "ca.pem")
+    assert status == 2
+    assert "the server has no such client port" in text
