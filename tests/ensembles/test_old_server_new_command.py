@@ -43,7 +43,7 @@ def operate(data, address):
         )
         assert f"{session:x}" in zkd("sessions", "--data", data)
         assert "/a" in zkd("history", "/a", data)
-        assert json.loads(zkd("shed", "100", "--data", data))["closed"] == 1
+        assert json.loads(zkd("shed", "--percent", "100", "--data", data))["closed"] == 1
     finally:
         client.stop()
         client.close()

@@ -111,7 +111,7 @@ def test_a_restore_that_kept_the_log_is_passed_over(tmp_path: Path) -> None:
     before = Model()
     killed(tmp_path, before, "/a")
     replaced(tmp_path, early)
-    # The model's transactions have no digests, so only a copy of the tree file fits its log.
+    # A copy of the tree file has the ID of its log. A snapshot is identified by a later write.
     (tree,) = (tmp_path / "data").glob("tree-*.db")
     replaced(tmp_path, shutil.copy(tree, tmp_path / "again.zkd"), ExistingData.KEEP_LOG)
     assert undone(tmp_path).zxid == before.zxid
