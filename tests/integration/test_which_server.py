@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.ensemble import Ensemble
 from zkd.client.target import Target
 from zkd.testing.throwaway import Server
 
@@ -95,3 +96,27 @@ def test_a_data_directory_names_the_missing_port(server, run_zkd, tmp_path) -> N
     status, text = run_zkd("status", server.data_dir, "--ca", tmp_path / "ca.pem")
     assert status == 2
     assert "the server has no such client port" in text
+
+
+def test_a_server_of_an_earlier_release_needs_its_config(server, run_zkd, monkeypatch) -> None:
+    monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")
+    for words in (["status", server.data_dir], ["show", "/here", server.hosts]):
+        status, text = run_zkd(*words)
+        assert (status, "give the server's CONFIG" in text) == (2, True)
+
+
+def test_the_released_statuses_for_a_missing_znode(server, run_zkd) -> None:
+    statuses = {"history": 0, "locks": 1, "du": 2, "show": 2, "subtree export": 2}
+    assert {one: run_zkd(*one.split(), "/none", server.hosts)[0] for one in statuses} == statuses
+
+
+def test_the_leader_is_moved_by_any_name_of_a_member(run_zkd, server) -> None:
+    assert "not in an ensemble" in run_zkd("leader", "move", 1, server.hosts)[1]
+    with Ensemble() as ensemble:
+        leader = ensemble.leader()
+        member = ensemble.servers[leader]
+        assert "choose one of 1, 2, 3" in run_zkd("leader", "move", 9, member.hosts)[1]
+        to = leader % 3 + 1
+        status, text = run_zkd("leader", "move", to, "--data", member.data_dir, "--json", "-t", 30)
+        assert (status, json.loads(text)["leader"]) == (0, to)
+        assert ensemble.leader() == to
