@@ -28,8 +28,8 @@ from zkd.storage.apache_log import FOLDER
 from zkd.storage.check import Progress
 from zkd.storage.files import TREES, find_log
 from zkd.storage.generation import NodeRow
-from zkd.system.files import sync_folder
-from zkd.system.ownership import adopt, give_to_owner, make_folder
+from zkd.system.files import replacing, sync_folder
+from zkd.system.ownership import give_to_owner, make_folder
 
 UNFINISHED: Final = "zkd-export.tmp"
 MAXBUFFER: Final = 0xFFFFF
@@ -196,10 +196,8 @@ def _publish(folders: list[Path], my_id: int | None) -> None:
     with ExitStack() as undo:
         if my_id is not None:
             draft = data_dir / UNFINISHED / MYID
-            with _new_file(draft) as file:
+            with replacing(data_dir / MYID, sync="content", adopted=True, draft=draft) as file:
                 file.write(b"%d\n" % my_id)
-            adopt(draft)
-            draft.rename(data_dir / MYID)
             undo.callback((data_dir / MYID).unlink)
         for folder in folders:
             give_to_owner(folder / UNFINISHED)

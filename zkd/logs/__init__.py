@@ -269,8 +269,3 @@ def tick() -> None:
 def flush() -> None:
     """Tell everything that was left out so far: before a process ends."""
     _root.tell_repeated(_root.limiter.all())
-
-
-def lost() -> int:
-    """Lines that no destination could take, since the settings were read."""
-    return sum(sink.lost for sink in _root.sinks)

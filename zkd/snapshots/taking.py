@@ -42,7 +42,7 @@ from zkd.storage.log import MAX_ZXID
 from zkd.storage.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 from zkd.system import ownership, rights
-from zkd.system.files import sync_folder
+from zkd.system.files import sync_file, sync_folder
 from zkd.system.ownership import give_to_owner, make_folder
 
 FOLDER: Final = SNAPSHOTS_NAME
@@ -316,11 +316,7 @@ def _smoothly(path: Path) -> Iterator[None]:
         while not over.wait(SYNC_EVERY_S):
             for part in _parts(path):
                 with contextlib.suppress(OSError):
-                    descriptor = os.open(part, os.O_RDONLY)
-                    try:
-                        os.fdatasync(descriptor)
-                    finally:
-                        os.close(descriptor)
+                    sync_file(part)
 
     thread = threading.Thread(target=sync, daemon=True)
     thread.start()

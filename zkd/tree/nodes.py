@@ -203,13 +203,8 @@ class NodeStore:
             self._old_bytes -= memory_of(*self._old.popitem())
 
     @property
-    def cached_nodes(self) -> int:
-        """Clean and absent nodes in the cache."""
-        return len(self._young) + len(self._old)
-
-    @property
     def cached_bytes(self) -> int:
-        """About how much memory they take."""
+        """The approximate memory of the clean and absent nodes in the cache."""
         return self._young_bytes + self._old_bytes
 
     # ---- by owner

@@ -55,6 +55,11 @@ def to_file(folder: Path, extra: str = "", levels: str = "") -> Path:
     return target
 
 
+def lost() -> int:
+    """The lines that no destination could take."""
+    return sum(sink.lost for sink in logs._root.sinks)
+
+
 def event(**fields: Any) -> Event:
     return Event(1_700_000_000.25, LEVELS["warning"], "zoo", "frontend 1", 42, "a.b", fields)
 
@@ -231,7 +236,7 @@ def test_syslog(tmp_path: Path) -> None:
         line = listener.recv(4096).decode()
     assert line == f'<27>test[{os.getpid()}]: ERROR    peer a.b x="y z"'
     logs.get("peer").error("a.c")
-    assert logs.lost() == 1
+    assert lost() == 1
 
 
 def test_journald_has_each_field_apart(tmp_path: Path) -> None:
@@ -269,7 +274,7 @@ def test_a_file_is_rotated(tmp_path: Path) -> None:
     numbers = [int(number) for number in re.findall(r"number=(\d+)", text)]
     assert numbers == list(range(numbers[0], 1000))
     assert target.stat().st_size < 20_000
-    assert logs.lost() == 0
+    assert lost() == 0
 
 
 def test_a_file_that_was_moved_is_opened_again(tmp_path: Path) -> None:
@@ -385,7 +390,7 @@ def test_a_line_that_a_full_disk_has_cut_does_not_spoil_the_next(tmp_path: Path)
     assert first.endswith("a.first")
     assert len(cut) == 10
     assert last.endswith("a.last")
-    assert logs.lost() == 2
+    assert lost() == 2
 
 
 def test_a_stream_that_is_not_read_loses_lines_and_holds_nothing_up(tmp_path: Path) -> None:
@@ -398,7 +403,7 @@ def test_a_stream_that_is_not_read_loses_lines_and_holds_nothing_up(tmp_path: Pa
     for number in range(2000):
         log.info("a.b", number=number, text="x" * 100)
     assert time.monotonic() - began < 2
-    assert logs.lost() > 0
+    assert lost() > 0
     os.set_blocking(reader, False)
     while len(os.read(reader, 1 << 20)) == 1 << 20:
         pass
@@ -416,7 +421,7 @@ def test_a_stream_that_is_gone_loses_lines_and_nothing_else(tmp_path: Path) -> N
     sink.fd = writer  # type: ignore[attr-defined]
     logs.get("peer").info("a.b")
     os.close(writer)
-    assert logs.lost() == 1
+    assert lost() == 1
 
 
 # -- repetition ----------------------------------------------------------------------------------

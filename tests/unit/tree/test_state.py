@@ -39,6 +39,10 @@ def grown(server: Server) -> MemoryBase:
     return base
 
 
+def cached_nodes(state):
+    return len(state._young) + len(state._old)
+
+
 def test_base_is_asked_once_for_a_node_and_for_its_absence() -> None:
     base = MemoryBase()
     state = TreeState(base, cache_bytes=1 << 20, settings=TreeSettings())
@@ -94,7 +98,7 @@ def test_the_cache_stays_within_its_budget_and_keeps_what_is_used() -> None:
     for i in range(500):
         assert state.get(f"/n{i:03d}") is not None
         assert state.get("/n000") is not None
-        assert state.cached_nodes <= 102
+        assert cached_nodes(state) <= 102
     assert base.looked_up.count("/n000") < 15
 
 
@@ -111,7 +115,7 @@ def test_no_look_up_has_to_free_very_many_nodes() -> None:
         before = sys.getallocatedblocks()
         state.get(f"/n{i:05d}")
         most = max(most, before - sys.getallocatedblocks())
-    assert state.cached_nodes < 4001
+    assert cached_nodes(state) < 4001
     assert most < 100
 
 
@@ -124,7 +128,7 @@ def test_a_node_that_is_changed_again_and_again_takes_its_place_once() -> None:
         server.state.rebase(grown(server))
         while server.state.release():
             pass
-    assert server.state.cached_nodes < 10
+    assert cached_nodes(server.state) < 10
     server.state.base.looked_up.clear()
     server.state.get("/quiet")
     assert server.state.base.looked_up == []
@@ -148,17 +152,17 @@ def test_the_cache_knows_its_size_after_changes_and_undone_changes() -> None:
     for path in ("/", "/n0", "/n1", "/n2", "/n3", "/n4", "/n5"):
         state.get(path)
     size = 7 * NODE_COST + 5 * 1000 + 1 + 6 * len("/n0")
-    assert (state.cached_nodes, state.cached_bytes) == (7, size)
+    assert (cached_nodes(state), state.cached_bytes) == (7, size)
     failing = [create_op("/n6"), (Op.DELETE, rec.DeleteRequest("/n2", 7))]
     assert server.ask(Op.MULTI, encode_multi(failing))[2] == []
-    assert (state.cached_nodes, state.cached_bytes) == (7, size)
+    assert (cached_nodes(state), state.cached_bytes) == (7, size)
     server.set_data("/n1", b"x")
     server.create("/n5")
     state.rebase(grown(server))
     while state.release():
         pass
     size += len(state.get("/n5").acl or b"")
-    assert (state.cached_nodes, state.cached_bytes) == (7, size)
+    assert (cached_nodes(state), state.cached_bytes) == (7, size)
 
 
 def test_own_changes_are_never_evicted() -> None:
@@ -186,7 +190,7 @@ def test_the_cache_counts_acls() -> None:
     state = TreeState(MemoryBase(nodes), cache_bytes=1_000_000, settings=TreeSettings())
     for i in range(100):
         assert state.get(f"/n{i:03d}") is not None
-        assert state.cached_nodes < 13
+        assert cached_nodes(state) < 13
         assert state.cached_bytes < 1_200_000
 
 
