@@ -45,7 +45,6 @@ from zkd.tree.acl import UNDECIDED
 from zkd.tree.errors import Undecided
 
 __all__ = [
-    "AUTH_LIMIT_S",
     "AuthFailed",
     "AuthRegistry",
     "Disconnect",
@@ -65,8 +64,6 @@ LATE_MAX: Final = 3
 OFF_S: Final = 60.0
 """For so long: a machine that has stood still must not cost a scheme for good."""
 
-AUTH_LIMIT_S: Final = 10.0
-"""The time limit that the caller of `authenticate` sets its thread."""
 
 LOGINS_MAX: Final = 16
 """How many calls of `authenticate` of one scheme may run at a time."""
@@ -382,7 +379,7 @@ class AuthRegistry:
 
     def authenticate(self, scheme: str, data: bytes, origin: Origin) -> tuple[Identity, ...]:
         """The identities that an auth packet gives. May block: for a thread of the caller's, which
-        waits AUTH_LIMIT_S at most and treats what is late as AuthFailed.
+        waits auth.timeout at most and treats what is late as AuthFailed.
 
         Raises AuthFailed (also for an unknown scheme) and Disconnect, nothing else.
         """

@@ -114,10 +114,12 @@ def test_the_newest_stay(tmp_path: Path) -> None:
         made.append(take(tmp_path / "data", tmp_path / "log", target, packed=i % 2 == 0))
     engine.close()
     (target / "notes.txt").touch()
-    config = configuration.load(None, {"dataDir": str(tmp_path / "data")})
+    places = {"dataDir": str(tmp_path / "data"), "dataLogDir": str(tmp_path / "log")}
+    config = configuration.load(None, places)
     assert [one.path for one in list_snapshots(target)] == made[::-1]
-    assert set(taking.old_snapshots(config, count=2)) == set(made[:2])
-    assert set(taking.old_snapshots(config, count=1)) == set(made[:3])
+    assert set(taking.purge_by_hand(config, 2, plan=False)) == set(made[:2])
+    assert set(taking.purge_by_hand(config, 1, plan=False)) == {made[2]}
+    assert set(target.iterdir()) == {made[3], target / "notes.txt"}
 
 
 @pytest.mark.parametrize("packed", [False, True])
