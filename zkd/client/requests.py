@@ -1,6 +1,7 @@
 """Requests of the client protocol, and how their replies are read. Pure.
 
-The functions build the requests that callers send in bulk, or as parts of a multi.
+The functions build the requests that callers send in bulk, or as parts of a multi. The simplest
+are encoded without a record, which would take longer.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from zkd.jute import records as rec
-from zkd.jute.codec import Reader, int_
+from zkd.jute.codec import Reader, boolean, buffer, int_, string
 from zkd.jute.messages import join_multi
 from zkd.jute.protocol import CreateMode, Op
 
@@ -79,21 +80,21 @@ def create(
 
 
 def delete(path: str, version: int) -> Request:
-    return Request(Op.DELETE, rec.DeleteRequest(path, version).encode())
+    return Request(Op.DELETE, string(path) + int_(version))
 
 
 def read(op: int, path: str, watch: bool = False) -> Request:
     """Build an exists, getData, getChildren or getChildren2."""
-    return Request(op, rec.ReadRequest(path, watch).encode())
+    return Request(op, string(path) + boolean(watch))
 
 
 def set_data(path: str, data: bytes | None, version: int) -> Request:
-    return Request(Op.SET_DATA, rec.SetDataRequest(path, data, version).encode())
+    return Request(Op.SET_DATA, string(path) + buffer(data) + int_(version))
 
 
 def about(op: int, path: str) -> Request:
     """Build a request that consists of a path, such as getACL or sync."""
-    return Request(op, rec.PathRequest(path).encode())
+    return Request(op, string(path))
 
 
 def set_acl(path: str, acl: Sequence[rec.ACL], version: int) -> Request:

@@ -128,7 +128,7 @@ class Record:
 
     def encode(self) -> bytes:
         """The record's bytes."""
-        return b"".join(one.write(getattr(self, name)) for name, one in _codecs(type(self)))
+        return b"".join([one.write(getattr(self, name)) for name, one in _codecs(type(self))])
 
     @classmethod
     def decode(cls: type[R], reader: Reader) -> R:
