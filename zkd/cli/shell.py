@@ -96,10 +96,7 @@ def shell(
             )
 
     def connect(hosts: str, listener: Callable[[Event], None]) -> Client:
-        try:
-            hosts = target.with_ports(hosts)
-        except OperatorError as error:
-            raise ValueError(error.what) from None
+        hosts = target.with_ports(hosts)
         return target.client(
             hosts, timeout, read_only=read_only, listener=listener, on_large=warn_of_size
         )
@@ -163,18 +160,10 @@ def _is_data(words: Sequence[str], at: int) -> bool:
     return len(before) == _DATA_AT[words[0]]
 
 
-def _connect(run: Shell) -> None:
-    try:
-        run.connect(run.hosts)
-    except ShellError as error:
-        mend = "give HOST:PORT,HOST:PORT, with /CHROOT at the end if there is one"
-        raise OperatorError("these are not server addresses", str(error), mend) from None
-
-
 def _one_shot(run: Shell, words: tuple[str, ...]) -> int:
     try:
         if words[0] not in ("help", "quit", "exit", "version", "history", "printwatches"):
-            _connect(run)
+            run.connect(run.hosts)
         return run.command(words)
     except Quit:
         return run.status
@@ -184,7 +173,7 @@ def _one_shot(run: Shell, words: tuple[str, ...]) -> int:
 
 def _lines(run: Shell, yes: bool) -> int:
     try:
-        _connect(run)
+        run.connect(run.hosts)
         run.out("Welcome to ZooKeeper!")
         if sys.stdin.isatty():
             from zkd.cli.shell_prompt import interact

@@ -30,7 +30,7 @@ from zkd.client.text import (
 )
 from zkd.jute.codec import wrap_int
 from zkd.jute.protocol import CreateMode, Err, WatcherType
-from zkd.jute.records import ACL, WORLD_ALL
+from zkd.jute.records import ACL, WORLD_ALL, Stat
 
 CONFIG_NODE = "/zookeeper/config"
 DELETE_BATCH = 1000
@@ -124,6 +124,11 @@ def _deprecated_watch(shell: Surroundings, a: Arguments, old: str, new: str) -> 
     return a.has("w")
 
 
+def _show_stat(shell: Surroundings, a: Arguments, stat: Stat) -> None:
+    if a.has("s"):
+        shell.out("\n".join(stat_lines(stat)))
+
+
 # -- reading -------------------------------------------------------------------------------------
 
 
@@ -137,14 +142,12 @@ def ls(shell: Surroundings, a: Arguments) -> None:
         return
     names, stat = shell.client.children(path, watch)
     names.sort()
-    with_stat = a.has("s")
     if shell.as_json:
-        extra = {"stat": stat_object(stat)} if with_stat else {}
+        extra = {"stat": stat_object(stat)} if a.has("s") else {}
         shell.emit({"path": path, "children": names} | extra)
         return
     shell.out(java_list(map(shell.name, names)))
-    if with_stat:
-        shell.out("\n".join(stat_lines(stat)))
+    _show_stat(shell, a, stat)
 
 
 def _ls_subtree(shell: Surroundings, path: str, watch: bool) -> None:
@@ -189,8 +192,7 @@ def get(shell: Surroundings, a: Arguments) -> None:
         shell.out(base64.b64encode(shown).decode())
     else:
         shell.out(shown.decode("utf-8", "replace"))
-    if a.has("s"):
-        shell.out("\n".join(stat_lines(stat)))
+    _show_stat(shell, a, stat)
 
 
 @command("stat", "[-w] path", "w", arguments=1, most=2, reads=True)
@@ -221,8 +223,7 @@ def get_acl(shell: Surroundings, a: Arguments) -> None:
     for entry in acl:
         scheme, ident = printable(entry.id.scheme or ""), printable(entry.id.id or "")
         shell.out(f"'{scheme},'{ident}\n: {permissions(entry.perms)}")
-    if a.has("s"):
-        shell.out("\n".join(stat_lines(found)))
+    _show_stat(shell, a, found)
 
 
 @command("getEphemerals", "path", reads=True)
@@ -268,8 +269,7 @@ def config(shell: Surroundings, a: Arguments) -> None:
         shell.emit({"config": text, "stat": stat_object(found)})
         return
     shell.out(client_config(text) if a.has("c") else text)
-    if a.has("s"):
-        shell.out("\n".join(stat_lines(found)))
+    _show_stat(shell, a, found)
 
 
 def client_config(text: str) -> str:
@@ -367,8 +367,7 @@ def set_data(shell: Surroundings, a: Arguments) -> None:
         except binascii.Error as error:
             raise ShellError(f"the data is not base64: {error}") from None
     stat = shell.client.set(check_path(a.words[0]), data, _version(a))
-    if a.has("s"):
-        shell.out("\n".join(stat_lines(stat)))
+    _show_stat(shell, a, stat)
 
 
 def _version(a: Arguments) -> int:
@@ -417,9 +416,7 @@ def set_acl(shell: Surroundings, a: Arguments) -> None:
     """Set the ACL of a node; -R: also of everything below it."""
     path, acl, expected = check_path(a.words[0]), _acl(shell, a.words[1]), _version(a)
     if not a.has("R"):
-        stat = shell.client.set_acl(path, acl, expected)
-        if a.has("s"):
-            shell.out("\n".join(stat_lines(stat)))
+        _show_stat(shell, a, shell.client.set_acl(path, acl, expected))
         return
     failed = 0
     refused: list[str] = []
@@ -462,8 +459,7 @@ def reconfig(shell: Surroundings, a: Arguments) -> None:
     lowered = [text.lower() if text else None for text in (joining, leaving, members)]
     data, stat = shell.client.reconfig(lowered[0], lowered[1], lowered[2], expected)
     shell.out(f"Committed new configuration:\n{(data or b'').decode('utf-8', 'replace')}")
-    if a.has("s"):
-        shell.out("\n".join(stat_lines(stat)))
+    _show_stat(shell, a, stat)
 
 
 def _members(file: str) -> str:

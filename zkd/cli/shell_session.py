@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import zkd.cli.shell_quota
+from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli.shell_commands import COMMANDS, Command, Person
 from zkd.cli.shell_text import Arguments, ShellError, harmless, split
@@ -98,15 +99,12 @@ class Shell:
     # -- the connection ------------------------------------------------------------------------
 
     def connect(self, hosts: str) -> None:
-        """Leave the present session and begin to connect to these hosts."""
+        """Leave the present session and begin to connect to these hosts. Raises OperatorError."""
         self.close()
         self.hosts, self._login_refused = hosts, False
         if self.announce:
             self.out(f"Connecting to {hosts}")
-        try:
-            self._client = self._connect(hosts, self._on_event)
-        except ValueError as error:
-            raise ShellError(f"{hosts}: {error}") from None
+        self._client = self._connect(hosts, self._on_event)
         self._client.start()
 
     def close(self) -> None:
@@ -202,7 +200,10 @@ class Shell:
         if name == "help":
             self.out(usage(rest[0] if rest else None))
         elif name == "connect":
-            self.connect(rest[0] if rest else self.hosts)
+            try:
+                self.connect(rest[0] if rest else self.hosts)
+            except OperatorError as error:
+                raise ShellError(f"{self.hosts}: {error.what}") from None
         elif name == "printwatches":
             if rest:
                 self.print_watches = rest[0] == "on"

@@ -252,11 +252,7 @@ def session(hosts: str, access: Access, timeout_s: float = SESSION_S) -> Iterato
     """A connected client; its session ends with the context. OperatorError without a connection."""
     from zkd.client.server_status import wait_for
 
-    try:
-        client = access.client(hosts, timeout_s)
-    except ValueError as error:
-        mend = "give HOST:PORT,HOST:PORT, with /CHROOT at the end if there is one"
-        raise OperatorError(f"these are not server addresses: {error}", hosts, mend) from None
+    client = access.client(hosts, timeout_s)
     client.start()
     try:
         if why := wait_for(client, access.timeout_s, access.context()):

@@ -101,7 +101,7 @@ class Client:
     ) -> None:
         """`on_large` gets the size of each request above REQUEST_MAX before it is sent.
 
-        Raises ValueError if `hosts` is not a connect string.
+        Raises OperatorError if `hosts` is not a connect string.
         """
         servers, self._chroot = _parsed(hosts)
         self.hosts = hosts
@@ -384,12 +384,9 @@ class Client:
 
 
 def _parsed(hosts: str) -> tuple[list[tuple[str, int]], str]:
-    """Return the addresses and the chroot of a connect string. Raises ValueError."""
+    """Return the addresses and the chroot of a connect string. Raises OperatorError."""
     servers, chroot = split(hosts)
     names = [name for name in chroot.split("/") if name]
     if {".", ".."} & {*names}:
-        raise ValueError("relative paths not allowed")
-    try:
-        return list(map(address_of, servers)), "".join(f"/{name}" for name in names)
-    except OperatorError as error:
-        raise ValueError(error.what) from None
+        raise OperatorError("the chroot is a relative path", hosts, "give HOST:PORT/CHROOT")
+    return list(map(address_of, servers)), "".join(f"/{name}" for name in names)

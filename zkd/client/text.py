@@ -13,6 +13,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.client.session import ZkError
 from zkd.jute.records import ACL, Id, Stat
+from zkd.tree.paths import is_valid
 
 _PERMISSIONS = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
 
@@ -82,14 +83,11 @@ def check_path(path: str) -> str:
         raise Refused("Path length must be > 0")
     if path[0] != "/":
         raise Refused("Path must start with / character")
-    if path == "/":
+    if is_valid(path):
         return path
     if path[-1] == "/":
         raise Refused("Path must not end with / character")
-    reason = _fault(path)
-    if reason:
-        raise Refused(f'Invalid path string "{path}" caused by {reason}')
-    return path
+    raise Refused(f'Invalid path string "{path}" caused by {_fault(path)}')
 
 
 def checked(path: str) -> str:
@@ -110,19 +108,10 @@ def _fault(path: str) -> str:
         for i, char in enumerate(name):
             if char == "\0":
                 return f"null character not allowed @{at + i}"
-            if _is_refused(ord(char)):
+            if not is_valid(f"/a{char}"):
                 return f"invalid character @{at + i}"
         at += len(name) + 1
     return ""
-
-
-def _is_refused(code: int) -> bool:
-    return (
-        code <= 0x1F
-        or 0x7F <= code <= 0x9F
-        or 0xD800 <= code <= 0xF8FF
-        or code >= 0xFFF0
-    )  # fmt: skip
 
 
 # -- ACLs ----------------------------------------------------------------------------------------

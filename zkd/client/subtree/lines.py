@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from zkd.base.errors import OperatorError
-from zkd.client.text import Refused, check_path, json_line, parse_acl, permissions
+from zkd.client.text import Refused, check_path, data_object, json_line, parse_acl, permissions
 from zkd.jute.records import ACL, Id
 from zkd.system import textfiles
 
@@ -78,15 +78,10 @@ def line_of(znode: Znode) -> str:
 
 
 def _data_fields(data: bytes | None) -> dict[str, str | None]:
-    if data is None:
-        return {"data": None}
-    try:
-        text = data.decode()
-    except UnicodeDecodeError:
-        text = "\0"
-    if _CONTROL.search(text):
+    fields = data_object(data)
+    if data and _CONTROL.search(fields.get("data") or ""):
         return {"data_base64": base64.b64encode(data).decode()}
-    return {"data": text}
+    return fields
 
 
 # -- reading -------------------------------------------------------------------------------------
