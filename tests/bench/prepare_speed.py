@@ -12,9 +12,9 @@ import sys
 import time
 from collections.abc import Callable
 
+from tests.harness.multis import encode_multi
 from tests.harness.raw_stat import RAW_STAT
 from zkd.jute.codec import buffer, int_, string
-from zkd.jute.messages import encode_multi
 from zkd.jute.protocol import Op
 from zkd.jute.records import WORLD_ALL, CreateRequest, SetDataRequest
 from zkd.tree.prepare import Prepared, Preparer

@@ -17,8 +17,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.multis import encode_multi
 from zkd.jute import codec, election, quorum, records, txn
-from zkd.jute.messages import decode_multi, encode_multi
+from zkd.jute.messages import decode_multi
 from zkd.storage.files import read_mark
 from zkd.zab.sessions import password_of
 

@@ -50,13 +50,8 @@ MULTI_READ_OPS: Final = frozenset({Op.GET_DATA, Op.GET_CHILDREN})
 _END: Final = rec.MultiHeader(-1, True, -1).encode()
 
 
-def encode_multi(ops: Iterable[tuple[int, rec.Record]]) -> bytes:
-    """Return the body of a multi or multiRead."""
-    return join_multi((op, record.encode()) for op, record in ops)
-
-
 def join_multi(ops: Iterable[tuple[int, bytes]]) -> bytes:
-    """Return the body of a multi or multiRead whose records are encoded already."""
+    """Return the body of a multi or multiRead from the opcodes and encoded records."""
     return b"".join([_header(op) + record for op, record in ops]) + _END
 
 

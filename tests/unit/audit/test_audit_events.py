@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests.harness.multis import encode_multi
 from zkd.audit.events import Who, request_events, session_end_events
-from zkd.jute import messages
 from zkd.jute import records as rec
 from zkd.jute.protocol import Op
 from zkd.plugins.api import AuditEvent
@@ -63,7 +63,7 @@ def test_the_other_single_writes() -> None:
 
 
 def test_a_multi_gives_its_parts_or_one_failure() -> None:
-    request = messages.encode_multi(
+    request = encode_multi(
         [
             (Op.CREATE, rec.CreateRequest("/a-", b"", ACL, 2)),
             (Op.CHECK, rec.CheckVersionRequest("/b", 1)),

@@ -14,6 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.harness.multis import encode_multi
 from zkd.jute import messages, records, txn
 from zkd.jute.codec import Malformed, Reader, int_
 from zkd.jute.protocol import Op
@@ -88,7 +89,7 @@ def test_a_create_request_has_the_known_bytes() -> None:
 
 
 def test_an_empty_multi_has_the_known_bytes() -> None:
-    assert messages.encode_multi([]).hex() == "ffffffff01ffffffff"
+    assert encode_multi([]).hex() == "ffffffff01ffffffff"
 
 
 def test_multis_come_back_as_they_were() -> None:
@@ -96,12 +97,12 @@ def test_multis_come_back_as_they_were() -> None:
         (Op.CREATE, records.CreateRequest("/a", b"", records.WORLD_ALL, 0)),
         (Op.CHECK, records.CheckVersionRequest("/a", 3)),
     ]
-    assert messages.decode_multi(Reader(messages.encode_multi(ops))) == ops
+    assert messages.decode_multi(Reader(encode_multi(ops))) == ops
     reads = [(Op.GET_DATA, records.ReadRequest("/", False))]
-    assert messages.decode_multi(Reader(messages.encode_multi(reads))) == reads
+    assert messages.decode_multi(Reader(encode_multi(reads))) == reads
     for bad in (ops + reads, [(99, records.PathRequest("/"))]):
         with pytest.raises(Malformed):
-            messages.decode_multi(Reader(messages.encode_multi(bad)))
+            messages.decode_multi(Reader(encode_multi(bad)))
 
 
 DECODERS: list[Callable[[bytes], object]] = [

@@ -17,9 +17,9 @@ from pathlib import Path
 import pytest
 from tree_support import OPEN, OTHER, SESSION, SUPER, MemoryBase, Server, entry
 
+from tests.harness.multis import encode_multi
 from zkd.jute import records as rec
 from zkd.jute.codec import buffer, int_, long, string
-from zkd.jute.messages import encode_multi
 from zkd.jute.protocol import Op
 from zkd.server.frontend.cache import Cache
 from zkd.server.frontend.tree_view import TreeView

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 import pytest
 from tree_support import ALICE, ANYONE, OPEN, OTHER, SESSION, Server, entry, stat_of
 
+from tests.harness.multis import encode_multi
 from zkd.jute import records as rec
-from zkd.jute.messages import encode_multi
 from zkd.jute.protocol import Err, Op
 from zkd.tree.settings import TreeSettings
 

@@ -26,10 +26,10 @@ from tree_support import (
     stat_of,
 )
 
+from tests.harness.multis import encode_multi
 from zkd.jute import records as rec
 from zkd.jute import txn
 from zkd.jute.codec import buffer, int_, string
-from zkd.jute.messages import encode_multi
 from zkd.jute.protocol import Err, Op, Perm
 from zkd.tree import acl as acls
 from zkd.tree import effects as fx

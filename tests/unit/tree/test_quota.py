@@ -11,9 +11,9 @@ import random
 import pytest
 from tree_support import OPEN, MemoryBase, Server, stat_of
 
+from tests.harness.multis import encode_multi
 from zkd.jute import records as rec
 from zkd.jute import txn
-from zkd.jute.messages import encode_multi
 from zkd.jute.protocol import Err, Op
 from zkd.tree import effects as fx
 from zkd.tree import quota

@@ -12,8 +12,8 @@ import random
 import pytest
 from tree_support import ALICE, ANYONE, OPEN, OTHER, SESSION, MemoryBase, Server, entry, stat_of
 
+from tests.harness.multis import encode_multi
 from zkd.jute import records as rec
-from zkd.jute.messages import encode_multi
 from zkd.jute.protocol import Op
 from zkd.tree.prepare import Prepared
 from zkd.tree.settings import TreeSettings

@@ -19,10 +19,10 @@ from tree_support import (
     stat_of,
 )
 
+from tests.harness.multis import encode_multi
 from zkd.jute import records as rec
 from zkd.jute import txn
 from zkd.jute.codec import Malformed, int_, long, string
-from zkd.jute.messages import encode_multi
 from zkd.jute.protocol import Err, Op
 from zkd.tree import effects as fx
 from zkd.tree.settings import TreeSettings

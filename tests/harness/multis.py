@@ -1,0 +1,7 @@
+"""The body of a multi, for tests that write their operations as records."""
+
+from zkd.jute.messages import join_multi
+
+
+def encode_multi(ops):
+    return join_multi((op, record.encode()) for op, record in ops)
