@@ -211,7 +211,9 @@ def test_a_history_that_is_given_up_is_a_gap_for_everyone(stream: ChangeStream) 
     assert next(reading).startswith(b"retry")
     stream.on_gap(8, 5, "a restore")
     stream.on_commit([commit(n, Change("create", f"/m{n}", b"")) for n in range(6, 11)])
-    text = b"".join(next(reading) for _ in range(4))
+    text = b""
+    for _ in range(4):
+        text += b"" if b"/m6" in text else next(reading)  # a further read waits for a keep-alive
     assert text.index(b"event: gap\nid: 0x5") < text.index(b"/m6")
     for last, first in (("5", "change"), ("7", "gap"), ("8", "gap"), ("9", "change"), ("3", "gap")):
         assert told(stream, 1, after=last)[0][0] == first, last
