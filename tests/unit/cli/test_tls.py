@@ -100,6 +100,7 @@ def test_a_good_set_has_no_faults(ca: Authority) -> None:
     ]
 
 
+@pytest.mark.heavy
 def test_faults_are_found(ca: Authority, tmp_path: Path) -> None:
     good = ca.issue("server")
     (tmp_path / "other").mkdir()

@@ -58,6 +58,7 @@ def test_pem_is_enough_for_both_sides(ca: Authority) -> None:
 
 
 @pytest.mark.parametrize("form", ["JKS", "PKCS12"])
+@pytest.mark.heavy
 def test_stores_of_java_are_read(ca: Authority, form: str, tmp_path: Path) -> None:
     convert = to_jks if form == "JKS" else to_pkcs12
     secret = tmp_path / "password"
@@ -72,6 +73,7 @@ def test_stores_of_java_are_read(ca: Authority, form: str, tmp_path: Path) -> No
     assert common_name(handshake(server_context(stores, "ssl."), client)) == "client"
 
 
+@pytest.mark.heavy
 def test_a_jks_store_that_is_pkcs12_is_read(ca: Authority) -> None:
     store = to_pkcs12(ca.issue("server")).rename(ca.folder / "server.jks")
     server_context(settings(store, ca.trusted, key_store_password=PASSWORD), "ssl.")
@@ -190,6 +192,7 @@ def test_files_that_cannot_be_used_change_nothing(ca: Authority) -> None:
     assert stores.look(now=True)
 
 
+@pytest.mark.heavy
 def test_a_password_that_comes_after_its_store_is_taken(ca: Authority, tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text(PASSWORD)
@@ -291,8 +294,8 @@ def broken(ca: Authority, how: str) -> Any:
         ("missing", "No such file"),
         ("none", "none is configured"),
         ("no trust", "no CA is trusted"),
-        ("password", "ssl.keyStore: Invalid password"),
-        ("jks", "ssl.keyStore: the password is wrong"),
+        pytest.param("password", "ssl.keyStore: Invalid password", marks=pytest.mark.heavy),
+        pytest.param("jks", "ssl.keyStore: the password is wrong", marks=pytest.mark.heavy),
         ("old", "TLSv1.1 is supported any more"),
         ("ciphers", "knows none of these"),
     ],

@@ -13,7 +13,6 @@ from election_group import Group
 
 from zkd.config.servers import Membership, parse_server
 from zkd.zab.votes import ServerState
-from zkd.zab.zxid import make
 
 HEALED_MS = 150_000  # two of the longest polls, and some
 
@@ -135,9 +134,9 @@ def test_without_a_quorum_nobody_leads_for_good(voters: int) -> None:
     ("zxids", "leader"),
     [
         ((0, 0, 0), 3),
-        ((make(1, 5), make(1, 4), make(1, 4)), 1),
-        ((make(1, 9), make(2, 1), make(1, 9)), 2),
-        ((make(1, 5), make(1, 5), make(1, 4)), 2),
+        ((0x100000005, 0x100000004, 0x100000004), 1),
+        ((0x100000009, 0x200000001, 0x100000009), 2),
+        ((0x100000005, 0x100000005, 0x100000004), 2),
     ],
 )
 @pytest.mark.parametrize("seed", range(4))

@@ -55,6 +55,7 @@ class Gone(asyncio.Transport):
 
 
 @pytest.mark.parametrize("secure", [True, False])
+@pytest.mark.heavy
 def test_one_port_takes_both(
     on_loop: OnLoop,  # noqa: F811
     tls: sockets.Security,  # noqa: F811
@@ -69,6 +70,7 @@ def test_one_port_takes_both(
     on_loop(work())
 
 
+@pytest.mark.heavy
 def test_who_says_nothing_is_taken_for_a_plain_one(
     on_loop: OnLoop,  # noqa: F811
     tls: sockets.Security,  # noqa: F811
