@@ -25,7 +25,7 @@ LAYERS = (
     {"zkd.diagnosis", "zkd.restore", "zkd.apache", "zkd.sql", "zkd.container"},
     {"zkd.ensemble"},
     {"zkd.client"},
-    {"zkd.local", "zkd.diagnosis.problems"},
+    {"zkd.local"},
     {"zkd.status", "zkd.traces", "zkd.backup"},
     {"zkd.snapshots"},
     {"zkd.metrics", "zkd.audit", "zkd.server.child"},

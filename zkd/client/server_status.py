@@ -22,7 +22,7 @@ from zkd.client.addresses import address_of, split
 from zkd.client.probe import HTTP, TLS, spoken_at
 from zkd.client.tls import Tls, WrongHost
 from zkd.client.words import NOT_SERVING, REFUSED, ask, values_in
-from zkd.diagnosis.problems import Symptoms, problems
+from zkd.status.problems import Symptoms, problems
 
 if TYPE_CHECKING:
     from zkd.client.session import Client

@@ -11,11 +11,11 @@ from zkd import config as configuration
 from zkd.client.server_status import ServerStatus, inquire
 from zkd.client.target import Target
 from zkd.config import Config, exposures
-from zkd.diagnosis.problems import CRITICAL, problems
 from zkd.diagnosis.readings import ServerReader
 from zkd.local import data_folders
 from zkd.local.server_files import require_folders
 from zkd.local.service_files import closed_files
+from zkd.status.problems import CRITICAL, problems
 
 LOOK_AGAIN_S: Final = 0.2
 _FAULTS: Final = frozenset(

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Final
 
-from zkd.diagnosis.problems import Problem, problems
 from zkd.diagnosis.readings import Reading
 from zkd.ensemble.member import Member
 from zkd.metrics.render import percentile_ms
 from zkd.status.events import Event
+from zkd.status.problems import Problem, problems
 from zkd.status.top import TopLists
 
 EVENTS_MAX: Final = 20

@@ -19,13 +19,13 @@ from zkd.base.errors import OperatorError
 from zkd.bus.queries import Statistics
 from zkd.client.server_status import inquire
 from zkd.client.target import Target
-from zkd.diagnosis.problems import Symptoms
 from zkd.local.processes import answers_at
 from zkd.logs.event_file import FILE_NAME
 from zkd.metrics.registry import merge
 from zkd.metrics.render import monitor
 from zkd.status.answers import Gathered
 from zkd.status.events import Event, parse_events
+from zkd.status.problems import Symptoms
 from zkd.status.top import TopLists, top_lists
 from zkd.storage.schema import signed, unsigned
 

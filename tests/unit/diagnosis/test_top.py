@@ -8,11 +8,11 @@ from rich.cells import cell_len
 from zkd import config as configuration
 from zkd.cli.diagnosis.screen import screen
 from zkd.diagnosis.figures import figures_of
-from zkd.diagnosis.problems import Symptoms
 from zkd.diagnosis.readings import Reading
 from zkd.metrics.instruments import Histogram
 from zkd.metrics.render import monitor
 from zkd.metrics.top_keys import TopKeys
+from zkd.status.problems import Symptoms
 from zkd.status.top import top_lists
 
 WRITES = "zkd_write_latency_seconds"

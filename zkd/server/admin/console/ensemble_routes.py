@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base.units import hexadecimal
 from zkd.config import gate
 from zkd.config.servers import PARTICIPANT, WILDCARDS, Endpoint, ServerLine, parse_membership
-from zkd.diagnosis.problems import RATE_LIMITS, Symptoms, problems
 from zkd.server.admin.console import series
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -21,6 +20,7 @@ from zkd.server.admin.console.values import Json
 from zkd.status.answers import Gathered
 from zkd.status.environment import full_version
 from zkd.status.health import lag
+from zkd.status.problems import RATE_LIMITS, Symptoms, problems
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from zkd.diagnosis import problems as rules
-from zkd.diagnosis.problems import Symptoms, problems
 from zkd.metrics.render import monitor
+from zkd.status import problems as rules
 from zkd.status.answers import Gathered
 from zkd.status.events import Event
 from zkd.status.health import LAG_MAX
+from zkd.status.problems import Symptoms, problems
 
 ROOT = Path(__file__).parents[3]
 RATES = {code: limit for _, limit, code, *_ in rules.RATE_LIMITS}
@@ -144,6 +144,6 @@ def test_the_console_loads_no_client_for_the_rules() -> None:
     code = "import sys, zkd.server.admin.console.ensemble_routes; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     loaded = done.stdout.split()
-    assert "zkd.diagnosis.problems" in loaded
+    assert "zkd.status.problems" in loaded
     clients = ("click", "rich", "kazoo", "zkd.client.session", "zkd.client.server_status")
     assert [one for one in loaded if one.startswith(clients)] == []
