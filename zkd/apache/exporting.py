@@ -28,7 +28,7 @@ from zkd.storage.apache_log import FOLDER
 from zkd.storage.check import Progress
 from zkd.storage.files import TREES, find_log
 from zkd.storage.generation import NodeRow
-from zkd.system.files import replacing, sync_folder
+from zkd.system.files import open_descriptor, replacing, sync_folder
 from zkd.system.ownership import give_to_owner, make_folder
 
 UNFINISHED: Final = "zkd-export.tmp"
@@ -118,8 +118,7 @@ def _require_unused(folder: Path) -> None:
 def _staging(folder: Path) -> Iterator[None]:
     """Lock a folder, and make an empty UNFINISHED in it, which is gone when the context ends."""
     made = make_folder(folder)
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
+    with open_descriptor(folder, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -135,8 +134,6 @@ def _staging(folder: Path) -> Iterator[None]:
             shutil.rmtree(folder / UNFINISHED, ignore_errors=True)
             if made and not any(folder.iterdir()):
                 folder.rmdir()
-    finally:
-        os.close(descriptor)
 
 
 @contextmanager

@@ -22,6 +22,7 @@ from zkd.jute import txn
 from zkd.jute.codec import Malformed, Reader, wrap_int
 from zkd.jute.protocol import Op
 from zkd.storage.generation import NodeRow
+from zkd.storage.schema import split
 from zkd.tree import acl as acls
 from zkd.tree.digest import MASK
 from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, ttl_owner
@@ -75,11 +76,6 @@ def _digest(path: str, node: _Node | None) -> int:
     return crc32(_DIGESTED.pack(node.czxid, node.mzxid, node.pzxid, *node[2:8]), node.crc)
 
 
-def _key(path: str) -> tuple[str, str]:
-    parent, _, name = path.rpartition("/")
-    return parent, name
-
-
 def _acl(entries: Iterable[rec.ACL] | None) -> bytes | None:
     listed = [(one.perms, one.id.scheme, one.id.id) for one in entries or ()]
     return acls.compact(acls.encode(listed))
@@ -120,7 +116,7 @@ class ApacheModel:
                 self.digest = (self.digest + _digest(path, node)) & MASK
                 if path != CONFIG:  # its mzxid is the version of the configuration
                     self.newest_change = max(self.newest_change, node.mzxid, node.pzxid)
-                yield *_key(path), *node
+                yield *split(path), *node
 
         self._db.executemany(_PUT, rows())
 
@@ -174,7 +170,7 @@ class ApacheModel:
     ) -> None:
         """A znode that a fuzzy snapshot has is created again: the log has all its changes."""
         path, zxid, time_ms = record.path or "", header.zxid, header.time_ms
-        above = _key(path)[0] or "/"
+        above = split(path)[0] or "/"
         parent = self._get(above)
         if parent is None:
             return
@@ -197,23 +193,23 @@ class ApacheModel:
 
     def _delete(self, path: str, zxid: int) -> None:
         """A znode with children stays: a fuzzy snapshot has them from a later create of it."""
-        above = _key(path)[0] or "/"
+        above = split(path)[0] or "/"
         parent = self._get(above)
         if parent is not None and zxid > parent.pzxid:
             self._put(above, parent, parent._replace(pzxid=zxid))
         if self._column("SELECT 1 FROM node WHERE parent = ? LIMIT 1", path):
             return
         self.digest = (self.digest - _digest(path, self._get(path))) & MASK
-        self._db.execute("DELETE FROM node WHERE parent = ? AND name = ?", _key(path))
+        self._db.execute("DELETE FROM node WHERE parent = ? AND name = ?", split(path))
 
     def _get(self, path: str) -> _Node | None:
         find = f"SELECT {_COLUMNS} FROM node WHERE parent = ? AND name = ?"
-        row: Any = self._db.execute(find, _key(path)).fetchone()
+        row: Any = self._db.execute(find, split(path)).fetchone()
         return None if row is None else _Node._make(row)
 
     def _put(self, path: str, old: _Node | None, new: _Node) -> None:
         self.digest = (self.digest - _digest(path, old) + _digest(path, new)) & MASK
-        self._db.execute(_PUT, (*_key(path), *new))
+        self._db.execute(_PUT, (*split(path), *new))
 
     # -- results -------------------------------------------------------------------------------
 
@@ -268,7 +264,7 @@ class ApacheModel:
         lacking = {path for path in (CONFIG, QUOTAS) if not self.has(path)}  # old snapshots
         for row, other in zip_longest(rows, (node for node in nodes if node[0] not in lacking)):
             if row is None or other is None or row[0] != other[0]:
-                path = min((one[0] for one in (row, other) if one is not None), key=_key)
+                path = min((one[0] for one in (row, other) if one is not None), key=split)
                 return f"{path} is only in one of them"
             path, children, mine, its = row[0], row[1], _Node._make(row[2:]), _node(*other)
             if path.startswith(QUOTAS) and path.endswith(USAGE):

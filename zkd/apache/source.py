@@ -18,7 +18,7 @@ from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage.apache_format import FormatError, SnapshotReader, open_snapshot, zxid_of
 from zkd.storage.apache_log import LogDamaged, logged_above
-from zkd.storage.apache_nodes import UNKNOWN_ACL
+from zkd.storage.apache_tree import UNKNOWN_ACL
 from zkd.storage.check import Progress
 from zkd.storage.schema import FRESH_NODES
 

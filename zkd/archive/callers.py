@@ -61,7 +61,7 @@ class Callers:
         return max((one for one in known if one.first <= zxid <= one.last), default=None)
 
     def within(self, sessions: Iterable[int], after: int, last: int) -> list[Caller]:
-        """Those of these sessions that may have sent a transaction above `after` up to `last`."""
+        """Return these sessions' callers that may have written above `after` up to `last`."""
         return [
             caller
             for session in sessions

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
 
@@ -13,12 +13,13 @@ from zkd.archive.callers import Caller
 from zkd.archive.changes import ChangeFinder, HistoryEntry
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import Segment, time_of
-from zkd.archive.timeline import Span, Timeline
+from zkd.archive.store import Store
+from zkd.archive.timeline import Span, Timeline, timelines
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage.log import MAX_ZXID
-from zkd.storage.renewal import line_of, related
+from zkd.storage.renewal import Renewal, line_of, related
 
 SPANS_SHOWN: Final = 4
 COUNTER: Final = 0xFFFF_FFFF
@@ -341,3 +342,13 @@ def span_text(span: Span) -> str:
     """A span for messages."""
     times = f"{time_text(span.first_ms)} to {time_text(span.last_ms)}"
     return f"{times} (0x{span.first:x} to 0x{span.last:x})"
+
+
+def with_archive(renewal: Renewal, store: Store) -> Renewal:
+    """Return a renewal that also knows the zxids and identities in a store. OperatorError."""
+    history = History(timelines(store), store.where)
+    return replace(
+        renewal,
+        highest_zxid=max(renewal.highest_zxid, history.highest_zxid()),
+        archived=(*renewal.archived, *(one.ensemble for one in history.timelines)),
+    )

@@ -52,7 +52,7 @@ class Manifest:
     """The zxid from which the timeline could be restored at its beginning (reach.py)."""
 
     def encode(self) -> bytes:
-        """A line of JSON."""
+        """Return the manifest as a line of JSON."""
         fields = {"format": FORMAT, **asdict(self), "ensemble": self.ensemble.fields()}
         return json.dumps(fields).encode() + b"\n"
 

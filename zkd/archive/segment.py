@@ -132,7 +132,7 @@ class Segment(Sequence[bytes]):
     # -- as a file -----------------------------------------------------------------------------
 
     def file(self, timeline: str) -> SegmentFile:
-        """Its name in an archive."""
+        """Return the segment's file in a timeline."""
         return SegmentFile(timeline, self.after, self.last, self.first_ms, self.last_ms)
 
     def encode(self) -> list[bytes]:

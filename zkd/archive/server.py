@@ -231,14 +231,13 @@ class ServerTimeline(Timeline):
             make_folder(self.store.path)
             with self.store.partial("tree") as partial:
                 return self.put_snapshot(store, partial, watch, timeline=timeline)
-        copy = scratch
         try:
-            file = self._copy_tree(copy, timeline or self.name)
-            with copy.open("rb") as plain:
+            file = self._copy_tree(scratch, timeline or self.name)
+            with scratch.open("rb") as plain:
                 pieces = packed(iter(lambda: plain.read(PIECE_BYTES), b""))
                 store.put(file.name, _watched(pieces, watch))
         finally:
-            remove_tree(copy)
+            remove_tree(scratch)
         return file
 
     def _copy_tree(self, copy: Path, timeline: str) -> SnapshotFile:

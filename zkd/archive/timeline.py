@@ -6,7 +6,7 @@ between them. A moment can be restored if a snapshot lies at or below it, with n
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -83,7 +83,7 @@ class Timeline:
     # -- what it covers ------------------------------------------------------------------------
 
     def pieces(self) -> list[Span]:
-        """What each file covers."""
+        """Return the span that each file covers."""
         snapshots = [Span(one.zxid, one.zxid, one.time_ms, one.time_ms) for one in self.snapshots]
         return Timeline.runs(self) + snapshots
 
@@ -99,6 +99,10 @@ class Timeline:
     def end(self) -> int:
         """The highest zxid that it is known to have reached, also if files are missing."""
         return max(self.quiet_until()[0], *(piece.last for piece in self.pieces()), 0)
+
+    def last_ms(self) -> int:
+        """Return the latest time in the names of the timeline's files; 0 without files."""
+        return max((piece.last_ms for piece in self.pieces()), default=0)
 
     def spans(self) -> list[Span]:
         """The ranges in which all transactions are known, the oldest first. A snapshot's time does
@@ -157,10 +161,14 @@ class Timeline:
             after = segment.last
             yield segment
         if after < upto:
-            raise Damaged(
-                f"the transactions above 0x{after:x} up to 0x{upto:x} are missing",
-                self.store.place(f"{self.name}-txns-{after:016x}-*"),
-            )
+            raise self.gap(after, upto)
+
+    def gap(self, after: int, upto: int) -> Damaged:
+        """Return the error for the missing transactions above `after` up to `upto`."""
+        return Damaged(
+            f"the transactions above 0x{after:x} up to 0x{upto:x} are missing",
+            self.store.place(f"{self.name}-txns-{after:016x}-*"),
+        )
 
     def transaction(self, zxid: int) -> bytes | None:
         """The transaction with this zxid; None if the timeline does not have it."""
@@ -191,11 +199,7 @@ def timelines(store: Store) -> list[Timeline]:
     names = store.names()
     known = {file.timeline for name in names if (file := parse(name)) is not None}
     found = [Timeline(store, name, names) for name in sorted(known)]
-    return sorted(found, key=lambda one: _ended_ms(one.pieces()))
-
-
-def _ended_ms(pieces: Sequence[Span]) -> int:
-    return max((piece.last_ms for piece in pieces), default=0)
+    return sorted(found, key=lambda one: one.last_ms())
 
 
 def put_segment(store: Store, timeline: str, segment: Segment) -> SegmentFile:

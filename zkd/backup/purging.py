@@ -24,12 +24,13 @@ def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: in
 
     `present`: the name of the timeline that the server is in. Raises OperatorError."""
     found = [catalog.timeline(name) for name in sorted(catalog.timeline_names())]
-    beginnings = [_begun_ms(one) for one in found if one.name in catalog.own]
+    own = (one.snapshots for one in found if one.name in catalog.own)
+    beginnings = [min((one.time_ms for one in snapshots), default=0) for snapshots in own]
     living: list[Timeline] = []
     ended: list[Timeline] = []
     for timeline in found:
         name = timeline.name
-        last_ms = max((piece.last_ms for piece in timeline.pieces()), default=0)
+        last_ms = timeline.last_ms()
         if name in catalog.own:
             # Its last state may have lasted until the next timeline began.
             ended_ms = min((one for one in beginnings if one > last_ms), default=last_ms)
@@ -58,8 +59,3 @@ def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: in
         if name in catalog and not catalog.timeline(timeline.name).pieces():
             catalog.remove(name)
             yield name
-
-
-def _begun_ms(timeline: Timeline) -> int:
-    """The time of the oldest snapshot of a timeline in ms since 1970; 0 if it has none."""
-    return min((snapshot.time_ms for snapshot in timeline.snapshots), default=0)

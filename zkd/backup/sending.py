@@ -212,9 +212,7 @@ class Sender:
             return False
         with (
             tempfile.TemporaryDirectory(dir=self._destination.state.scratch) as folder,
-            closing(
-                open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES)
-            ) as own,
+            self._tree() as own,
         ):
             try:
                 path = write_tree_at(other, spans[-1].last, Path(folder), tree_settings(config))
@@ -268,9 +266,7 @@ class Sender:
         is_old = now_ms() - newest.time_ms >= config.backup_snapshot_interval
         if not replayed or not (is_old or replayed >= config.backup_snapshot_transactions):
             return False
-        with closing(
-            open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES)
-        ) as tree:
+        with self._tree() as tree:
             return tree.zxid > newest.zxid
 
     def _put_snapshot(self, server: ServerTimeline, catalog: Catalog, name: str) -> SnapshotFile:
@@ -323,6 +319,10 @@ class Sender:
             done.removed += 1
             if done.removed > 1 and time.monotonic() > until:
                 return
+
+    def _tree(self) -> closing[TreeReader]:
+        config = self._config
+        return closing(open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES))
 
     def _rule(self) -> Rule:
         config = self._config

@@ -22,7 +22,7 @@ from zkd.backup.status import FOLDER
 from zkd.base.errors import OperatorError
 from zkd.storage.files import IDENTITY_NAME
 from zkd.system import ownership
-from zkd.system.files import replacing
+from zkd.system.files import open_descriptor, replacing
 
 _REMOVED: Final = "-"
 
@@ -176,9 +176,6 @@ def _append(path: Path, line: str) -> None:
 @contextlib.contextmanager
 def _appending(path: Path) -> Iterator[int]:
     """The descriptor of a file, which is created for the folder's owner if it is missing."""
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o600)
-    try:
+    with open_descriptor(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o600) as fd:
         ownership.adopt(path)
-        yield descriptor
-    finally:
-        os.close(descriptor)
+        yield fd

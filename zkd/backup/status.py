@@ -118,24 +118,15 @@ def gauges(data_dir: Path, *, configured: bool) -> dict[str, Callable[[], float 
             since_s = begun_s if first is None else first.first_s
         return None if since_s is None else round(max(0.0, time.time() - since_s), 1)
 
-    def failed(name: str) -> float | None:
-        status = read(data_dir, name)
-        return None if status is None else int(bool(status.error))
-
-    def restore_seconds() -> float | None:
-        status = read(data_dir, VERIFY)
-        return None if status is None else status.seconds
-
-    def of_backup(value: Callable[[Status], float]) -> float | None:
-        status = read(data_dir, BACKUP)
-        return None if status is None else value(status)
+    def of(name: str, value: Callable[[Status], float | None]) -> Callable[[], float | None]:
+        return lambda: None if (status := read(data_dir, name)) is None else value(status)
 
     return {
         "zkd_backup_age_seconds": lambda: age(BACKUP),
-        "zkd_backup_failed": lambda: failed(BACKUP),
+        "zkd_backup_failed": of(BACKUP, lambda one: int(bool(one.error))),
         "zkd_backup_verify_age_seconds": lambda: age(VERIFY),
-        "zkd_backup_verify_failed": lambda: failed(VERIFY),
-        "zkd_backup_restore_seconds": restore_seconds,
-        "zkd_backup_shortfall_seconds": lambda: of_backup(lambda one: round(one.shortfall_s, 1)),
-        "zkd_backup_ambiguous": lambda: of_backup(lambda one: int(one.ambiguous)),
+        "zkd_backup_verify_failed": of(VERIFY, lambda one: int(bool(one.error))),
+        "zkd_backup_restore_seconds": of(VERIFY, lambda one: one.seconds),
+        "zkd_backup_shortfall_seconds": of(BACKUP, lambda one: round(one.shortfall_s, 1)),
+        "zkd_backup_ambiguous": of(BACKUP, lambda one: int(one.ambiguous)),
     }

@@ -178,7 +178,7 @@ def _missing(timeline: Timeline) -> Iterator[OperatorError]:
                 what = f"the snapshot below the transactions above 0x{span.first:x} is missing"
                 yield Damaged(what, place(f"{name}-tree-*"))
             else:
-                yield _missing_transactions(timeline, before, span.first)
+                yield timeline.gap(before, span.first)
         before = span.last
     try:
         manifest = timeline.manifest
@@ -188,14 +188,7 @@ def _missing(timeline: Timeline) -> Iterator[OperatorError]:
     if manifest is None:
         yield Damaged("this file is missing", place(ManifestFile(name).name))
     elif manifest.zxid > (before or 0):
-        yield _missing_transactions(timeline, before or 0, manifest.zxid)
-
-
-def _missing_transactions(timeline: Timeline, after: int, upto: int) -> Damaged:
-    return Damaged(
-        f"the transactions above 0x{after:x} up to 0x{upto:x} are missing",
-        timeline.store.place(f"{timeline.name}-txns-{after:016x}-*"),
-    )
+        yield timeline.gap(before or 0, manifest.zxid)
 
 
 def _restore_newest(

@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 from zkd.config.reader import GivenKey
+from zkd.system.cgroup import kernel_text
 
 CONTROL_GROUP = Path("/sys/fs/cgroup")
 """Where a container sees its own control group (version 2)."""
@@ -30,11 +31,5 @@ def fitting(cores: int, cpu_max: str, memory_max: str) -> list[GivenKey]:
 
 def of_this_container() -> list[GivenKey]:
     """The settings that fit the limits of this process."""
-    return fitting(len(os.sched_getaffinity(0)), _limit("cpu.max"), _limit("memory.max"))
-
-
-def _limit(name: str) -> str:
-    try:
-        return (CONTROL_GROUP / name).read_text()
-    except OSError:
-        return ""
+    cpu, memory = (kernel_text(CONTROL_GROUP / name) for name in ("cpu.max", "memory.max"))
+    return fitting(len(os.sched_getaffinity(0)), cpu, memory)

@@ -99,7 +99,7 @@ def with_client_port(line: ServerLine, port: int | None) -> ServerLine:
 
 
 def add(before: Membership, lines: Sequence[ServerLine], place: Place) -> MembershipChange:
-    """New members."""
+    """Return the change by which new members join."""
     _once([line.id for line in lines])
     for line in lines:
         if line.id in before.servers:
@@ -111,7 +111,7 @@ def add(before: Membership, lines: Sequence[ServerLine], place: Place) -> Member
 
 
 def remove(before: Membership, sids: Sequence[int]) -> MembershipChange:
-    """Members that leave."""
+    """Return the change by which members leave."""
     _once(sids)
     for sid in sids:
         _known(before, sid)
@@ -168,7 +168,7 @@ def _hosts(line: ServerLine) -> set[str]:
 def give_role(
     before: Membership, sid: int, role: str, client_port: int | None, place: Place = Place()
 ) -> MembershipChange:
-    """A member that gets a vote, or loses it."""
+    """Return the change by which a member gets or loses its vote."""
     line = _known(before, sid)
     if line.role == role:
         raise ValueError(f"server {sid} is {'a voter' if role == PARTICIPANT else role} already")
@@ -262,7 +262,7 @@ def refusals(change: MembershipChange, running: AbstractSet[int]) -> Iterator[st
 
 
 def remarks(change: MembershipChange) -> Iterator[str]:
-    """What is allowed, and may not be meant."""
+    """Yield a warning for a change that is allowed but may not be intended."""
     if change.successor is not None:
         sid = change.successor[0].id
         yield f"server {sid} is lost already: this makes the others no weaker than they are"

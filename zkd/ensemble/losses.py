@@ -20,10 +20,6 @@ class Held:
     zxid: int
     time_s: float | None = None
 
-    def is_after(self, other: Held) -> bool:
-        """Whether an election would prefer it."""
-        return (self.epoch, self.zxid) > (other.epoch, other.zxid)
-
     def as_object(self) -> dict[str, Any]:
         return {
             "place": self.place,
@@ -68,7 +64,7 @@ def refusals(
             "empty, stop it and repeat this command"
         )
     for one in others:
-        if one.is_after(own):
+        if (one.epoch, one.zxid) > (own.epoch, own.zxid):  # an election would prefer it
             yield (
                 f"{one.place} has later transactions, up to 0x{one.zxid:x} in epoch {one.epoch}: "
                 "run this command on that server instead"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -95,13 +95,10 @@ def _in_directory(data_dir: Path, log_dir: Path | None = None) -> Held:
             "there is no transaction log of zkd", str(path.parent), "give the server's dataDir"
         )
     try:
-        log = LogReader(path)
-        try:
+        with closing(LogReader(path)) as log:
             newest = next(log.backwards(), None)
             time_s = None if newest is None else TxnHeader.decode(newest[1]).time_ms / 1000
             return Held(str(data_dir), log.meta().current_epoch, log.last(), time_s)
-        finally:
-            log.close()
     except apsw.Error as error:
         raise OperatorError(f"the log cannot be read: {error}", str(path), "`zkd check`") from None
 

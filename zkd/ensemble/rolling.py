@@ -5,6 +5,7 @@ The next member is stopped only when all serve, and have what the leader has.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -16,7 +17,6 @@ from zkd.ensemble.member import Ensemble, Member, ids
 from zkd.ensemble.order import hindrances, irreplaceable, order
 from zkd.ensemble.stop_watch import StopWatch
 from zkd.ensemble.survey import look_again, members_of
-from zkd.ensemble.template import check, filled
 from zkd.local.listeners import local_addresses
 from zkd.system import shell
 
@@ -29,6 +29,8 @@ WAIT_S = 300.0
 STOPS_WITHIN_S = 60.0
 """How long a command that has ended may leave the server running: some only order its restart."""
 _LOOK_AGAIN_S = 0.1
+PLACES = ("host", "id")
+_HARMLESS = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._:%-]*")
 
 
 class NotBack(Exception):
@@ -214,3 +216,26 @@ def failure_of(command: str, within_s: float) -> str:
         how = f"was terminated after {within_s:g} s (--command-timeout)"
     lines = output.splitlines()[-10:]
     return f"this command {how}: {command}" + "".join(f"\n  {line}" for line in lines)
+
+
+def check(template: str, option: str) -> None:
+    """Raise OperatorError if a command has neither {host} nor {id}."""
+    if not any(f"{{{place}}}" in template for place in PLACES):
+        raise OperatorError(
+            "this command would be the same for every server",
+            f"{option} {template!r}",
+            "put {host} or {id} in the place of the server's name or number",
+        )
+
+
+def filled(template: str, member: Member) -> str:
+    """Return the command for a member. Only a number or a host without characters that a shell or
+    ssh would interpret, within any quotes, is put in. Raises OperatorError for another host."""
+    host = member.host
+    if "{host}" in template and not _HARMLESS.fullmatch(host):
+        raise OperatorError(
+            "this name of a host has characters that a shell might not take as a name",
+            f"{member.name}: {host!r}",
+            "use {id}, with a script that knows the hosts",
+        )
+    return template.replace("{host}", host).replace("{id}", str(member.id))

@@ -35,7 +35,7 @@ def _count(number: int, what: str) -> str:
 
 
 def strength_of(membership: Membership, running: AbstractSet[int] | None = None) -> Strength:
-    """Of all voters or, if `running` is given, of those that run."""
+    """Return the strength of all voters, or of the voters in `running` if that is given."""
     verifier = verifier_of(membership)
     able = verifier.voters if running is None else verifier.voters & running
     return Strength(len(verifier.voters), len(verifier.observers), spare(verifier, able))
@@ -47,16 +47,10 @@ def spare(verifier: Verifier, able: AbstractSet[int]) -> int:
         return -1
     if isinstance(verifier, Majority):
         return len(able) - len(verifier.voters) // 2 - 1
-    lost = 0
-    while lost < len(able) and _survives(verifier, able, lost + 1):
-        lost += 1
-    return lost
-
-
-def _survives(verifier: Verifier, able: AbstractSet[int], lost: int) -> bool:
-    return all(
-        verifier.contains_quorum(able - frozenset(some)) for some in combinations(able, lost)
-    )
+    for lost in range(len(able)):
+        if not all(verifier.contains_quorum(able - set(s)) for s in combinations(able, lost + 1)):
+            return lost
+    return len(able)
 
 
 def needed(membership: Membership, running: AbstractSet[int]) -> frozenset[int]:

@@ -85,7 +85,7 @@ def _not_running(where: Path) -> OperatorError:
 
 
 def ask_at(folder: Path, kinds: tuple[str, ...], query: Query) -> dict[str, Reply]:
-    """The same of the server that has its sockets in this folder."""
+    """Return the answers of `ask` for the server that has its sockets in this directory."""
     lives = {name: life for name, life in living(folder).items() if name.split(" ")[0] in kinds}
     if {name.split(" ")[0] for name in lives} != set(kinds):
         raise _not_running(folder)

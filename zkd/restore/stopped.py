@@ -12,7 +12,7 @@ from pathlib import Path
 
 import apsw
 
-from zkd.archive.given_up import with_archive
+from zkd.archive.history import with_archive
 from zkd.archive.store import Store
 from zkd.backup.destination import configured_store, is_configured
 from zkd.base.errors import OperatorError

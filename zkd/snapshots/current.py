@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -26,7 +26,7 @@ from zkd.storage.generation import NodeRow
 from zkd.storage.log import MAX_ZXID, LogReader
 from zkd.storage.reader import Node, TreeReader, open_tree
 from zkd.storage.rows import Row
-from zkd.storage.schema import join
+from zkd.storage.schema import join, split
 from zkd.storage.stored_settings import is_member
 from zkd.tree import effects as fx
 from zkd.tree.effects import Effect
@@ -115,7 +115,7 @@ class CurrentTree(SnapshotSource):
     @cached_property
     def _keys(self) -> list[tuple[str, str]]:
         """Parent and name of each changed znode, sorted."""
-        return sorted(map(_key, self.changed))
+        return sorted(map(split, self.changed))
 
     def sessions(self) -> Mapping[int, int]:
         return self._sessions
@@ -133,9 +133,9 @@ class CurrentTree(SnapshotSource):
 
     def _nodes(self) -> Iterator[SnapshotNode]:
         """The znodes in the order of the tree's file: by parent, then by name."""
-        waiting = sorted(self.changed, key=_key, reverse=True)
+        waiting = sorted(self.changed, key=split, reverse=True)
         for node in TreeSource(self.reader).nodes():
-            while waiting and _key(waiting[-1]) < _key(node.path):
+            while waiting and split(waiting[-1]) < split(node.path):
                 yield from self._now(waiting.pop())
             if waiting and waiting[-1] == node.path:
                 yield from self._now(waiting.pop())
@@ -159,11 +159,6 @@ class CurrentTree(SnapshotSource):
         self.reader.close()
 
 
-def _key(path: str) -> tuple[str, str]:
-    parent, _, name = path.rpartition("/")
-    return parent, name
-
-
 def open_current(
     data_dir: Path,
     log_dir: Path,
@@ -178,8 +173,7 @@ def open_current(
     the server is alone, and nothing is known of it otherwise. Raises OperatorError (LogCorrupt is
     one), apsw errors.
     """
-    log = LogReader(find_log(log_dir))
-    try:
+    with closing(LogReader(find_log(log_dir))) as log:
         for attempt in range(1, ATTEMPTS + 1):
             reader = open_tree(data_dir, log_dir, cache_bytes=CACHE_BYTES)
             try:
@@ -196,8 +190,6 @@ def open_current(
                 reader.close()
                 raise
         raise AssertionError("unreachable")
-    finally:
-        log.close()
 
 
 def require_data(server: Config) -> None:

@@ -230,12 +230,12 @@ class SnapshotReader:
         """`unknown_acl`: as in `read_nodes`."""
         self._unknown_acl = unknown_acl
         self._source = source = SummingReader(file, name)
-        magic, _, self.dbid = _HEADER.unpack(source.take(_HEADER.size))
+        magic, _, _ = _HEADER.unpack(source.take(_HEADER.size))
         if magic != SNAPSHOT_MAGIC:
             raise FormatError("not a snapshot of Apache ZooKeeper", name)
         self.sessions = dict(read_sessions(source))
         self._acls = read_acls(source)
-        self.count = 0
+
         self.digest: ZxidDigest | None = None
         """Known when `nodes` has ended, if the file has it."""
         self.last_zxid: int | None = None
@@ -244,9 +244,7 @@ class SnapshotReader:
     def nodes(self) -> Iterator[NodeRow]:
         """(path, data, raw stat, acl), parents first, once; numChildren is 0 in every stat."""
         source = self._source
-        for node in read_nodes(source, self._acls, self._unknown_acl):
-            self.count += 1
-            yield node
+        yield from read_nodes(source, self._acls, self._unknown_acl)
         self._seal()
         if source.has(_DIGEST.size):
             zxid, version, digest = _DIGEST.unpack(source.take(_DIGEST.size))

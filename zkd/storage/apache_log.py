@@ -33,7 +33,7 @@ class LogDamaged(OperatorError):
 
 
 def newest_snapshot(folder: Path) -> Path | None:
-    """The last one that the server of this dataDir has written."""
+    """Return the last snapshot that the server of this dataDir has written."""
     found = [path for path in (folder / FOLDER).glob("snapshot.*") if zxid_of(path.name) >= 0]
     return max(found, key=lambda path: zxid_of(path.name), default=None)
 
@@ -114,7 +114,7 @@ def _require_next(zxid: int, last: int, path: Path) -> None:
 
 
 def log_files(folder: Path, zxid: int) -> list[Path]:
-    """In their order, from the one on that may hold the transaction after `zxid`."""
+    """Return the log files in order, from the one that may hold the transaction after `zxid`."""
     paths = folder.iterdir() if folder.is_dir() else ()  # glob would hide a PermissionError
     found = sorted((_first(path), path) for path in paths if _first(path) >= 0)
     begun = [index for index, (first, _) in enumerate(found) if first <= zxid + 1]

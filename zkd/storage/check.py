@@ -10,6 +10,7 @@ Each file is read in short transactions or one snapshot, memory does not grow wi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -116,12 +117,10 @@ def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
     if not path.exists():
         return None
     try:
-        reader = TreeReader(path, tree_id=meta.id)
+        with closing(TreeReader(path, tree_id=meta.id)) as reader:
+            return reader.zxid
     except (apsw.Error, OperatorError, UnicodeDecodeError):
         return None
-    zxid = reader.zxid
-    reader.close()
-    return zxid
 
 
 def _check_agreement(
@@ -160,7 +159,7 @@ def _check_log_beside(
 
 
 def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[Finding]:
-    """The rows. LogCorrupt at the first that does not fit."""
+    """Return the gaps in the log. Raises LogCorrupt at the first damaged row."""
     where = str(log.path)
     found = []
     before, end = meta.purged_to, log.last()
@@ -184,11 +183,8 @@ def check_tree_readable(data_dir: Path, log_dir: Path) -> list[Finding]:
     """Whether SQLite can read all of the tree that the log names. Empty also for a log that cannot
     be read, which is another matter."""
     try:
-        log = LogReader(find_log(log_dir))
-        try:
+        with closing(LogReader(find_log(log_dir))) as log:
             meta = log.meta()
-        finally:
-            log.close()
     except (apsw.Error, OperatorError, UnicodeDecodeError):
         return []
     path = tree_path(data_dir, meta.generation)
@@ -259,10 +255,7 @@ def _all_rows(reader: TreeReader) -> Iterator[tuple[str, Any, Any, Any, bool]]:
 
 def tree_digest(reader: TreeReader) -> int:
     """The digest over all nodes, computed from nothing."""
-    total = 0
-    for path, data, raw, _ in scan_all(reader):
-        total += node_digest(path, data, raw)
-    return total & MASK
+    return sum(node_digest(path, data, raw) for path, data, raw, _ in scan_all(reader)) & MASK
 
 
 def _is_node(data: object, raw: object, acl: object) -> bool:
@@ -328,8 +321,8 @@ class _TreeCheck:
             self.say("digest", f"stored {reader.digest:x}, computed {digest & MASK:x}")
 
     def _owner(self, path: str, owner: int) -> None:
-        """One of the two tables of owners lists the node. Which one depends, for other negative
-        owners than a container's, on the settings of the server that wrote them (owners.py)."""
+        """Check that a table of owners lists the znode. For a negative owner other than a
+        container's, the writer's settings select the table (stored_settings.py)."""
         if owner == 0:
             return
         tables = ["ephemeral"] if owner > 0 else ["special"]
@@ -345,10 +338,8 @@ class _TreeCheck:
         rows: Any = reader.db.execute(
             "SELECT parent, count(*) FROM node WHERE name <> '' GROUP BY parent"
         )
-        children = 0
         for parent, count in rows:
             node = reader.unchecked(parent)
-            children += count
             if node is None:
                 self.say("parent", f"{parent} is missing")
             elif _is_node(*node[:3]) and stat.num_children(node[1]) != count:

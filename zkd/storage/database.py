@@ -21,6 +21,7 @@ import apsw
 
 from zkd.storage.files import with_beside
 from zkd.storage.paced_sync import Patience, write_back
+from zkd.system.files import open_descriptor
 
 BUSY_TIMEOUT_MS = 5000
 WRITER_FLAGS = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
@@ -36,7 +37,7 @@ FRAME_BYTES = PAGE_BYTES + 24
 """A page in a WAL, behind its header, which begins with the number of the page."""
 WAL_HEADER_BYTES = 32
 FRAMES_AT_ONCE = 256
-"""So many frames of a WAL are read at once."""
+"""The number of frames of a WAL that are read at once."""
 IN_USE_BYTE = 128
 """The byte of a `-shm` on which every connection holds a shared lock (UNIX_SHM_DMS in SQLite)."""
 _FLOCK = Struct("hhqqi4x")
@@ -211,28 +212,21 @@ def pages_in_wal(path: Path, first: int, end: int) -> set[int]:
     """The pages that the frames from `first` up to `end` (0 is the first one of the WAL) hold; the
     first page of a database is 1."""
     pages: set[int] = set()
-    fd = os.open(wal_path(path), os.O_RDONLY | os.O_CLOEXEC)
-    try:
+    with open_descriptor(wal_path(path), os.O_RDONLY | os.O_CLOEXEC) as fd:
         for at in range(first, end, FRAMES_AT_ONCE):
             size = min(FRAMES_AT_ONCE, end - at) * FRAME_BYTES
             frames = os.pread(fd, size, WAL_HEADER_BYTES + at * FRAME_BYTES)
             for begin in range(0, len(frames), FRAME_BYTES):
                 pages.add(int.from_bytes(frames[begin : begin + 4], "big"))
-    finally:
-        os.close(fd)
     return pages
 
 
 def sync_wal(path: Path, begin: int, end: int, patience: Patience) -> None:
     """Make everything committed to a database with synchronous=NORMAL durable. What is new in the
     file, from `begin` to `end`, is written in pieces before."""
-    fd = os.open(wal_path(path), os.O_RDWR)
-    try:
-        with never_repeated(wal_path(path)):
-            write_back(fd, begin, end, patience)
-            os.fdatasync(fd)
-    finally:
-        os.close(fd)
+    with open_descriptor(wal_path(path), os.O_RDWR) as fd, never_repeated(wal_path(path)):
+        write_back(fd, begin, end, patience)
+        os.fdatasync(fd)
 
 
 @contextlib.contextmanager

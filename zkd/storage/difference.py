@@ -15,6 +15,7 @@ first where they are deleted.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from struct import Struct
 from typing import Final
@@ -79,8 +80,7 @@ class Difference:
 
     def parts(self) -> Iterator[bytes]:
         """All that has to be written, in this order."""
-        gone = apsw.Connection(str(self._scratch))
-        try:
+        with closing(apsw.Connection(str(self._scratch))) as gone:
             gone.pragma("journal_mode", "off")
             gone.pragma("synchronous", "off")
             gone.execute("CREATE TABLE gone (path TEXT)")
@@ -92,8 +92,6 @@ class Difference:
                 if path not in self._spared:
                     self.found += 1
                     yield rewrite.delete(path, ephemeral=path in self.ephemerals)
-        finally:
-            gone.close()
 
     def _above(self) -> Iterator[bytes]:
         """Create the missing znodes on the way to the subtree."""

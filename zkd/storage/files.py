@@ -316,5 +316,4 @@ class DiskReserve:
 
     def release(self) -> None:
         """Give the room up."""
-        with contextlib.suppress(FileNotFoundError):
-            self.path.unlink()
+        self.path.unlink(missing_ok=True)

@@ -16,6 +16,7 @@ import os
 import shutil
 import time
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 from itertools import islice, zip_longest
 from pathlib import Path
@@ -32,7 +33,7 @@ from zkd.storage.generation import remove_tree
 from zkd.storage.log import LogWriter
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treewriter import TreeWriter
-from zkd.system.files import sync_file, sync_folder
+from zkd.system.files import open_descriptor, sync_file, sync_folder
 
 Progress = Callable[[int, int], None]
 """Called with (steps done, all steps) after each slice; a znode takes two, writing and reading."""
@@ -145,8 +146,7 @@ class _Copy:
         self.path.touch(0o600)
         self.path.chmod(self.tree.path.stat().st_mode & 0o777)
         flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI
-        db = apsw.Connection(str(self.path), flags=flags, vfs=self.vfs or None)
-        try:
+        with closing(apsw.Connection(str(self.path), flags=flags, vfs=self.vfs or None)) as db:
             for pragma in ("page_size = 4096", "journal_mode = OFF", "synchronous = OFF"):
                 db.execute(f"PRAGMA main.{pragma}")
             db.pragma("cache_size", -CACHE_BYTES // 1024, schema="main")
@@ -154,8 +154,6 @@ class _Copy:
             db.execute("ATTACH ? AS old", (self.tree.path.absolute().as_uri() + "?mode=ro",))
             with db:
                 self._fill(db)
-        finally:
-            db.close()
         failpoints.hit("migration.written")
         sync_file(self.path)
         sync_folder(self.path.parent)
@@ -183,15 +181,14 @@ class _Copy:
         schema.put_tree_meta(db, self._meta())
 
     def _meta(self) -> dict[str, int | str | bytes]:
-        """All but what the new file says of itself."""
+        """Return the old tree's meta values, except the keys that describe the file itself."""
         own = ("format", "since", "generation")
         return {k: v for k, v in schema.read_meta(self.tree.db).items() if k not in own}
 
     def _compare(self) -> None:
         """Read both files, the new one from the disk; OperatorError if they differ."""
         drop_cached(self.path)
-        new = database.open_reader(self.path, CACHE_BYTES, self.vfs)
-        try:
+        with closing(database.open_reader(self.path, CACHE_BYTES, self.vfs)) as new:
             for table, columns in TABLES.items():
                 key = ", ".join(columns.split(", ")[:2])
                 rows = f"SELECT {columns} FROM {table} ORDER BY {key}"
@@ -203,15 +200,10 @@ class _Copy:
                         )
                     if table == "node":
                         self._step(len(some))
-        finally:
-            new.close()
 
 
 def drop_cached(path: Path) -> None:
     """Have a durable file read from the disk itself. Not while this process has it open
     (database.py)."""
-    fd = os.open(path, os.O_RDONLY)
-    try:
+    with open_descriptor(path, os.O_RDONLY) as fd:
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
-    finally:
-        os.close(fd)

@@ -10,6 +10,7 @@ Every answer is bounded: what may be large comes in slices, with a place to go o
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -286,11 +287,8 @@ def main_zxid(path: Path, vfs: str = "") -> int | None:
     process has the file open (database.py)."""
     uri = path.absolute().as_uri() + "?immutable=1"
     try:
-        db = apsw.Connection(uri, flags=ALONE, vfs=vfs or None)
-        try:
+        with closing(apsw.Connection(uri, flags=ALONE, vfs=vfs or None)) as db:
             row: Any = db.execute("SELECT value FROM meta WHERE key = 'zxid'").fetchone()
-        finally:
-            db.close()
     except apsw.Error:  # half of a checkpoint, which the WAL completes
         return None
     return row[0] if row is not None and isinstance(row[0], int) else None
@@ -307,8 +305,7 @@ def open_tree(
     """A reader of the generation that the log names at this moment."""
     from zkd.storage.log import LogReader
 
-    log = LogReader(find_log(log_dir), vfs=vfs)
-    try:
+    with closing(LogReader(find_log(log_dir), vfs=vfs)) as log:
         meta = log.meta()
         while True:
             try:
@@ -323,5 +320,3 @@ def open_tree(
                 named, meta = meta.generation, log.meta()
                 if meta.generation == named:
                     raise
-    finally:
-        log.close()

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -180,7 +180,8 @@ def _open_files(
             if log.meta.generation == 0:
                 created = True
                 _refuse_lost_log(log, mark, data_dir, settings.vfs)
-                _first_tree(log, data_dir, settings)
+                _fresh_tree(log, data_dir, 1, settings)
+                log.replace(1, 0, None)
                 sync_folder(log_dir)
             tree = _open_tree(log, data_dir, settings)
             opened = Opened(log, tree, mark, created)
@@ -245,11 +246,6 @@ def _refuse_lost_log(log: LogWriter, mark: Mark, data_dir: Path, vfs: str) -> No
         raise LogBehind(
             EMPTY_LOG.format(durable), str(log.path), end=0, promised=durable, mend=MEND_LOG
         )
-
-
-def _first_tree(log: LogWriter, data_dir: Path, settings: StorageSettings) -> None:
-    _fresh_tree(log, data_dir, 1, settings)
-    log.replace(1, 0, None)
 
 
 def _fresh_tree(log: LogWriter, data_dir: Path, generation: int, settings: StorageSettings) -> None:
@@ -387,11 +383,9 @@ def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: in
         return
     good = tree.zxid
     if tree.zxid <= log.end:
-        try:
+        with suppress(LogCorrupt):
             for zxid, _ in log.verify(tree.zxid):
                 good = zxid
-        except LogCorrupt:
-            pass
     rows = tuple(log.unchecked(good, GIVEN_UP_ROWS))
     if settings.before_giving_up is not None:
         settings.before_giving_up(good, promised)
@@ -415,7 +409,6 @@ def _forget_damaged(log: LogWriter, tree_zxid: int) -> int:
             if e.zxid > tree_zxid:
                 return forgotten
             forgotten = e.zxid
-            log.purge(e.zxid, FORGET_ROWS)
             while log.meta.purged_to < e.zxid:
                 log.purge(e.zxid, FORGET_ROWS)
 
@@ -443,11 +436,8 @@ def replay(
     total = log.count(tree.zxid)
     done = 0
     while done < total:
-        reader = TreeReader(tree.path, cache_bytes=settings.tree_cache_bytes, vfs=settings.vfs)
-        try:
+        with _reading(tree, settings) as reader:
             done += _replay_some(opened, effects_of(reader), done, total, progress)
-        finally:
-            reader.close()
         if done < total:
             tree.flush()
     failpoints.hit("recovery.replayed")
@@ -460,12 +450,13 @@ def renew_digest(tree: TreeWriter, settings: StorageSettings) -> None:
     """Digests were off and are on again: the stored one, 0, says nothing. Reads the whole tree."""
     if tree.digest or not settings.tree.digest_enabled:
         return
-    reader = TreeReader(tree.path, cache_bytes=settings.tree_cache_bytes, vfs=settings.vfs)
-    try:
+    with _reading(tree, settings) as reader:
         digest = tree_digest(reader)
-    finally:
-        reader.close()
     tree.set_digest(digest)
+
+
+def _reading(tree: TreeWriter, settings: StorageSettings) -> closing[TreeReader]:
+    return closing(TreeReader(tree.path, cache_bytes=settings.tree_cache_bytes, vfs=settings.vfs))
 
 
 def _replay_some(

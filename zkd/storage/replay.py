@@ -3,31 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
 
 from zkd.storage.reader import TreeReader
 from zkd.storage.recovery import EffectsOf
+from zkd.storage.settings import StorageSettings
 from zkd.tree.effects import Effect
-from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
 
 REPLAY_CACHE_BYTES = 16 << 20
 """Nodes kept while the log is replayed."""
 
 
-class HasTree(Protocol):
-    """A server's configuration, or StorageSettings."""
-
-    @property
-    def tree(self) -> TreeSettings:
-        """The settings of the tree."""
-
-
-def replayer(config: HasTree) -> EffectsOf:
-    """What `Engine` takes as `effects_of`: the tree's own rules over the tree on disk."""
-    settings = config.tree
+def replayer(settings: StorageSettings) -> EffectsOf:
+    """Return the `effects_of` for an `Engine`: the tree's own rules over the tree on disk."""
 
     def over(reader: TreeReader) -> Callable[[bytes], list[Effect]]:
-        return TreeState(reader, cache_bytes=REPLAY_CACHE_BYTES, settings=settings).apply
+        return TreeState(reader, cache_bytes=REPLAY_CACHE_BYTES, settings=settings.tree).apply
 
     return over

@@ -18,7 +18,7 @@ import shlex
 import shutil
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
@@ -96,7 +96,7 @@ class ExistingData(Enum):
 
 @dataclass(frozen=True)
 class Restored:
-    """What was done."""
+    """The result of a restore."""
 
     snapshot_zxid: int
     zxid: int
@@ -178,12 +178,11 @@ def restore(
                 renewed = partial(renewal.of_restore, source, job.folders)
                 ends = not renewal.keep_sessions
                 replayed = job.anew(rows, fuzzy=foreign, identity_at=renewed, ends_sessions=ends)
-    snapshot_zxid = reader.zxid
     zxid, nodes, refusal = opened_once(data_dir, log_dir, settings, effects_of)
     if refusal is not None:
-        zxid = snapshot_zxid
+        zxid = reader.zxid
     nodes = job.node_count if nodes is None else nodes
-    return Restored(snapshot_zxid, zxid, nodes, replayed, job.moved, refusal, job.ensemble, source)
+    return Restored(reader.zxid, zxid, nodes, replayed, job.moved, refusal, job.ensemble, source)
 
 
 def _is_in_apache_folder(snapshot: Path) -> bool:
@@ -269,14 +268,11 @@ def take_back_interrupted(data_dir: Path, log_dir: Path) -> None:
 @contextmanager
 def locked(data_dir: Path, log_dir: Path) -> Iterator[None]:
     """Keep servers away from both folders."""
-    locks = [Lock(data_dir)]
-    try:
+    with ExitStack() as locks:
+        locks.callback(Lock(data_dir).release)
         if log_dir.resolve() != data_dir.resolve():
-            locks.append(Lock(log_dir))
+            locks.callback(Lock(log_dir).release)
         yield
-    finally:
-        for lock in locks:
-            lock.release()
 
 
 @contextmanager
@@ -329,7 +325,7 @@ def _check(
 
 
 class Restore:
-    """The folders are locked, the snapshot is sound."""
+    """Writes the files of one restore. The directories are locked, and the snapshot is sound."""
 
     def __init__(
         self,
@@ -395,7 +391,8 @@ class Restore:
             if count and fuzzy:
                 self._let_be_fuzzy(path, end)
             verify(path, fresh)
-            old_files = [p for p in self._all_files() if not p.name.startswith(path.name)]
+            there = dict.fromkeys(files_of(self.log_dir) + files_of(self.data_dir))
+            old_files = [p for p in there if not p.name.startswith(path.name)]
             later = later_snapshots(self.data_dir, self.reader.zxid)
             old_identity, new_identity = identity_moves(self.data_dir, self.ensemble)
             new_log = Move(fresh, self.log_dir / LOG_NAME, aside=False)
@@ -414,14 +411,8 @@ class Restore:
 
     def _let_be_fuzzy(self, path: Path, end: int) -> None:
         """Apache ZooKeeper goes on while it writes: its snapshot may hold later changes already."""
-        tree = TreeWriter(path, self.settings)
-        try:
+        with closing(TreeWriter(path, self.settings)) as tree:
             tree.set_fuzzy(end)
-        finally:
-            tree.close()
-
-    def _all_files(self) -> list[Path]:
-        return list(dict.fromkeys(files_of(self.log_dir) + files_of(self.data_dir)))
 
     def _write_log(
         self, path: Path, number: int, rows: Iterator[tuple[int, bytes]], least: tuple[int, int]
@@ -432,8 +423,7 @@ class Restore:
         epochs = (max(epoch, least[0]), max(epoch, least[1]))
         if claims is not None:
             epochs = (max(epochs[0], claims.accepted_epoch), max(epochs[1], claims.current_epoch))
-        log = LogWriter(path, cache_bytes=self.settings.log_cache_bytes)
-        try:
+        with closing(LogWriter(path, cache_bytes=self.settings.log_cache_bytes)) as log:
             log.replace(number, self.reader.zxid, epochs)
             count = 0
             while some := list(islice(rows, ROWS_A_COMMIT)):
@@ -442,8 +432,6 @@ class Restore:
             if log.end >> 32 > epoch:
                 log.set_epochs(*(max(log.end >> 32, known) for known in epochs))
             log.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
-        finally:
-            log.close()
         sync_file(path)
         self.epochs = (log.meta.accepted_epoch, log.meta.current_epoch)
         return log.meta.id, count, log.end
@@ -457,18 +445,13 @@ class Restore:
             raise OperatorError("there is no log to keep", str(path), MEND_LOG)
         with explained(path, MEND_LOG):
             log = LogWriter(path, cache_bytes=self.settings.log_cache_bytes)
-        try:
+        with closing(log):
             old = log.meta.generation
             self._compare(log)
             replayed = self._replay(log, old + 1)
-        finally:
-            log.close()
-        self._put_aside(self._tree_files(old))
+        name = tree_path(self.data_dir, old).name
+        self._put_aside([p for p in files_of(self.data_dir) if p.name.startswith(name)])
         return replayed
-
-    def _tree_files(self, number: int) -> list[Path]:
-        name = tree_path(self.data_dir, number).name
-        return [p for p in files_of(self.data_dir) if p.name.startswith(name)]
 
     def _compare(self, log: LogWriter) -> None:
         """OperatorError unless the log goes on from the snapshot, and has its digest there."""
@@ -502,12 +485,9 @@ class Restore:
         try:
             now = Opened(log, tree, mark, created=False)
             total = log.count(tree.zxid)
-            try:
-                replay(
-                    now, self.effects_of, self.settings, lambda n, of: self.progress("log", n, of)
-                )
-            except (LogCorrupt, apsw.CorruptError):
-                pass  # what is good has been replayed; the start will say that more is missing
+            # What is good is replayed; the start will say that more is missing.
+            with suppress(LogCorrupt, apsw.CorruptError):
+                replay(now, self.effects_of, self.settings, partial(self.progress, "log"))
             tree.flush()
             replayed = total - log.count(tree.zxid)
             self.node_count = tree.node_count

@@ -56,7 +56,7 @@ def by_hand_mark(path: Path) -> Path:
 
 
 def superfluous(found: Sequence[KeptSnapshot], rule: RetentionRule) -> list[KeptSnapshot]:
-    """Those that may be removed, the newest first."""
+    """Return the snapshots that may be removed, the newest first."""
     snapshots = sorted(found, key=lambda one: (one.zxid, one.taken_s), reverse=True)
     if not snapshots:
         return []

@@ -11,7 +11,7 @@ longer has that name. So the old connections can be closed when the copy is ther
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -20,19 +20,17 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.files import BESIDE, SAVED
+from zkd.storage.generation import remove_tree
 from zkd.system.files import sync_file, sync_folder
 
 PAGES: Final = 2048
 """Copied between two signs of life."""
-ALONE: Final = ("", "-journal", *BESIDE)
 
 
 def require_same_volume(folder: Path, device: int) -> None:
     """OperatorError unless a folder, or the place where it was, is on the file system with this
     number: the data of a volume that is not mounted any more must not be written beside it."""
-    there = folder
-    while not there.exists():
-        there = there.parent
+    there = next(one for one in (folder, *folder.parents) if one.exists())
     if there.stat().st_dev != device:
         raise OperatorError(
             "the folder is now on another file system than the open files",
@@ -47,7 +45,7 @@ def save(db: apsw.Connection, path: Path, alive: Callable[[], None]) -> None:
     fresh = path.with_name(path.name + SAVED)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        _remove(fresh)
+        remove_tree(fresh)
         _copy(db, fresh, alive)
         sync_file(fresh)
         fresh.rename(path)
@@ -56,25 +54,17 @@ def save(db: apsw.Connection, path: Path, alive: Callable[[], None]) -> None:
         sync_folder(path.parent)
     except (apsw.Error, OSError) as e:
         with suppress(OSError):
-            _remove(fresh)
+            remove_tree(fresh)
         full = database.is_full(e)
         mend = "free some space" if full else "may this user write there? Or move the folder back"
         raise OperatorError(f"the open files cannot be saved: {e}", str(path), mend) from e
 
 
 def _copy(db: apsw.Connection, target: Path, alive: Callable[[], None]) -> None:
-    copy = apsw.Connection(str(target))
-    try:
+    with closing(apsw.Connection(str(target))) as copy:
         copy.pragma("journal_mode", "OFF")
         copy.pragma("synchronous", "OFF")
         with copy.backup("main", db, "main") as backup:
             while not backup.done:
                 backup.step(PAGES)
                 alive()
-    finally:
-        copy.close()
-
-
-def _remove(path: Path) -> None:
-    for suffix in ALONE:
-        path.with_name(path.name + suffix).unlink(missing_ok=True)

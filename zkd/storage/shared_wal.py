@@ -15,6 +15,7 @@ from pathlib import Path
 from struct import Struct
 
 from zkd.storage import database
+from zkd.system.files import open_descriptor
 
 INDEX_HEADER_BYTES = 96
 """The two copies of the header, at the start of a `-shm`."""
@@ -27,22 +28,16 @@ def recover(path: Path) -> None:
     """Prepare a database for a new writer. This process must not have the database open."""
     if not database.has_connections(path) or not database.wal_path(path).exists():
         return
-    index = os.open(f"{path}-shm", os.O_RDWR | os.O_CLOEXEC)
-    try:
+    with open_descriptor(f"{path}-shm", os.O_RDWR | os.O_CLOEXEC) as index:
         (frames,) = FRAMES.unpack(os.pread(index, FRAMES.size, 0).ljust(FRAMES.size, b"\0"))
         _write_again(path, database.WAL_HEADER_BYTES + frames * database.FRAME_BYTES)
         database.settle_wal(path)
         os.pwrite(index, bytes(INDEX_HEADER_BYTES), 0)
-    finally:
-        os.close(index)
 
 
 def _write_again(path: Path, size: int) -> None:
     """Make the start of the WAL dirty in the page cache: readers may be using those frames."""
-    fd = os.open(database.wal_path(path), os.O_RDWR | os.O_CLOEXEC)
-    try:
+    with open_descriptor(database.wal_path(path), os.O_RDWR | os.O_CLOEXEC) as fd:
         at = 0
         while piece := os.pread(fd, min(PIECE_BYTES, size - at), at):
             at += os.pwrite(fd, piece, at)
-    finally:
-        os.close(fd)

@@ -25,7 +25,7 @@ from zkd.storage.apache_format import (
     read_sessions,
     write_tree,
 )
-from zkd.storage.apache_nodes import UNKNOWN_ACL, write_nodes
+from zkd.storage.apache_tree import UNKNOWN_ACL, write_nodes
 from zkd.storage.generation import GenerationWriter, NodeRow
 from zkd.storage.reader import TreeReader
 
@@ -56,7 +56,7 @@ def _rows(reader: TreeReader) -> Iterator[NodeRow]:
 
 @dataclass(frozen=True)
 class StreamEnd:
-    """What was read."""
+    """The result of reading a stream."""
 
     nodes: int
     size: int

@@ -86,11 +86,8 @@ def opened(path: Path, scratch: Path, settings: TreeSettings | None = None) -> I
     try:
         if plain != path:
             _unpack(path, plain)
-        reader = _tree_of(plain, path)
-        try:
+        with closing(_tree_of(plain, path)) as reader:
             yield reader
-        finally:
-            reader.close()
     finally:
         if plain != path:
             remove_tree(plain)
@@ -137,13 +134,10 @@ def _is_empty(data_dir: Path, log_dir: Path) -> bool:
 
 def _tree_of(plain: Path, path: Path) -> TreeReader:
     """Open the SQLite file `plain`, which is the content of the snapshot `path`."""
-    db = database.open_reader(plain, 1 << 20)
-    try:
+    with closing(database.open_reader(plain, 1 << 20)) as db:
         found = read_meta(db)
         is_log = db.table_exists(None, "txn")
         is_empty = db.execute("SELECT count(*) FROM sqlite_schema").fetchone() == (0,)
-    finally:
-        db.close()
     if is_empty:
         raise NoSnapshot(
             "this is not a snapshot but an SQLite file without tables",
@@ -202,11 +196,8 @@ def _translated(path: Path, scratch: Path, settings: TreeSettings | None) -> Ite
                     "this snapshot is incomplete", error.where, "copy or download it again"
                 ) from error
             raise
-        reader = TreeReader(writer.path)
-        try:
+        with closing(TreeReader(writer.path)) as reader:
             yield reader
-        finally:
-            reader.close()
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 

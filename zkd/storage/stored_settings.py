@@ -3,26 +3,32 @@
     log_dir       dataLogDir, if that is another folder
     data_dir      with log_dir: the dataDir to which that log belongs; a copy has no claim to it
     member        1 for a server of an ensemble: the end of its log may not be committed yet
-    emulate_353   see owners.py
+    emulate_353   see `settle_owners`
 
 An earlier version ignores these rows, and files that it wrote lack them.
 """
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
+from typing import Any, Final
 
 import apsw
 
-from zkd.storage import database, owners
+from zkd.storage import database
 from zkd.storage.files import TREE_FILE, TREES, find_log, is_locked, tree_path
 from zkd.storage.schema import put_meta, read_meta
 from zkd.storage.settings import StorageSettings
+from zkd.tree import ephemeral
+from zkd.tree.settings import TreeSettings
+
+_EMULATED: Final = "emulate_353"
 
 
 def store(db: apsw.Connection, data_dir: Path, log_dir: Path, settings: StorageSettings) -> None:
-    """Write those that are not there yet. `db`: a tree that nothing else writes to now."""
-    owners.settle(db, settings.tree)
+    """Write the settings that differ from the stored ones. `db`: a tree with no other writer."""
+    settle_owners(db, settings.tree)
     folder = log_dir.resolve()
     is_apart = folder != data_dir.resolve()
     wanted: dict[str, int | str | bytes] = {
@@ -50,11 +56,8 @@ def log_dir_of(data_dir: Path) -> Path:
     if not found:
         return data_dir
     try:
-        db = database.open_reader(tree_path(data_dir, max(found)), 1 << 16)
-        try:
+        with closing(database.open_reader(tree_path(data_dir, max(found)), 1 << 16)) as db:
             meta = read_meta(db)
-        finally:
-            db.close()
     except (apsw.Error, UnicodeDecodeError):  # damaged: `zkd check` says so
         return data_dir
     stored = meta.get("log_dir")
@@ -80,3 +83,29 @@ def _is_copy(data_dir: Path, original: object, log_dir: Path) -> bool:
         return is_locked(log_dir) and not is_locked(data_dir)
     except PermissionError:
         return False
+
+
+def settle_owners(db: apsw.Connection, settings: TreeSettings) -> None:
+    """Move znodes with negative owners to the table that the settings select, in one transaction.
+
+    `ephemeral` has the znodes of sessions, `special` the containers and TTL znodes. What a negative
+    owner is depends on `emulate353TTLNodes`, and in files of earlier versions on
+    `extendedTypesEnabled`. The row `emulate_353` says by which value the tables were written. A
+    server that has another value, or finds no such row, moves the znodes."""
+    emulated = int(settings.emulate_353 and settings.extended_types_enabled)
+    if read_meta(db).get(_EMULATED) == emulated:
+        return
+    with db:
+        find = "SELECT owner, path FROM special WHERE owner <> ?"
+        rows: list[Any] = db.execute(find, (ephemeral.CONTAINER_OWNER,)).fetchall()
+        for owner, path in rows:
+            if ephemeral.kind(owner, settings) == ephemeral.NORMAL:
+                db.execute("DELETE FROM special WHERE path = ?", (path,))
+                db.execute("INSERT OR REPLACE INTO ephemeral VALUES(?, ?)", (owner, path))
+        find = "SELECT owner, path FROM ephemeral WHERE owner < 0"
+        rows = list(db.execute(find))
+        for owner, path in rows:
+            if ephemeral.kind(owner, settings) != ephemeral.NORMAL:
+                db.execute("DELETE FROM ephemeral WHERE owner = ? AND path = ?", (owner, path))
+                db.execute("INSERT OR REPLACE INTO special VALUES(?, ?)", (path, owner))
+        put_meta(db, {_EMULATED: emulated})

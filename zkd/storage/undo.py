@@ -182,11 +182,9 @@ def _keep_promise(log_dir: Path, path: Path, settings: StorageSettings) -> None:
         log = LogWriter(path, cache_bytes=settings.log_cache_bytes)
     except (apsw.CorruptError, apsw.NotADBError, OperatorError):
         return  # it was damaged before: the next start reports that
-    try:
+    with closing(log):
         if log.meta.accepted_epoch < claims.accepted_epoch:
             log.set_epochs(claims.accepted_epoch, log.meta.current_epoch)
-    finally:
-        log.close()
 
 
 def _with_reserve(log_dir: Path, action: Callable[[], tuple[Path, ...]]) -> tuple[Path, ...]:

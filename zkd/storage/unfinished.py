@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from zkd.system import ownership
+from zkd.system.files import open_descriptor
 
 LOCK_SUFFIX: Final = ".lock"
 _FLAGS: Final = os.O_NOFOLLOW | os.O_NONBLOCK
@@ -28,8 +29,7 @@ def claimed(path: Path) -> Iterator[None]:
     `remove_abandoned`. Waits for another process that has claimed the same path. Raises OSError."""
     lock = path.with_name(path.name + LOCK_SUFFIX)
     while True:
-        descriptor = os.open(lock, os.O_RDWR | os.O_CREAT | _FLAGS, 0o600)
-        try:
+        with open_descriptor(lock, os.O_RDWR | os.O_CREAT | _FLAGS, 0o600) as descriptor:
             with suppress(OSError):  # not every file system has owners
                 ownership.adopt(lock)
             with suppress(OSError):  # without locks, `remove_abandoned` removes nothing
@@ -42,8 +42,6 @@ def claimed(path: Path) -> Iterator[None]:
                 with suppress(OSError):
                     lock.unlink()
             return
-        finally:
-            os.close(descriptor)
 
 
 def remove_abandoned(folder: Path, temporary: re.Pattern[str]) -> list[Path]:

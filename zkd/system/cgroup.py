@@ -38,7 +38,7 @@ class ControlGroup:
     def __init__(self, proc: Path = Path("/proc")) -> None:
         """`proc`: where procfs is mounted."""
         self._proc = proc
-        groups, mounts = _text(proc / "self/cgroup"), _text(proc / "self/mountinfo")
+        groups, mounts = kernel_text(proc / "self/cgroup"), kernel_text(proc / "self/mountinfo")
         self._unified = _folders(groups, mounts, "")
         legacy = _folders(groups, mounts, "memory")
         self._is_v1 = bool(legacy)
@@ -67,8 +67,8 @@ class ControlGroup:
         of this group, or of the machine if the group has none."""
         found = {}
         for resource in RESOURCES:
-            text = _text(self._unified[0] / f"{resource}.pressure") if self._unified else ""
-            text = text or _text(self._proc / "pressure" / resource)
+            text = kernel_text(self._unified[0] / f"{resource}.pressure") if self._unified else ""
+            text = text or kernel_text(self._proc / "pressure" / resource)
             if line := re.search(rf"^{kind} .*total=(\d+)", text, re.MULTILINE):
                 found[resource] = int(line[1]) / 1e6
         return found
@@ -76,7 +76,7 @@ class ControlGroup:
     def _limit(self, folder: Path) -> int | None:
         """Above memory.high the kernel slows the group down so much that it is a limit, too."""
         names = ("memory.limit_in_bytes",) if self._is_v1 else ("memory.max", "memory.high")
-        texts = [_text(folder / name).strip() for name in names]
+        texts = [kernel_text(folder / name).strip() for name in names]
         limits = [int(text) for text in texts if text.isdecimal()]
         return min((limit for limit in limits if limit < UNLIMITED), default=None)
 
@@ -113,10 +113,13 @@ def _unescaped(field: str) -> str:
 
 def _numbers(path: Path) -> dict[str, int]:
     """The lines "name number" of a file."""
-    return {name: int(n) for name, n in re.findall(r"^(\w+) (\d+)$", _text(path), re.MULTILINE)}
+    return {
+        name: int(n) for name, n in re.findall(r"^(\w+) (\d+)$", kernel_text(path), re.MULTILINE)
+    }
 
 
-def _text(path: Path) -> str:
+def kernel_text(path: Path) -> str:
+    """Return the text of a file of the kernel, or an empty text if it cannot be read."""
     try:
         return path.read_text(errors="surrogateescape")
     except OSError:

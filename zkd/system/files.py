@@ -15,22 +15,26 @@ Sync = Literal["nothing", "content", "content and name"]
 new one, whole. If the name is too, it leaves the new one."""
 
 
+@contextmanager
+def open_descriptor(path: Path | str, flags: int, mode: int = 0o777) -> Iterator[int]:
+    """Yield the descriptor that `os.open` returns, and close it when the block ends."""
+    descriptor = os.open(path, flags, mode)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
 def sync_folder(folder: Path) -> None:
     """Make the names in a directory durable."""
-    _sync(folder, os.O_RDONLY | os.O_DIRECTORY)
+    with open_descriptor(folder, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
+        os.fsync(descriptor)
 
 
 def sync_file(path: Path) -> None:
     """Make a file durable that no SQLite connection of this process has open."""
-    _sync(path, os.O_RDONLY)
-
-
-def _sync(path: Path, flags: int) -> None:
-    descriptor = os.open(path, flags)
-    try:
+    with open_descriptor(path, os.O_RDONLY) as descriptor:
         os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 @contextmanager

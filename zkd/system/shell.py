@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO, Final, NamedTuple
+from typing import BinaryIO, Final
 
 POLL_S: Final = 0.05
 GRACE_S: Final = 2
@@ -31,15 +31,9 @@ _GUARD: Final = (
 line. The kernel closes the input when this process ends, also by SIGKILL."""
 
 
-class Outcome(NamedTuple):
-    """The exit status of a command, None if it timed out, and the end of its output."""
-
-    status: int | None
-    output: str
-
-
-def run(command: str, within_s: float | None = None) -> Outcome:
-    """Run a command to its end. Processes that it leaves in the background are not awaited."""
+def run(command: str, within_s: float | None = None) -> tuple[int | None, str]:
+    """Run a command, and return its exit status (None if it timed out) and the end of its output.
+    Processes that it leaves in the background are not awaited."""
     with tempfile.TemporaryFile() as output:
         process = subprocess.Popen(
             command, shell=True, stdin=subprocess.DEVNULL, stdout=output, stderr=output
@@ -53,7 +47,7 @@ def run(command: str, within_s: float | None = None) -> Outcome:
                 _end_family(process)
         size = os.fstat(output.fileno()).st_size
         end = os.pread(output.fileno(), _OUTPUT_BYTES, max(0, size - _OUTPUT_BYTES))
-    return Outcome(status, end.decode("utf-8", "replace"))
+    return status, end.decode("utf-8", "replace")
 
 
 def _end_family(process: subprocess.Popen[bytes]) -> None:

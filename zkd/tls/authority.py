@@ -57,7 +57,7 @@ def read_identity(pem: bytes) -> Identity:
 
 
 def subject(common_name: str, organization: str = "") -> x509.Name:
-    """CN=..., O=..."""
+    """Return the subject with this common name (CN) and organization (O)."""
     parts = [x509.NameAttribute(NameOID.ORGANIZATION_NAME, organization)] if organization else []
     return x509.Name([*parts, x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
 

@@ -77,7 +77,7 @@ class Stores:
 
     @property
     def server(self) -> ssl.SSLContext:
-        """Always the same object. Raises OperatorError when it is made."""
+        """The listening context, always the same object. Its first use may raise OperatorError."""
         if self._server is None:
             self._stamp = self._stamp or self._files()
             self._server = self._newest = self._make(ssl.PROTOCOL_TLS_SERVER)

@@ -77,7 +77,7 @@ def ends(one: Set) -> dict[Path, datetime.datetime]:
 
 
 def examine(one: Set, now: datetime.datetime) -> list[Finding]:
-    """All that can be said about a set, the worst first."""
+    """Return the findings about a set of stores, the worst first."""
     own = key_store(one.settings, one.prefix)
     stores = Stores(one.settings, one.prefix)
     try:
@@ -95,7 +95,7 @@ def examine(one: Set, now: datetime.datetime) -> list[Finding]:
     if trusted is not None:
         found += dates(believed, trusted.path, now)
     if one.mutual and not any(finding.wrong for finding in found):
-        found += _tried(stores, own, one.hosts)
+        found += _tried(stores, own)
     return sorted(found, key=lambda finding: not finding.wrong)
 
 
@@ -135,7 +135,7 @@ def _own(certificate: x509.Certificate, store: Store, hosts: Iterable[str]) -> I
 
 
 def names_of(certificate: x509.Certificate) -> list[tuple[str, str]]:
-    """As `SSLObject.getpeercert` has them."""
+    """Return a certificate's alternative names in the form of `SSLObject.getpeercert`."""
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -150,7 +150,7 @@ def _rights(store: Store) -> Iterator[Finding]:
         yield Finding(True, what, str(store.path), f"chmod 600 {store.path}")
 
 
-def _tried(stores: Stores, store: Store, hosts: Iterable[str]) -> Iterator[Finding]:
+def _tried(stores: Stores, store: Store) -> Iterator[Finding]:
     """Connect the set to itself."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     context = stores.client()

@@ -10,7 +10,6 @@ the key XOR a chain of SHA-1 sums, and a check sum (sun.security.provider.KeyPro
 from __future__ import annotations
 
 import hashlib
-import struct
 from dataclasses import dataclass
 
 MAGIC = b"\xfe\xed\xfe\xed"
@@ -45,8 +44,7 @@ class _Reader:
         return taken
 
     def number(self) -> int:
-        value: int = struct.unpack(">i", self.take(4))[0]
-        return value
+        return int.from_bytes(self.take(4), signed=True)
 
     def text(self) -> str:
         return self.take(int.from_bytes(self.take(2))).decode("utf-8", "replace")
@@ -100,18 +98,18 @@ def _unprotect(info: bytes, secret: bytes) -> bytes:
 
 def _last_value(der: bytes) -> bytes:
     """The octets of EncryptedPrivateKeyInfo: SEQUENCE { SEQUENCE algorithm, OCTET STRING }."""
-    _, start, _ = _header(der, 0)
-    _, _, end = _header(der, start)
-    _, start, end = _header(der, end)
+    start, _ = _header(der, 0)
+    _, end = _header(der, start)
+    start, end = _header(der, end)
     return der[start:end]
 
 
-def _header(der: bytes, at: int) -> tuple[int, int, int]:
-    """Tag of the element at a place, where its content begins and where it ends."""
+def _header(der: bytes, at: int) -> tuple[int, int]:
+    """Return where the content of the DER element at an offset begins and ends."""
     if len(der) < at + 2:
         raise ValueError("a key in it is damaged")
-    tag, size, start = der[at], der[at + 1], at + 2
+    size, start = der[at + 1], at + 2
     if size & 0x80:
         count = size & 0x7F
         size, start = int.from_bytes(der[start : start + count]), start + count
-    return tag, start, start + size
+    return start, start + size

@@ -26,7 +26,7 @@ def stands_for(certificate: Mapping[str, Any], host: str) -> bool:
 
 
 def common_names(certificate: Mapping[str, Any]) -> list[str]:
-    """The subject's, mostly one."""
+    """Return the common names of a certificate's subject; usually there is one."""
     parts = (pair for part in certificate.get("subject", ()) for pair in part)
     return [value for name, value in parts if name == "commonName"]
 

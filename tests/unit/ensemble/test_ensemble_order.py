@@ -11,8 +11,7 @@ from zkd.client.server_status import ServerStatus
 from zkd.config.servers import parse_server
 from zkd.ensemble.member import Ensemble, Member
 from zkd.ensemble.order import hindrances, irreplaceable, order
-from zkd.ensemble.rolling import Rolling, on_this_machine
-from zkd.ensemble.template import check, filled
+from zkd.ensemble.rolling import Rolling, check, filled, on_this_machine
 
 FIVE = "".join(f"server.{n}=h{n}:1:2{':observer' if n in (1, 5) else ''}\n" for n in range(1, 6))
 

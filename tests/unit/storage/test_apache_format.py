@@ -65,7 +65,7 @@ def test_a_snapshot_is_read_as_it_was_written(name: str) -> None:
     wanted = vectors()[name]
     snapshot, nodes = read(VECTORS / name)
     assert snapshot.sessions == {signed(k): v for k, v in wanted["sessions"].items()}
-    assert len(nodes) == len(wanted["nodes"]) == snapshot.count
+    assert len(nodes) == len(wanted["nodes"])
     for (path, data, raw, acl_list), node in zip(nodes, wanted["nodes"], strict=True):
         stat = STAT.unpack(raw)
         assert path == (node["path"] or "/")

@@ -11,8 +11,8 @@ import pytest
 from tests.harness.raw_stat import RAW_STAT
 from zkd.storage.check import check_tree_file
 from zkd.storage.generation import GenerationWriter
-from zkd.storage.owners import settle
 from zkd.storage.schema import FRESH_NODES
+from zkd.storage.stored_settings import settle_owners
 from zkd.tree.ephemeral import CONTAINER_OWNER, ttl_owner
 from zkd.tree.settings import TreeSettings
 
@@ -48,7 +48,7 @@ def test_nodes_are_listed_where_the_settings_want_them(tmp_path: Path, written: 
     for settings in (EMULATED, PLAIN, EMULATED):
         assert check_tree_file(writer.path, None, TreeSettings()) == []
         db = apsw.Connection(str(writer.path))
-        settle(db, settings)
+        settle_owners(db, settings)
         ephemeral, special = tables(db)
         db.close()
         assert ephemeral == ({"/session"} if settings is EMULATED else {"/session", "/old"})
@@ -64,6 +64,6 @@ def test_an_index_of_an_earlier_version_is_put_right(tmp_path: Path) -> None:
     db.execute("DELETE FROM special")
     db.execute("INSERT INTO ephemeral VALUES(?, '/ttl')", (OWNERS["/ttl"],))
     assert check_tree_file(writer.path, None, TreeSettings()) == []
-    settle(db, PLAIN)
+    settle_owners(db, PLAIN)
     assert tables(db) == (set(), {"/ttl"})
     db.close()

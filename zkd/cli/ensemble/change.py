@@ -14,9 +14,16 @@ from zkd.client.target import Target
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership
 from zkd.ensemble import changes, first_configuration
 from zkd.ensemble.changes import MembershipChange, Place
-from zkd.ensemble.client_ports import ALLOW_PLAIN
 from zkd.ensemble.member import Member
-from zkd.ensemble.reconfigure import Make, Plan, carry_out, plain_change, plan_of, wait_for_all
+from zkd.ensemble.reconfigure import (
+    ALLOW_PLAIN,
+    Make,
+    Plan,
+    carry_out,
+    plain_change,
+    plan_of,
+    wait_for_all,
+)
 from zkd.ensemble.strength import strength_of
 from zkd.ensemble.survey import members_of
 from zkd.tls.sets import sets_of

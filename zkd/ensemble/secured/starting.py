@@ -30,16 +30,13 @@ def service_user(*, create: bool) -> pwd.struct_passwd | None:
     """The user `zkd`, if root runs this command and the user exists or shall be created."""
     if os.geteuid() != ROOT:
         return None
-    if create and _user() is None:
-        _run(shlex.join(["systemd-sysusers", str(shipped("systemd") / "zkd.sysusers")]))
-    return _user()
-
-
-def _user() -> pwd.struct_passwd | None:
     try:
         return pwd.getpwnam(SERVICE_NAME)
     except KeyError:
-        return None
+        if not create:
+            return None
+    _run(shlex.join(["systemd-sysusers", str(shipped("systemd") / "zkd.sysusers")]))
+    return service_user(create=False)
 
 
 def stop_service(config: Path) -> None:

@@ -56,7 +56,7 @@ def _one(
     log: Log,
     alive: Callable[[], None],
 ) -> dict[str, Any]:
-    from zkd.archive.given_up import with_archive
+    from zkd.archive.history import with_archive
     from zkd.archive.store import FolderStore
     from zkd.snapshots.origin import seal_history
     from zkd.storage.renewal import Renewal
