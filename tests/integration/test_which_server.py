@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import json
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.harness.ensemble import Ensemble
+from zkd.base.errors import OperatorError
+from zkd.client.profile import read_profile
 from zkd.client.target import Target
+from zkd.config import holder
+from zkd.diagnosis.checkup import local_files
 from zkd.testing.throwaway import Server
 
 
@@ -120,3 +126,60 @@ def test_the_leader_is_moved_by_any_name_of_a_member(run_zkd, server) -> None:
         status, text = run_zkd("leader", "move", to, "--data", member.data_dir, "--json", "-t", 30)
         assert (status, json.loads(text)["leader"]) == (0, to)
         assert ensemble.leader() == to
+
+
+def test_old_files_are_not_removed_with_the_default_retention(server, run_zkd, tmp_path) -> None:
+    """An address does not tell which snapshots and backups the server's CONFIG keeps."""
+    for words in (["snapshot", "--scheduled"], ["backup", "--to", tmp_path / "backup"]):
+        status, text = run_zkd(*words, server.hosts)
+        assert (status, "does not find a server by its address" in text) == (2, True), text
+
+
+def test_a_profile_may_list_the_server_in_the_current_directory(
+    server, run_zkd, tmp_path, monkeypatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "zkd-data").symlink_to(server.data_dir)
+    (tmp_path / "operator").write_text(f"servers={server.hosts}")
+    (tmp_path / "operator").chmod(0o600)
+    monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")  # as in 0.5.0
+    assert Target(named=read_profile(tmp_path / "operator")).files_to_alter.source is None
+
+
+def test_a_command_for_named_files_does_not_read_the_profile(
+    server, config, run_zkd, tmp_path, monkeypatch
+) -> None:
+    """`runuser -u zkd` passes on the variable, but the profile is closed to that user."""
+    monkeypatch.setenv("ZKD_PROFILE", str(tmp_path / "missing"))
+    for name in ([config], ["--data", server.data_dir]):
+        assert run_zkd("sessions", *name)[0] == 0
+    assert run_zkd("sessions", server.hosts)[0] == 2
+
+
+def test_a_directory_does_not_hide_the_host_of_its_name(server, tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "localhost").symlink_to(server.data_dir)
+    assert Target(given="localhost").server == "localhost"
+    assert local_files(Target(given="localhost")) is None
+    assert Target(given="./localhost").hosts.endswith(f":{server.port}")
+
+
+def test_a_data_directory_does_not_lead_to_the_port_of_another_server(server, monkeypatch) -> None:
+    """A server in a container states the port that it has there."""
+    with Server() as other:
+        stated = holder.whereabouts(Target(data=other.data_dir).sockets)
+        monkeypatch.setattr(holder, "whereabouts", lambda sockets: stated)
+        with pytest.raises(OperatorError, match="is not the address of a server that runs on"):
+            _ = Target(data=server.data_dir).hosts
+
+
+def test_status_waits_for_the_server_of_a_data_directory(
+    server, run_zkd, tmp_path, monkeypatch
+) -> None:
+    data = tmp_path / "data"
+    monkeypatch.setattr(
+        "zkd.diagnosis.checkup.time",
+        SimpleNamespace(monotonic=time.monotonic, sleep=lambda _: data.symlink_to(server.data_dir)),
+    )
+    assert run_zkd("status", "--data", data)[0] == 2
+    assert run_zkd("status", "--data", data, "--wait", "1m")[0] == 0

@@ -7,6 +7,7 @@ else. A spelling of an earlier release stays valid, but is hidden: see `option`.
 from __future__ import annotations
 
 import json
+import os
 import time
 from collections.abc import Callable, Sequence
 from copy import copy
@@ -323,9 +324,12 @@ def _target(values: dict[str, Any]) -> Target:
             "verifies_host": not values.pop("any_host"),
         }
         named = [one for one in named if one]  # for files, an empty name is an error
+    profile = values.pop("profile")
+    # Named files need no profile, and the one in the environment may be closed to this user.
+    needs_profile = connection or (data is None and not any(map(os.path.lexists, named)))
     return Target(
         given=next(iter(named), None),
-        named=named_profile(values.pop("profile")),
+        named=named_profile(profile) if needs_profile else None,
         data=data,
         log_dir=values.pop("log_dir"),
         **connection,

@@ -58,10 +58,12 @@ def snapshot(
     `zkd snapshot dump` and `zkd snapshot compare` show what is in snapshots. To use a configuration
     file that is named `dump` or `compare`, run this in its folder.
     """
+    scheduled = scheduled or _is_unit()
+    if scheduled and (target.is_named or "dataDir" not in settings):
+        target.refuse_address()
     config = target.files_with(settings)
     logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # _format says it
     os.nice(NICENESS)
-    scheduled = scheduled or _is_unit()
     if scheduled:
         _wait_for_slot(config)
     with bar(as_json) as progress:

@@ -10,7 +10,7 @@ import click
 from zkd.cli import options
 from zkd.cli.status_table import print_table
 from zkd.client.target import Target
-from zkd.diagnosis.checkup import statuses_of
+from zkd.diagnosis.checkup import awaited_statuses
 
 
 @click.command()
@@ -28,7 +28,7 @@ def status(context: click.Context, target: Target, wait: float, as_json: bool) -
     Exit status 0: clients can read and write at every server. 1: they cannot; the table has the
     reason.
     """
-    statuses = statuses_of(target, target.addresses, wait)
+    statuses = awaited_statuses(target, wait)
     if as_json:
         options.print_json({"servers": [one.as_object() for one in statuses]})
     else:

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from zkd.snapshots.current import CurrentTree
 
 SERVICE_CONFIG: Final = Path("/etc/zkd/zoo.cfg")
+_ALTERS: Final = "this command removes or replaces files, so it does not"
 
 
 @dataclass(frozen=True)
@@ -86,7 +87,7 @@ class Target(Access):
     @cached_property
     def server(self) -> str:
         """The connect string or CONFIG that leads to the client port."""
-        if self._names_data:
+        if self.names_data:
             return self._address_of(self.files)
         if self.given is not None or self._profile.servers or self._profile.config:
             return super().server
@@ -100,13 +101,17 @@ class Target(Access):
         return "localhost"
 
     @property
-    def _names_data(self) -> bool:
+    def names_data(self) -> bool:
+        """Whether the command line names a data directory. A name that is also a host's means the
+        host, unless the command reads files."""
         if self.given is None:
             return self.is_named
-        return self.path is not None and has_tree(self.path)
+        return self.path is not None and has_tree(self.path) and not is_host(self.given)
 
     def _address_of(self, config: Config) -> str:
         """The client port of the server that runs on the data directory of `config`."""
+        from zkd.local.own_port import require_own
+
         stated = holder.whereabouts(_sockets_of(config))
         host, port = stated.tls if self._wants_tls(self._profile) else stated.plain
         if port == -1:
@@ -114,14 +119,16 @@ class Target(Access):
                 "give --ca, or its CONFIG" if stated.plain[1] == -1 else "leave out --ca and --cert"
             )
             raise OperatorError("the server has no such client port", str(config.data_dir), mend)
-        return joined("localhost" if host in ANY_HOST else host, port)
+        host = "localhost" if host in ANY_HOST else host
+        require_own(config, host, port)  # a server in a container states the port that it has there
+        return joined(host, port)
 
     # -- the sockets of its processes ----------------------------------------------------------
 
     @cached_property
     def sockets(self) -> Path:
         """The directory of the sockets of the server, which has to run on this machine."""
-        if self.given is not None and not self._names_data and config_in(self.given) is None:
+        if self.given is not None and not self.names_data and config_in(self.given) is None:
             return listeners.folder_of(*address_of(self.hosts))
         if self.is_named or self._profile.config is not None or self._profile.servers is None:
             return _sockets_of(self.files)
@@ -210,7 +217,11 @@ class Target(Access):
         if service is not None and _is_among(service, profile.servers):
             return service, {}
         if len(found := self._sockets_in_profile()) == 1:
-            return None, _directories_at(found.pop())
+            sockets = found.pop()
+            is_here = _has_data_here() and holder.holds(
+                sockets, configuration.load(None, {}).data_dir
+            )
+            return None, {} if is_here else _directories_at(sockets)
         if service is not None:
             raise OperatorError(
                 f"the profile does not name the server of {service}",
@@ -223,18 +234,19 @@ class Target(Access):
     def files_to_alter(self) -> Config:
         """`files` for a command that removes or replaces files. The service has to be named by an
         argument or by the profile's `config`, and an address does not name a server."""
-        file, directories = self.source
-        if self.is_named:
-            is_certain = self.given is None or self.path is not None
-        else:
-            is_certain = self._profile.config is not None or not (file or directories)
-        if is_certain:
-            return self.files
-        what = "this command removes or replaces files, so it does not"
-        if file is not None:
-            raise OperatorError(f"{what} default to the service", "", f"give {file} as CONFIG")
-        mend = f"give the server's CONFIG, or --data {directories['dataDir']}"
-        raise OperatorError(f"{what} find a server by its address", self.given or "", mend)
+        self.refuse_address()
+        file = self.source[0]
+        if file is not None and not self.is_named and self._profile.config is None:
+            raise OperatorError(f"{_ALTERS} default to the service", "", f"give {file} as CONFIG")
+        return self.files
+
+    def refuse_address(self) -> None:
+        """Raise OperatorError if the files were found by an address. For a command that removes
+        files: an address does not tell which files the server's CONFIG keeps."""
+        directories = self.source_if_any[1]
+        if self.path is None and "dataDir" in directories:
+            mend = f"give the server's CONFIG, or --data {directories['dataDir']}"
+            raise OperatorError(f"{_ALTERS} find a server by its address", self.given or "", mend)
 
     @property
     def files_to_fill(self) -> Config:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from zkd import config as configuration
+from zkd.base.errors import OperatorError
 from zkd.client.server_status import ServerStatus, inquire
 from zkd.client.target import Target
 from zkd.config import Config, exposures
@@ -24,6 +25,23 @@ _FAULTS: Final = frozenset(
 )  # fmt: skip
 """The problems for which `zkd doctor` exits with 1, besides critically many open files. Scripts
 rely on that status, so every other problem is only a warning there."""
+
+
+def awaited_statuses(target: Target, wait_s: float) -> list[ServerStatus]:
+    """Return `statuses_of` the target's servers. A data directory leads to an address only when
+    its server has started, so `wait_s` covers that, too. Raises OperatorError."""
+    end = time.monotonic() + wait_s
+    while True:
+        try:
+            servers = target.addresses
+        except OperatorError:
+            is_directory = target.data is not None or (target.path and target.path.is_dir())
+            if not is_directory or time.monotonic() >= end:
+                raise
+            time.sleep(LOOK_AGAIN_S)
+            target = replace(target)  # without what it has cached
+        else:
+            return statuses_of(target, servers, end - time.monotonic())
 
 
 def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> list[ServerStatus]:
@@ -61,7 +79,7 @@ def faults_of(status: ServerStatus) -> list[str]:
 def local_files(target: Target) -> Config | None:
     """Return the target's configuration if it has files here, and is not named by an address."""
     found = target.config
-    if found is None and target.path is not None and target.path.is_dir():
+    if found is None and target.names_data:
         found = target.files
     elif found is None and not target.is_named and target.named is None:
         found = configuration.load(None, {})

@@ -29,8 +29,11 @@ def require_own(config: Config, host: str, port: int) -> None:
     end = time.monotonic() + STARTS_WITHIN_S
     while _is_foreign(config, host, port):
         if time.monotonic() > end:
+            what = f"{host}:{port} is not the address of a server that runs on {config.data_dir}"
+            if config.source is None:
+                raise OperatorError(what, str(config.data_dir), "give the server's HOST:PORT")
             raise OperatorError(
-                f"{host}:{port} is not the address of a server that runs on {config.data_dir}",
+                what,
                 str(config.source),
                 "if that directory is a copy, give it ports of its own in this file; to reach the "
                 f"server at that address, give {host}:{port} in place of the file",

@@ -39,6 +39,8 @@ def with_job(command: options.Command, *, reads: bool = False) -> options.Comman
         with rights.private():
             is_named = target.is_named or "dataDir" in settings
             is_by_settings = is_named and not target.is_named
+            if not (reads or is_by_settings):
+                target.refuse_address()
             source = (None, {}) if is_by_settings else target.source_if_any
             command(job_of(*source, to, commands, settings, is_named=is_named), **rest)
 
