@@ -121,7 +121,8 @@ def test_the_plugin_works_through_the_registry(python: Path) -> None:
         from acme_zkd_token import sign
         from zkd.plugins import loader
         from zkd.plugins.api import Origin
-        from zkd.plugins.auth import AuthFailed, AuthRegistry
+        from zkd.plugins.api import AuthFailed
+        from zkd.plugins.auth import AuthRegistry
 
         config = {{"authProvider.1": "plugin:token", "plugin.auth.token.key": {KEY!r}}}
         schemes = AuthRegistry(loader.load(config, "frontend"), config)

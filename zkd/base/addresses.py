@@ -1,9 +1,25 @@
-"""Addresses as Apache ZooKeeper writes them."""
+"""Numeric addresses: how they are compared, and how Apache ZooKeeper writes them."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import lru_cache
-from ipaddress import IPv6Address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
+
+
+def parse_ip(text: str) -> IPv4Address | IPv6Address | None:
+    """Return a numeric address, a mapped IPv4 address as IPv4; None for any other text."""
+    try:
+        found = ip_address(text)
+    except ValueError:
+        return None
+    return getattr(found, "ipv4_mapped", None) or found
+
+
+def is_within(text: str, networks: Iterable[IPv4Network | IPv6Network]) -> bool:
+    """Return whether a text is a numeric address in one of the networks. A zone is ignored."""
+    address = parse_ip(text.partition("%")[0])
+    return address is not None and any(address in network for network in networks)
 
 
 @lru_cache(maxsize=4096)

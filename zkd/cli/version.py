@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from zkd import installation
+from zkd import __version__, installation
 from zkd.cli import options
-from zkd.status.environment import COMPATIBLE_WITH, zkd_version
+from zkd.status.environment import COMPATIBLE_WITH
 
 
 @click.command()
@@ -17,13 +17,13 @@ def version(as_json: bool) -> None:
     """
     plain = installation.plain()
     if as_json:
-        found = {"zkd": zkd_version(), "zookeeper": COMPATIBLE_WITH, "compiled": plain is None}
+        found = {"zkd": __version__, "zookeeper": COMPATIBLE_WITH, "compiled": plain is None}
         found["manual"] = str(installation.manual())
         if plain is not None:
             found |= {"not_compiled_because": plain.reason, "to_compile": plain.mend}
         options.print_json(found)
         return
-    click.echo(f"zkd {zkd_version()}, compatible with Apache ZooKeeper {COMPATIBLE_WITH}")
+    click.echo(f"zkd {__version__}, compatible with Apache ZooKeeper {COMPATIBLE_WITH}")
     if plain is None:
         click.echo("compiled to machine code")
     else:

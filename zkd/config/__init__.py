@@ -10,23 +10,15 @@ from __future__ import annotations
 from zkd.config.findings import ConfigError, Finding, Level
 from zkd.config.loader import Examination, examine, load
 from zkd.config.model import Config
-from zkd.config.reloading import ChangedSettings, differences
-from zkd.config.runtime import prepare_runtime_dir
-from zkd.config.servers import Endpoint, Membership, PeerAddress, ServerLine
+from zkd.config.reloading import differences
 
 __all__ = [
-    "ChangedSettings",
     "Config",
     "ConfigError",
-    "Endpoint",
     "Examination",
     "Finding",
     "Level",
-    "Membership",
-    "PeerAddress",
-    "ServerLine",
     "differences",
     "examine",
     "load",
-    "prepare_runtime_dir",
 ]

@@ -76,11 +76,6 @@ def _row(*cells: str) -> str:
     return "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |"
 
 
-def differences() -> list[Key]:
-    """The keys whose default is not Apache ZooKeeper's."""
-    return [key for key in keys.TABLE if key.apache]
-
-
 def sample() -> str:
     """A configuration of a standalone server in which every applied key is explained."""
     parts = [_SAMPLE_HEAD]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from operator import attrgetter
@@ -45,14 +45,10 @@ def key_files(config: Config) -> Iterator[Path]:
             yield path
 
 
-def open_state(folders: Iterable[Path]) -> Path | None:
-    """A file with znodes that everybody may read, if there is one."""
-    for folder in folders:
-        for pattern in STATE:
-            for path in folder.glob(pattern):
-                if rights.open_to_others(path):
-                    return path
-    return None
+def open_state(folder: Path) -> Path | None:
+    """Return a file with znodes in a directory that every user may read, if there is one."""
+    paths = (path for pattern in STATE for path in folder.glob(pattern))
+    return next(filter(rights.open_to_others, paths), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +75,7 @@ def readable(config: Config) -> Iterator[Exposure]:
                 "if other users have worked on this machine, create a new secret",
             )
     for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
-        found = open_state([folder])
+        found = open_state(folder)
         if found is not None:
             yield Exposure(
                 "every user of this machine can read the znodes, whatever their ACLs say",

@@ -29,9 +29,7 @@ class Finding:
     mend: str = ""
 
     def __str__(self) -> str:
-        place = f"{self.where}: " if self.where else ""
-        mend = f" ({self.mend})" if self.mend else ""
-        return f"{self.level}: {place}{self.what}{mend}"
+        return f"{self.level}: {_line(self)}"
 
 
 class UnknownKey(Finding):

@@ -7,6 +7,7 @@ durations are int milliseconds and sizes int bytes, whatever unit the key's bare
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -50,10 +51,6 @@ class Kind:
     name: str
     read: Callable[[str], ParsedValue]
     show: Callable[[Any], str]
-
-
-def _plain(text: str) -> ParsedValue:
-    return ParsedValue(text)
 
 
 def java_number(text: str, bits: int) -> int | None:
@@ -151,7 +148,7 @@ def _real(text: str) -> ParsedValue:
         value = float(text)
     except ValueError:
         raise ValueError(f"'{text}' is not a number") from None
-    if value != value or value in (float("inf"), float("-inf")):
+    if not math.isfinite(value):
         raise ValueError(f"'{text}' is not a finite number")
     return ParsedValue(value)
 
@@ -180,7 +177,7 @@ def _words(text: str) -> ParsedValue:
 
 
 def _server_numbers(text: str) -> ParsedValue:
-    words = [word.strip() for word in text.split(",") if word.strip()]
+    words = _words(text).value
     if not all(word.isascii() and word.isdigit() for word in words):
         raise ValueError("not a list of server numbers such as 2,1")
     return ParsedValue(tuple(int(word) for word in words))
@@ -188,9 +185,7 @@ def _server_numbers(text: str) -> ParsedValue:
 
 def _networks(text: str) -> ParsedValue:
     try:
-        return ParsedValue(
-            tuple(ip_network(word.strip()) for word in text.split(",") if word.strip())
-        )
+        return ParsedValue(tuple(map(ip_network, _words(text).value)))
     except ValueError as error:
         raise ValueError(f"not a list of networks such as 10.0.0.0/8: {error}") from None
 
@@ -229,9 +224,9 @@ def show_bytes(value: Any) -> str:
     return str(size)
 
 
-TEXT = Kind("text", _plain, str)
+TEXT = Kind("text", ParsedValue, str)
 ADDRESS = Kind("address", _address, str)
-SECRET = Kind("secret text", _plain, lambda value: "***" if value else "")
+SECRET = Kind("secret text", ParsedValue, lambda value: "***" if value else "")
 BOOL = Kind("true/false", _strict_bool, _show_bool)
 FLAG = Kind("true/false", _loose_bool, _show_bool)
 UNLESS_FALSE = Kind("true/false", _unless_false, _show_bool)

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from ipaddress import ip_address
 from pathlib import Path
 from types import MappingProxyType
 
+from zkd.base.addresses import is_within
 from zkd.config.findings import Finding
 from zkd.config.kinds import MIB
 from zkd.config.sections.admin import AdminSettings
@@ -118,11 +118,5 @@ class Config(
         """Whether a four-letter word may be sent from `address` (an IP address, else refused)."""
         if word in self.four_letter_whitelist:
             return True
-        if word not in self.four_letter_loopback_whitelist:
-            return False
-        try:
-            origin = ip_address(address.split("%")[0])
-        except ValueError:
-            return False
-        mapped = getattr(origin, "ipv4_mapped", None)
-        return any((mapped or origin) in network for network in self.four_letter_loopback_networks)
+        networks = self.four_letter_loopback_networks
+        return word in self.four_letter_loopback_whitelist and is_within(address, networks)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cache
 from typing import (
     Annotated,
     Any,
@@ -39,30 +40,7 @@ Long = Annotated[int, Codec(codec.long, Reader.long)]
 Bool = Annotated[bool, Codec(codec.boolean, Reader.boolean)]
 Buffer = Annotated[bytes | None, Codec(codec.buffer, Reader.buffer)]
 UString = Annotated[str | None, Codec(codec.string, Reader.string)]
-
-
-def _write_strings(value: tuple[str | None, ...] | None) -> bytes:
-    return codec.vector(None if value is None else map(codec.string, value))
-
-
-def _read_strings(reader: Reader) -> tuple[str | None, ...] | None:
-    strings = reader.vector(Reader.string)
-    return None if strings is None else tuple(strings)
-
-
-Strings = Annotated[tuple[str | None, ...] | None, Codec(_write_strings, _read_strings)]
-
-
-_known: dict[type[Record], tuple[tuple[str, Codec], ...]] = {}
-
-
-def _codecs(cls: type[Record]) -> tuple[tuple[str, Codec], ...]:
-    found = _known.get(cls)
-    if found is None:
-        hints = get_type_hints(cls, include_extras=True)
-        found = tuple((name, _codec_of(hints[name])) for name in cls.names)
-        _known[cls] = found
-    return found
+Strings = tuple[UString, ...] | None
 
 
 def _codec_of(hint: Any) -> Codec:
@@ -126,15 +104,21 @@ class Record:
     def _values(self) -> tuple[Any, ...]:
         return tuple(getattr(self, name) for name in self.names)
 
+    @classmethod
+    @cache
+    def _codecs(cls) -> tuple[tuple[str, Codec], ...]:
+        hints = get_type_hints(cls, include_extras=True)
+        return tuple((name, _codec_of(hints[name])) for name in cls.names)
+
     def encode(self) -> bytes:
         """The record's bytes."""
-        return b"".join([one.write(getattr(self, name)) for name, one in _codecs(type(self))])
+        return b"".join([one.write(getattr(self, name)) for name, one in self._codecs()])
 
     @classmethod
     def decode(cls: type[R], reader: Reader) -> R:
         """Read one record. Raises Malformed."""
         record = object.__new__(cls)  # every field is there: the checks of __init__ are not needed
-        record.__dict__.update({name: one.read(reader) for name, one in _codecs(cls)})
+        record.__dict__.update({name: one.read(reader) for name, one in cls._codecs()})
         return record
 
     @classmethod

@@ -162,10 +162,6 @@ class Log:
         for number, name in NAMES.items():
             setattr(self, name, self._writer(number) if number >= lowest else _off)
 
-    def enabled(self, level: str) -> bool:
-        """Whether a level may be written at all: asks before costly fields are made."""
-        return getattr(self, level) is not _off
-
     def exception(self, event: str, error: BaseException | None = None, /, **fields: Any) -> None:
         """An error with its traceback, in one line; without `error` the one being handled."""
         fault = error or sys.exception()

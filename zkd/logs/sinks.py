@@ -27,10 +27,10 @@ from zkd.system.rights import keep_access, open_log
 
 Render = Callable[[Event], str]
 _CHECK_EVERY = 64
-"""A file's identity and size are looked at once in so many lines."""
+"""A file's identity and size are checked once in this number of lines."""
 
 _CHECK_EVERY_S = 1.0
-"""and at the first line after so long."""
+"""A file is also checked at the first line after this time."""
 STREAM_WAIT_MS = 100
 """How long a line waits for the reader of a pipe or terminal."""
 
@@ -213,12 +213,8 @@ class FileSink:
         os.close(self._fd)
 
 
-class JournalSink:
-    """journald's own socket, where each field can be searched for: `journalctl ZKD_EVENT=...`.
-
-    Without waiting, as syslog. A value with an end of line has its length before it.
-    (systemd's Native Journal Protocol)
-    """
+class _DatagramSink:
+    """A Unix socket that gets one datagram for each event."""
 
     def __init__(self, address: str, level: int, *, tag: str) -> None:
         self.level = level
@@ -228,6 +224,23 @@ class JournalSink:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._socket.setblocking(False)
 
+    def _send(self, datagram: bytes) -> None:
+        try:
+            self._socket.sendto(datagram, self._address)
+        except OSError:
+            self.lost += 1
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+class JournalSink(_DatagramSink):
+    """journald's own socket, where each field can be searched for: `journalctl ZKD_EVENT=...`.
+
+    Without waiting, as syslog. A value with an end of line has its length before it.
+    (systemd's Native Journal Protocol)
+    """
+
     def write(self, event: Event) -> None:
         parts = []
         for name, value in {"SYSLOG_IDENTIFIER": self._tag, **as_fields(event)}.items():
@@ -236,34 +249,17 @@ class JournalSink:
                 parts.append(name.encode() + b"\n" + len(raw).to_bytes(8, "little") + raw)
             else:
                 parts.append(name.encode() + b"=" + raw)
-        try:
-            self._socket.sendto(b"\n".join(parts) + b"\n", self._address)
-        except OSError:
-            self.lost += 1
-
-    def close(self) -> None:
-        self._socket.close()
+        self._send(b"\n".join(parts) + b"\n")
 
 
-class SyslogSink:
+class SyslogSink(_DatagramSink):
     """The local syslog socket, without waiting: a full queue loses the line, and it is counted."""
 
     def __init__(self, address: str, render: Render, level: int, *, tag: str) -> None:
-        self.level = level
-        self.lost = 0
-        self._address = address
+        super().__init__(address, level, tag=tag)
         self._render = render
-        self._tag = tag
-        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        self._socket.setblocking(False)
 
     def write(self, event: Event) -> None:
         priority = _FACILITY_DAEMON * 8 + PRIORITIES[event.level]
         line = f"<{priority}>{self._tag}[{event.pid}]: {self._render(event)}"
-        try:
-            self._socket.sendto(line.encode("utf-8", "backslashreplace"), self._address)
-        except OSError:
-            self.lost += 1
-
-    def close(self) -> None:
-        self._socket.close()
+        self._send(line.encode("utf-8", "backslashreplace"))

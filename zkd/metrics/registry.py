@@ -21,7 +21,7 @@ from __future__ import annotations
 import os
 import resource
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from typing import Any, TypeVar, cast
 
 from zkd import installation
 from zkd.metrics.descriptors import open_files, open_files_max
@@ -37,10 +37,12 @@ from zkd.metrics.instruments import (
     Summary,
     SummarySet,
 )
-from zkd.metrics.render import families, mntr_lines, monitor
-from zkd.metrics.table import BY_NAME, HISTOGRAMS, SETS, SUMMARIES, SUMMARY_SETS, TABLE, Kind, Spec
+from zkd.metrics.table import BY_NAME, HISTOGRAMS, SETS, SUMMARIES, SUMMARY_SETS, Kind, Spec
+
+__all__ = ["Dump", "Metrics", "Sizes", "Summary", "merge", "resident_bytes"]
 
 Dump = dict[str, Any]
+T = TypeVar("T")
 
 
 class Metrics:
@@ -67,38 +69,31 @@ class Metrics:
 
     def counter(self, name: str) -> Counter:
         """A counter or tally: feed `.value`."""
-        made: Counter = self._make(name, (Kind.COUNTER, Kind.TALLY), Counter)
-        return made
+        return self._make(name, (Kind.COUNTER, Kind.TALLY), Counter)
 
     def summary(self, name: str) -> Summary:
         """A summary of either kind. `latency` feeds avg_, min_ and max_latency."""
         advanced = _spec(name).kind is Kind.ADVANCED
         room = SAMPLE_MAX if advanced else BASIC_SAMPLE_MAX
-        made: Summary = self._make(name, SUMMARIES, lambda: Summary(room))
-        return made
+        return self._make(name, SUMMARIES, lambda: Summary(room))
 
     def sizes(self, name: str) -> Sizes:
         """`client_response_size` or `proposal_size` (a leader's only)."""
-        made: Sizes = self._make(name, (Kind.SIZES,), Sizes)
-        return made
+        return self._make(name, (Kind.SIZES,), Sizes)
 
     def histogram(self, name: str) -> Histogram:
-        made: Histogram = self._make(name, (Kind.HISTOGRAM,), Histogram)
-        return made
+        return self._make(name, (Kind.HISTOGRAM,), Histogram)
 
     def histogram_set(self, name: str) -> HistogramSet:
-        made: HistogramSet = self._make(name, (Kind.HISTOGRAM_SET,), HistogramSet)
-        return made
+        return self._make(name, (Kind.HISTOGRAM_SET,), HistogramSet)
 
     def counter_set(self, name: str) -> CounterSet:
-        made: CounterSet = self._make(name, (Kind.COUNTER_SET,), CounterSet)
-        return made
+        return self._make(name, (Kind.COUNTER_SET,), CounterSet)
 
     def summary_set(self, name: str) -> SummarySet:
         advanced = _spec(name).kind is Kind.ADVANCED_SET
         room = SAMPLE_MAX if advanced else BASIC_SAMPLE_MAX
-        made: SummarySet = self._make(name, SUMMARY_SETS, lambda: SummarySet(room))
-        return made
+        return self._make(name, SUMMARY_SETS, lambda: SummarySet(room))
 
     def gauge(self, name: str, read: Callable[[], Number | None]) -> None:
         """`read` is called by dump; None: this process has no value now."""
@@ -119,11 +114,11 @@ class Metrics:
         self._gauges.pop(name, None)
         self._objects.pop(name, None)
 
-    def _make(self, name: str, kinds: tuple[Kind, ...], new: Callable[[], Any]) -> Any:
+    def _make(self, name: str, kinds: tuple[Kind, ...], new: Callable[[], T]) -> T:
         _spec(name, *kinds)
         if name not in self._objects:
             self._objects[name] = new()
-        return self._objects[name]
+        return cast(T, self._objects[name])
 
     def dump(self) -> Dump:
         """All values, for marshal."""
@@ -202,29 +197,12 @@ def _add_sizes(one: Any, other: Any) -> tuple[int, int, int]:
     return (one[0], min(one[1], other[1]), max(one[2], other[2]))
 
 
-def resident_bytes() -> int:
-    """Resident memory of this process."""
-    with open("/proc/self/statm", "rb") as statm:
+def resident_bytes(pid: int | str = "self") -> int:
+    """Return the resident memory of a process, by default of this one. Raises OSError."""
+    with open(f"/proc/{pid}/statm", "rb") as statm:
         return int(statm.read().split()[1]) * resource.getpagesize()
 
 
 def cpu_seconds() -> float:
     """CPU time of this process, user and system."""
     return sum(os.times()[:2])
-
-
-__all__ = [
-    "TABLE",
-    "Counter",
-    "CounterSet",
-    "Dump",
-    "Histogram",
-    "Metrics",
-    "Sizes",
-    "Summary",
-    "SummarySet",
-    "families",
-    "merge",
-    "mntr_lines",
-    "monitor",
-]

@@ -28,7 +28,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from zkd.plugins.api import (
     AuthExchange,
@@ -44,14 +44,7 @@ from zkd.plugins.loader import Loaded, PluginSet, required_auth
 from zkd.tree.acl import UNDECIDED
 from zkd.tree.errors import Undecided
 
-__all__ = [
-    "AuthFailed",
-    "AuthRegistry",
-    "Disconnect",
-    "Identity",
-    "Origin",
-    "Undecided",
-]
+T = TypeVar("T")
 
 PURE_LIMIT_S: Final = 0.05
 """How long valid, matches and the like may take."""
@@ -62,7 +55,7 @@ LATE_MAX: Final = 3
 """How many late calls within OFF_S switch a provider off."""
 
 OFF_S: Final = 60.0
-"""For so long: a machine that has stood still must not cost a scheme for good."""
+"""How long a provider stays off: a machine that has stood still must not lose a scheme forever."""
 
 
 LOGINS_MAX: Final = 16
@@ -92,10 +85,8 @@ class _Slot:
         self.source: Provenance = loaded.source
         self.provider = loaded.item
         self.scheme = loaded.item.scheme
-        self.late = 0
         self._late_at: deque[float] = deque(maxlen=LATE_MAX)
         self._off_until = 0.0
-        self.raised = 0
         self._faults = faults
         self._limit_s = limit_s
         self._direct = loaded.source.shipped
@@ -124,17 +115,15 @@ class _Slot:
             self._off_until = time.monotonic() + OFF_S if stuck else 0.0
         return self._off_until > 0
 
-    def ask(self, what: str, call: Callable[[Any], Any], argument: str, kind: type, no: Any) -> Any:
+    def ask(self, what: str, call: Callable[[Any], Any], argument: str, kind: type[T], no: T) -> T:
         """The answer of a pure method with one argument; `no` if it fails. Raises Undecided."""
         return self._ask(what, (what, argument), lambda: call(argument), kind, no)
 
     def matches(self, identity_id: str, acl_id: str) -> bool:
-        provider = self.provider
         key = ("matches", identity_id, acl_id)
-        answer: bool = self._ask(
-            "matches", key, lambda: provider.matches(identity_id, acl_id), bool, False
+        return self._ask(
+            "matches", key, lambda: self.provider.matches(identity_id, acl_id), bool, False
         )
-        return answer
 
     def matches_any(self, own_ids: Sequence[str], acl_ids: Sequence[str]) -> bool:
         """Whether `matches` is true for one of the pairs. The calls of a provider of zkd's own are
@@ -150,8 +139,7 @@ class _Slot:
                         return answer
             return False
 
-        found: bool = self._ask("matches", None, first, bool, False)
-        return found
+        return self._ask("matches", None, first, bool, False)
 
     def acl_ids(self, own_id: str) -> Sequence[str] | None:
         """The ACL ids that mean an identity; None: `matches` has to be asked."""
@@ -159,7 +147,7 @@ class _Slot:
             return None
         answer = self.ask("acl_ids", self.provider.acl_ids, own_id, object, None)
         if answer is None or _are_strings(answer):
-            return answer  # type: ignore[no-any-return]
+            return answer  # type: ignore[return-value]
         self._faults.report(
             self.source, "rubbish", "answered acl_ids with something other than ids"
         )
@@ -174,13 +162,13 @@ class _Slot:
         what: str,
         key: tuple[str, ...] | None,
         call: Callable[[], Any],
-        kind: type,
-        no: Any,
+        kind: type[T],
+        no: T,
         limit_s: float = 0.0,
-    ) -> Any:
+    ) -> T:
         kept = self._kept
         if key is not None and key in kept:
-            return kept[key]
+            return kept[key]  # type: ignore[no-any-return]
         if self.off:
             raise Undecided
         try:
@@ -192,7 +180,6 @@ class _Slot:
             self._count_late(what, late)
             raise Undecided from None
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self.raised += 1
             self._faults.report(self.source, "raised", f"raised in {what}", error)
             return no
         if not isinstance(answer, kind):
@@ -211,13 +198,11 @@ class _Slot:
         answer = call()
         took = time.perf_counter() - begin
         if took > self._limit_s:
-            self.late += 1
             self._faults.report(self.source, "late", f"took {took:.3f} s in {what}")
         return answer
 
     def _count_late(self, what: str, late: Late) -> None:
         now = time.monotonic()
-        self.late += 1
         self._late_at.append(now)
         self._faults.report(self.source, "late", f"{late} in {what}; the client has to try again")
         often = len(self._late_at) == LATE_MAX and now - self._late_at[0] < OFF_S
@@ -291,8 +276,7 @@ class AuthRegistry:
         slot = self._slots.get(scheme)
         if slot is None:
             return scheme == "world" and acl_id == "anyone"
-        answer: bool = slot.ask("is_valid", slot.provider.is_valid, acl_id, bool, False)
-        return answer
+        return slot.ask("is_valid", slot.provider.is_valid, acl_id, bool, False)
 
     def matches(self, identities: Sequence[Identity], scheme: str, acl_id: str) -> bool:
         """Whether one of the connection's identities is meant by the ACL entry."""
@@ -391,7 +375,6 @@ class AuthRegistry:
         except (AuthFailed, Disconnect):
             raise
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            slot.raised += 1
             self._faults.report(slot.source, "raised", "raised in authenticate", error)
             raise AuthFailed(f"the provider of scheme {scheme} failed") from None
         identities = _identities(answer)
@@ -417,7 +400,6 @@ class AuthRegistry:
         except (AuthFailed, Disconnect):
             raise
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            slot.raised += 1
             self._faults.report(slot.source, "raised", "raised in a login by SASL", error)
             raise AuthFailed(f"the provider of scheme {SASL} failed") from None
         known = found is None or _identities(found) is not None
@@ -442,10 +424,9 @@ class AuthRegistry:
         if slot is None:
             return None
         try:
-            name: str = slot.ask("user_name", slot.provider.user_name, identity_id, str, "")
+            return slot.ask("user_name", slot.provider.user_name, identity_id, str, "")
         except Undecided:
             return ""
-        return name
 
     def users(self, identities: Sequence[Identity]) -> str | None:
         """All user names, comma-separated, for an audit line; None if there is none."""
@@ -458,22 +439,9 @@ class AuthRegistry:
         if slot is None:
             return acl_id
         try:
-            answer: str = slot.ask("redact", slot.provider.redact, acl_id, str, "x")
+            return slot.ask("redact", slot.provider.redact, acl_id, str, "x")
         except Undecided:
             return "x"
-        return answer
-
-    def statistics(self) -> dict[str, dict[str, int | str]]:
-        """Per scheme: plugin, raised, late, off (0 or 1)."""
-        return {
-            scheme: {
-                "plugin": str(slot.source),
-                "raised": slot.raised,
-                "late": slot.late,
-                "off": int(slot.off),
-            }
-            for scheme, slot in self._slots.items()
-        }
 
 
 def _lists_ids(provider: AuthProvider) -> bool:

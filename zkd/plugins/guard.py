@@ -82,6 +82,15 @@ class Faults:
             for (plugin, _), n in self.counts.items():
                 add(plugin, n)
 
+    def attempt(self, source: Provenance, method: str, call: Callable[[], object]) -> bool:
+        """Call a method of a plugin. If the method raises, report that and return False."""
+        try:
+            call()
+        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
+            self.report(source, "raised", f"raised in {method}", error)
+            return False
+        return True
+
     def report(
         self, source: Provenance, what: str, text: str, error: BaseException | None = None
     ) -> None:
@@ -172,10 +181,8 @@ class Limited:
         self._thread.start()
 
     def _give_up(self) -> None:
-        thread, jobs = self._thread, self._jobs
-        self._thread = self._jobs = None
-        if jobs is not None:
-            jobs.put(None)
+        thread = self._thread
+        self.close()
         if thread is not None and thread.ident is not None:
             self._left.append(thread)
             ctypes.pythonapi.PyThreadState_SetAsyncExc(

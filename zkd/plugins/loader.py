@@ -23,7 +23,7 @@ What the configuration wants:
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import lru_cache
@@ -339,9 +339,9 @@ def _checked(answers: list[object], kind: str, hook: str) -> list[object]:
                 raise _Refused(
                     "rubbish", f"{hook} returned {_short(item)}, not an instance of {cls.__name__}"
                 )
-            name = getattr(item, "scheme" if kind == "auth" else "name", None)
+            word = "scheme" if kind == "auth" else "name"
+            name = getattr(item, word, None)
             if not isinstance(name, str) or not _NAME.fullmatch(name):
-                word = "scheme" if kind == "auth" else "name"
                 raise _Refused("rubbish", f"{type(item).__name__}.{word} is {_short(name)}")
             items.append(item)
     return items
@@ -389,9 +389,9 @@ def _words(text: str) -> list[str]:
     return text.replace(",", " ").split()
 
 
-def _short(value: object, of: Callable[[object], str] = repr) -> str:
+def _short(value: object) -> str:
     try:
-        text = of(value)
+        text = repr(value)
     except Exception:  # noqa: BLE001  a plugin's __repr__
         text = f"<{type(value).__name__}>"
     return text if len(text) <= 80 else text[:77] + "..."

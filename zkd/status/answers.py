@@ -9,7 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, NotRequired, Self, TypedDict
+from typing import Any, Final, NotRequired, Self, TypedDict
+
+DEFAULT_TRACE_MASK: Final = 306
+"""Requests, server packets, sessions and warnings, as `ZooTrace` has it."""
 
 
 class Connection(TypedDict):
@@ -192,6 +195,11 @@ class Gathered:
         """Bytes in the folders of the data and of the log; -1 if storage did not say."""
         storage = self.storage or {}
         return storage.get("data_dir_size", -1), storage.get("log_dir_size", -1)
+
+    @property
+    def trace_mask(self) -> int:
+        """The trace mask of the first front-end that has answered."""
+        return next((one["trace_mask"] for one in self.answered), DEFAULT_TRACE_MASK)
 
     def watches(self) -> Iterator[tuple[int, list[str]]]:
         """(session, paths that it watches), if they were asked for."""

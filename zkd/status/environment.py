@@ -14,6 +14,7 @@ import socket
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 
@@ -28,11 +29,6 @@ UNKNOWN = "?"
 _MIB = 1024 * 1024
 
 
-def zkd_version() -> str:
-    """The version of these sources."""
-    return __version__
-
-
 @cache
 def full_version() -> str:
     """As Apache ZooKeeper writes its own: version-revision, built on date.
@@ -41,7 +37,7 @@ def full_version() -> str:
     """
     built = time.gmtime(Path(__file__).stat().st_mtime)
     date = time.strftime("%Y-%m-%d %H:%M UTC", built)
-    return f"{COMPATIBLE_WITH}-zkd-{zkd_version()}, built on {date}"
+    return f"{COMPATIBLE_WITH}-zkd-{__version__}, built on {date}"
 
 
 def environment() -> list[tuple[str, str]]:
@@ -53,14 +49,14 @@ def environment() -> list[tuple[str, str]]:
         for key in ("version", "vendor", "home", "class.path", "library.path")
     ]
     rows += [
-        ("java.io.tmpdir", temporary_folder()),
+        ("java.io.tmpdir", or_unknown(tempfile.gettempdir)),
         ("java.compiler", NOT_AVAILABLE),
         ("os.name", system.sysname),
         ("os.arch", system.machine),
         ("os.version", system.release),
-        ("user.name", _user_name()),
-        ("user.home", _home()),
-        ("user.dir", working_folder()),
+        ("user.name", or_unknown(getpass.getuser)),
+        ("user.home", or_unknown(Path.home)),
+        ("user.dir", or_unknown(os.getcwd)),
     ]
     rows += [
         (f"{owner}.memory.{key}", f"{value // _MIB}MB")
@@ -82,33 +78,15 @@ def _host_name() -> str:
         return NOT_AVAILABLE
 
 
-def temporary_folder() -> str:
-    """Where temporary files are written."""
+def or_unknown(ask: Callable[[], object]) -> str:
+    """Return a name or a directory as text, or UNKNOWN if the system has none.
+
+    The working directory may have been removed, and the user may have neither HOME nor an entry in
+    the passwd database.
+    """
     try:
-        return tempfile.gettempdir()
-    except FileNotFoundError:
-        return UNKNOWN
-
-
-def working_folder() -> str:
-    """The folder in which the server was started; it may have been removed."""
-    try:
-        return str(Path.cwd())
-    except OSError:
-        return UNKNOWN
-
-
-def _user_name() -> str:
-    try:
-        return getpass.getuser()
-    except (KeyError, OSError):
-        return UNKNOWN
-
-
-def _home() -> str:
-    try:
-        return str(Path.home())
-    except RuntimeError:  # neither HOME nor an entry in the passwd database
+        return str(ask())
+    except (KeyError, OSError, RuntimeError):
         return UNKNOWN
 
 

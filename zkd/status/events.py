@@ -120,8 +120,8 @@ class Event:
     """Unix time of the last event of a storm; `time_ms` for a single event."""
 
 
-def read_events(data_dir: Path, since_ms: int = 0, until_ms: int | None = None) -> list[Event]:
-    """The events of a running or stopped server between two Unix times, the oldest first.
+def read_events(data_dir: Path) -> list[Event]:
+    """The events of a running or stopped server, the oldest first.
 
     A directory without an event file has no events. Raises OSError if the file cannot be read.
     """
@@ -129,7 +129,7 @@ def read_events(data_dir: Path, since_ms: int = 0, until_ms: int | None = None) 
         content = (data_dir / FILE_NAME).read_bytes()
     except FileNotFoundError:
         return []
-    return parse_events(content, since_ms, until_ms)
+    return parse_events(content)
 
 
 def parse_events(

@@ -26,10 +26,11 @@ from zkd.base.escape import visible
 from zkd.base.units import hexadecimal
 from zkd.config.servers import OBSERVER
 from zkd.config.words import withheld_from_strangers
+from zkd.jute.codec import wrap_long
 from zkd.metrics.names import without_names
 from zkd.metrics.registry import merge
 from zkd.metrics.render import average, flatten, java_number
-from zkd.status.answers import Connection, FrontEnd, Gathered, Peer, Session
+from zkd.status.answers import DEFAULT_TRACE_MASK, Connection, FrontEnd, Gathered, Peer, Session
 from zkd.status.environment import environment, full_version
 
 if TYPE_CHECKING:
@@ -51,9 +52,6 @@ PROBLEM: Final = "Problem: "
 
 CONNECTION_BUCKET_MS = 10_000
 """Width of the buckets of idle connections (`zookeeper.nio.sessionlessCnxnTimeout`)."""
-
-DEFAULT_TRACE_MASK = 306
-"""Requests, server packets, sessions and warnings, as `ZooTrace` has it."""
 
 
 # -- which words there are, and who may send them ------------------------------------------------
@@ -137,8 +135,7 @@ def render(
     if word == "stmk":
         return str(trace_mask).encode()
     if word == "gtmk":
-        masks = [frontend["trace_mask"] for frontend in gathered.answered]
-        return str(masks[0] if masks else DEFAULT_TRACE_MASK).encode()
+        return str(gathered.trace_mask).encode()
     if word == "envi":
         return _text(["Environment:", *(f"{key}={value}" for key, value in environment())])
     peer = gathered.peer
@@ -150,7 +147,7 @@ def render(
         reason = [*_why_not_serving(peer), *_holds(peer)] if word in ("srvr", "stat") else []
         return _text([NOT_SERVING, *reason, *_missing(gathered)])
     if word == "mntr":
-        return _text(_mntr(gathered, peer, named=not stranger or config.metrics_top_public))
+        return _text(_mntr(gathered, named=not stranger or config.metrics_top_public))
     lines = list(_RENDERERS[word](gathered, peer, config))
     if lines_max is not None and word in _UNBOUNDED and len(lines) > lines_max:
         lines[lines_max:] = [f"... {len(lines) - lines_max} more lines"]
@@ -219,7 +216,7 @@ def _version_lines(peer: Peer) -> list[str]:
 
 def _statistics(gathered: Gathered, peer: Peer) -> Iterable[str]:
     frontends = gathered.answered
-    yield f"Latency min/avg/max: {'/'.join(_latencies(frontends))}"
+    yield f"Latency min/avg/max: {'/'.join(map(java_number, latencies(frontends)))}"
     yield f"Received: {sum(f['packets_received'] for f in frontends)}"
     yield f"Sent: {sum(f['packets_sent'] for f in frontends)}"
     yield f"Connections: {sum(f['connection_count'] for f in frontends)}"
@@ -232,15 +229,15 @@ def _statistics(gathered: Gathered, peer: Peer) -> Iterable[str]:
         yield f"Proposal sizes last/min/max: {last}/{least}/{greatest}"
 
 
-def _latencies(frontends: list[FrontEnd]) -> tuple[str, str, str]:
+def latencies(frontends: list[FrontEnd]) -> tuple[int, float, int]:
     """Least, average and greatest latency of all requests of all front-ends, in milliseconds."""
     busy = [f for f in frontends if f["latency_count"] > 0]
     total = sum(f["latency_total"] for f in busy)
     count = sum(f["latency_count"] for f in busy)
     return (
-        str(min((f["latency_min"] for f in busy), default=0)),
-        java_number(average(total, count)),
-        str(max((f["latency_max"] for f in busy), default=0)),
+        min((f["latency_min"] for f in busy), default=0),
+        average(total, count),
+        max((f["latency_max"] for f in busy), default=0),
     )
 
 
@@ -250,7 +247,7 @@ def _cons(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
 
 def _connection_line(c: Connection, *, brief: bool) -> str:
     line = (
-        f" {_socket_address(c['address'], c['port'])}[{c['interest']:x}]"
+        f" /{socket_address(c['address'], c['port'])}[{c['interest']:x}]"
         f"(queued={c['queued']},recved={c['recved']},sent={c['sent']}"
     )
     if not brief and c["sid"] != 0:
@@ -265,10 +262,10 @@ def _connection_line(c: Connection, *, brief: bool) -> str:
     return line + ")"
 
 
-def _socket_address(address: str, port: int) -> str:
-    """As Java prints an InetSocketAddress that has no name: IPv6 in full, in brackets."""
+def socket_address(address: str, port: int) -> str:
+    """Return an address as Java prints an InetSocketAddress: IPv6 in full, in brackets."""
     host = java_form(address)
-    return f"/[{host}]:{port}" if ":" in host else f"/{host}:{port}"
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def _crst(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
@@ -347,8 +344,8 @@ def _session_expiries(sessions: Iterable[Session]) -> list[tuple[int, str]]:
 def _connection_expiries(gathered: Gathered) -> Iterable[tuple[int, str]]:
     for c in gathered.connections:
         bucket = (c["expires_ms"] // CONNECTION_BUCKET_MS + 1) * CONNECTION_BUCKET_MS
-        address = _socket_address(c["address"], c["port"])
-        yield bucket, f"ip: {address} sessionId: {hexadecimal(c['sid'])}"
+        address = socket_address(c["address"], c["port"])
+        yield bucket, f"ip: /{address} sessionId: {hexadecimal(c['sid'])}"
 
 
 def _expiry_sets(what: str, entries: list[tuple[int, str]]) -> Iterable[Line]:
@@ -380,12 +377,17 @@ def _wchc(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
     yield ""
 
 
-def _wchp(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
+def by_path(watches: Iterable[tuple[int, list[str]]]) -> dict[str, list[int]]:
+    """Return the sessions that watch each path, given the paths that each session watches."""
     sessions: dict[str, list[int]] = {}
-    for sid, paths in gathered.watches():
+    for sid, paths in watches:
         for path in paths:
             sessions.setdefault(path, []).append(sid)
-    for path, watchers in sessions.items():
+    return sessions
+
+
+def _wchp(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
+    for path, watchers in by_path(gathered.watches()).items():
         yield _path(path)
         yield from (("", hexadecimal(sid)) for sid in watchers)
     yield ""
@@ -393,8 +395,7 @@ def _wchp(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
 
 def _hash(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
     for zxid, digest in peer.get("digests", []):
-        signed = digest - (1 << 64) if digest >= 1 << 63 else digest
-        yield f"{hexadecimal(zxid).removeprefix('0x')}: {signed}"
+        yield f"{hexadecimal(zxid).removeprefix('0x')}: {wrap_long(digest)}"
 
 
 _IN_INFO: Final = (
@@ -438,15 +439,22 @@ def _uptm(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
     return [str(peer["uptime_ms"] // 1000)]
 
 
-def _mntr(gathered: Gathered, peer: Peer, *, named: bool) -> Iterable[Line]:
-    head = [("version", full_version()), ("server_state", peer["mode"])]
-    if "state" in peer:
-        head.append(("peer_state", peer["state"]))
-    if "observer_master_id" in peer:
-        head.append(("observer_master_id", str(peer["observer_master_id"])))
+def monitor_head(gathered: Gathered) -> dict[str, str | int]:
+    """Return the fields that `mntr` and `monitor` show before the metrics."""
+    head: dict[str, str | int] = {"version": full_version()}
+    if (peer := gathered.peer) is not None:
+        head["server_state"] = peer["mode"]
+        if "state" in peer:
+            head["peer_state"] = peer["state"]
+        if "observer_master_id" in peer:
+            head["observer_master_id"] = peer["observer_master_id"]
     if gathered.storage is not None and "ensemble_id" in gathered.storage:
-        head.append(("zkd_ensemble_id", gathered.storage["ensemble_id"]))
-    yield from ((f"zk_{name}", value) for name, value in head)
+        head["zkd_ensemble_id"] = gathered.storage["ensemble_id"]
+    return head
+
+
+def _mntr(gathered: Gathered, *, named: bool) -> Iterable[Line]:
+    yield from ((f"zk_{name}", str(value)) for name, value in monitor_head(gathered).items())
     merged = merge(gathered.dumps())
     for name, number in flatten(merged if named else without_names(merged)):
         yield f"zk_{name}", java_number(number)

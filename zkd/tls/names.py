@@ -7,9 +7,10 @@ counts only where there are no alternative names of a host at all.
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Mapping
 from typing import Any
+
+from zkd.base.addresses import parse_ip
 
 
 def stands_for(certificate: Mapping[str, Any], host: str) -> bool:
@@ -19,9 +20,9 @@ def stands_for(certificate: Mapping[str, Any], host: str) -> bool:
     addresses = [name for kind, name in alternatives if kind == "IP Address"]
     if not names and not addresses:
         names = addresses = common_names(certificate)
-    address = _address(host)
+    address = parse_ip(host.strip())
     if address is not None:
-        return any(_address(name) == address for name in addresses)
+        return any(parse_ip(name.strip()) == address for name in addresses)
     return any(_matches(name, host) for name in names)
 
 
@@ -29,14 +30,6 @@ def common_names(certificate: Mapping[str, Any]) -> list[str]:
     """Return the common names of a certificate's subject; usually there is one."""
     parts = (pair for part in certificate.get("subject", ()) for pair in part)
     return [value for name, value in parts if name == "commonName"]
-
-
-def _address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    try:
-        found = ipaddress.ip_address(host.strip())
-    except ValueError:
-        return None
-    return getattr(found, "ipv4_mapped", None) or found
 
 
 def _matches(pattern: str, host: str) -> bool:

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from zkd.cli.config import config as command
 from zkd.config import Config, Level, keys, load, pending
-from zkd.config.document import differences, markdown, sample
+from zkd.config.document import markdown, sample
 from zkd.config.key import Action
 from zkd.config.pending import is_pending
 from zkd.config.resolve import BUILT_IN_PROVIDERS
@@ -80,7 +80,7 @@ def test_unknown_names_find_their_nearest() -> None:
 
 
 def test_differences_from_the_reference_stand_in_one_place() -> None:
-    assert {key.name for key in differences()} == {
+    assert {key.name for key in keys.TABLE if key.apache} == {
         "autopurge.purgeInterval",
         "admin.serverAddress",
     }

@@ -165,7 +165,7 @@ def test_levels_by_process_and_by_event(tmp_path: Path) -> None:
 
 def test_a_level_that_is_off_costs_next_to_nothing() -> None:
     log = logs.get("peer")
-    assert not log.enabled("debug")
+    assert log.debug is logs._off
     seconds = min(timeit.repeat(lambda: log.debug("a.b", x=1), number=10_000, repeat=5))
     assert seconds / 10_000 < 5e-6
 

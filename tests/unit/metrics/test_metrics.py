@@ -13,10 +13,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkd.metrics.document import BEGIN, END, markdown
-from zkd.metrics.instruments import KEYS_MAX
+from zkd.metrics.instruments import KEYS_MAX, SAMPLE_MAX, Summary
 from zkd.metrics.namespace_writes import OTHER
-from zkd.metrics.registry import SAMPLE_MAX, Metrics, Summary, families, merge, mntr_lines, monitor
-from zkd.metrics.render import java_number, quantiles
+from zkd.metrics.registry import Metrics, merge
+from zkd.metrics.render import families, java_number, mntr_lines, monitor, quantiles
 from zkd.metrics.table import BY_NAME, TABLE, Kind
 from zkd.plugins.api import HistogramValue, MetricFamily, SummaryValue
 

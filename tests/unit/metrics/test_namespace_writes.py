@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from zkd.metrics import namespace_writes
+from zkd.metrics.instruments import Summary
 from zkd.metrics.namespace_writes import OTHER, NamespaceWrites
-from zkd.metrics.registry import Summary
 from zkd.tree import effects as fx
 
 

@@ -19,7 +19,8 @@ import zkd_metrics_prometheus as prometheus
 import zkd_metrics_statsd as statsd
 from tests.harness.certificates import Authority
 from zkd.base.errors import OperatorError
-from zkd.metrics.registry import Metrics, families
+from zkd.metrics.registry import Metrics
+from zkd.metrics.render import families
 from zkd.plugins.api import MetricFamily, MetricsExporter, ReadMetrics
 from zkd.plugins.guard import Faults, Provenance
 from zkd.plugins.loader import Loaded
@@ -58,11 +59,14 @@ def await_(condition: Callable[[], bool]) -> None:
         time.sleep(0.002)
 
 
-def test_an_exporter_that_fails_is_started_again_and_cleared_away_before() -> None:
+def test_an_exporter_that_fails_is_started_again_and_cleared_away_before(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("zkd.server.admin.exporters.BACK_OFF_S", 0.001)
     exporter, faults = Exporter(failures=2), Faults()
-    runner = ExporterRunner([loaded(exporter)], list, faults=faults, back_off_s=0.001)
+    runner = ExporterRunner([loaded(exporter)], list, faults=faults)
     runner.start()
-    await_(lambda: runner.running == {"test"})
+    await_(lambda: exporter.calls.count("start") == 3)
     runner.stop(DEADLINE_S)
     assert exporter.calls == ["start", "stop", "start", "stop", "start", "stop"]
     assert faults.counts == {("metrics.test", "raised"): 2}
@@ -73,7 +77,7 @@ def test_one_that_blocks_holds_up_no_other_and_is_named_when_it_does_not_stop() 
     blocked.gate.clear()
     runner = ExporterRunner([loaded(blocked), loaded(good)], list, faults=faults)
     runner.start()
-    await_(lambda: runner.running == {"good"})
+    await_(lambda: good.calls == ["start"])
     runner.stop(1.0)
     assert good.calls == ["start", "stop"]
     assert faults.counts == {("metrics.blocked", "late"): 1}

@@ -18,6 +18,7 @@ from zkd.server.admin.cursors import Cursor, CursorFile
 from zkd.server.admin.observers import LogPurged, ObserverRunner
 
 DEADLINE_S = 20.0
+MODULE = "zkd.server.admin.observers"
 
 
 class Log:
@@ -47,12 +48,13 @@ class Recorder(CommitObserver):
         self.from_oldest = from_oldest
         self.seen: list[int] = []
         self.gaps: list[tuple[int, int, str]] = []
-        self.failures = 0
+        self.failures = self.calls = 0
         self.gate = threading.Event()
         self.gate.set()
         self.closed = False
 
     def on_commit(self, batch: Sequence[Commit]) -> None:
+        self.calls += 1
         assert self.gate.wait(DEADLINE_S)
         if self.failures:
             self.failures -= 1
@@ -77,8 +79,10 @@ Run = Callable[..., ObserverRunner]
 
 
 @pytest.fixture
-def run(tmp_path: Path) -> Iterator[Run]:
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
     runners: list[ObserverRunner] = []
+    monkeypatch.setattr(f"{MODULE}.decode", decode)
+    monkeypatch.setattr(f"{MODULE}.BACK_OFF_S", 0.001)
 
     def start(
         log: Log, *observers: CommitObserver, upto: int = 0, **options: Any
@@ -87,7 +91,7 @@ def run(tmp_path: Path) -> Iterator[Run]:
             Loaded(Provenance(f"observer.{observer.name}", "acme", "1"), observer)
             for observer in observers
         ]
-        options = {"decode": decode, "back_off_s": 0.001, **options}
+        options = {"faults": Faults(), **options}
         runner = ObserverRunner(loaded, log.read, tmp_path / "cursors", **options)
         runners.append(runner)
         runner.start(upto)
@@ -102,9 +106,10 @@ def cursor(tmp_path: Path, name: str = "recorder") -> Cursor | None:
     return CursorFile(tmp_path / "cursors", name).load()
 
 
-def test_all_commits_come_in_order_in_batches(run: Run) -> None:
+def test_all_commits_come_in_order_in_batches(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(f"{MODULE}.BATCH_MAX", 7)
     observer = Recorder()
-    runner = run(Log(*range(1, 101)), observer, batch_max=7)
+    runner = run(Log(*range(1, 101)), observer)
     runner.committed(60)
     await_(lambda: len(observer.seen) == 60)
     runner.committed(100)
@@ -112,14 +117,17 @@ def test_all_commits_come_in_order_in_batches(run: Run) -> None:
     assert observer.seen == list(range(1, 101))
 
 
-def test_a_transaction_that_cannot_be_decoded_is_a_gap(run: Run) -> None:
+def test_a_transaction_that_cannot_be_decoded_is_a_gap(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def decode_most(zxid: int, body: bytes) -> Commit:
         if zxid in (3, 4):
             raise Malformed("no record")
         return decode(zxid, body)
 
     observer = Recorder()
-    run(Log(1, 2, 3, 4, 5), observer, upto=5, decode=decode_most)
+    monkeypatch.setattr(f"{MODULE}.decode", decode_most)
+    run(Log(1, 2, 3, 4, 5), observer, upto=5)
     await_(lambda: observer.seen == [1, 2, 5])
     reason = "a transaction cannot be decoded: no record"
     assert observer.gaps == [(2, 3, reason), (3, 4, reason)]
@@ -167,7 +175,7 @@ def test_a_batch_is_handed_over_again_until_it_is_taken(run: Run, tmp_path: Path
     runner.committed(2)
     await_(lambda: observer.seen == [1, 2])
     assert faults.counts == {("observer.recorder", "raised"): 3}
-    assert runner.statistics()[0].retries == 3
+    assert observer.calls == 4
     await_(lambda: cursor(tmp_path) == Cursor(2))
 
 
@@ -176,7 +184,7 @@ def test_a_batch_that_was_not_taken_comes_again_after_a_restart(run: Run, tmp_pa
     observer.failures = 1_000_000
     runner = run(Log(1, 2), observer)
     runner.committed(2)
-    await_(lambda: runner.statistics()[0].retries > 2)
+    await_(lambda: observer.calls > 3)
     runner.stop(DEADLINE_S)
     assert cursor(tmp_path) == Cursor(0)
     again = Recorder()
@@ -191,10 +199,10 @@ def test_one_observer_that_blocks_or_fails_holds_up_no_other(run: Run) -> None:
     runner = run(Log(*range(1, 50)), blocked, failing, good)
     runner.committed(49)
     await_(lambda: len(good.seen) == 49)
-    await_(lambda: runner.statistics()[0].waiting_s > 0)
-    await_(lambda: runner.statistics()[1].retries > 0)
+    await_(lambda: blocked.calls == 1)
+    await_(lambda: failing.calls > 1)
     assert blocked.seen == failing.seen == []
-    assert runner.statistics()[2].zxid == 49
+    await_(lambda: runner.handled() == {"blocked": 0, "failing": 0, "good": 49})
     blocked.gate.set()
     await_(lambda: len(blocked.seen) == 49)
 
@@ -205,7 +213,7 @@ def test_one_that_does_not_end_is_left_behind_and_named(run: Run) -> None:
     faults = Faults()
     runner = run(Log(1), observer, faults=faults)
     runner.committed(1)
-    await_(lambda: runner.statistics()[0].waiting_s > 0)
+    await_(lambda: observer.calls == 1)
     runner.stop(0.01)
     assert faults.counts == {("observer.recorder", "late"): 1}
     observer.gate.set()

@@ -12,8 +12,9 @@ import pytest
 
 from zkd.plugins import loader
 from zkd.plugins.api import AuthFailed, AuthProvider, Disconnect, Identity, Origin
-from zkd.plugins.auth import KEPT_CHARS_MAX, LATE_MAX, OFF_S, AuthRegistry, Undecided
+from zkd.plugins.auth import KEPT_CHARS_MAX, LATE_MAX, OFF_S, AuthRegistry
 from zkd.plugins.loader import PluginSet
+from zkd.tree.errors import Undecided
 
 ORIGIN = Origin("10.1.2.3", 4711)
 Make = Callable[..., PluginSet]
@@ -36,6 +37,11 @@ def registry(
 ) -> AuthRegistry:
     """Only tests of what is late give a short limit: a machine that stands still makes calls so."""
     return AuthRegistry(make(*providers, **options), limit_s=limit_s)
+
+
+def faults(schemes: AuthRegistry) -> dict[str, int]:
+    """The number of faults of each kind that the only plugin has had."""
+    return {what: count for (_, what), count in schemes._faults.counts.items()}
 
 
 def undecided(call: Callable[..., object], *arguments: object) -> bool:
@@ -84,7 +90,7 @@ def test_authenticate_gives_identities_or_raises_what_the_client_gets(third_part
         schemes.authenticate("token", b"wrong", ORIGIN)
     with pytest.raises(AuthFailed):
         schemes.authenticate("token", b"\xff", ORIGIN)
-    assert schemes.statistics()["token"]["raised"] == 1
+    assert faults(schemes)["raised"] == 1
 
 
 class Guard(Token):
@@ -139,7 +145,7 @@ class Shy(Token):
 def test_a_provider_that_cannot_say_whether_it_authenticates_does_not(third_party: Make) -> None:
     schemes = registry(third_party, Shy())
     assert schemes.is_authenticated("token") is False
-    assert schemes.statistics()["token"]["raised"] == 1
+    assert faults(schemes)["raised"] == 1
 
 
 class Sleepy(Token):
@@ -176,7 +182,7 @@ def test_faults_are_counted_and_logged_without_a_flood(
     with caplog.at_level(logging.ERROR):
         for n in range(100):
             schemes.matches((("token", "ann"),), "token", f"id{n}")
-    assert schemes.statistics()["token"]["raised"] == 100
+    assert faults(schemes)["raised"] == 100
     assert len(caplog.records) == 7  # the 1st, 2nd, 4th, ... 64th
     assert "plugin auth.p0 (acme-0 1.2) raised in matches: KeyError: 'boom'" in caplog.text
 
@@ -194,12 +200,7 @@ def test_a_call_that_never_ends_is_cut_off_and_the_third_puts_the_provider_off(
     took = time.monotonic() - begin
     forever.set()
     assert took < 5
-    assert schemes.statistics()["token"] == {
-        "plugin": "plugin auth.p0 (acme-0 1.2)",
-        "raised": 0,
-        "late": LATE_MAX,
-        "off": 1,
-    }
+    assert faults(schemes) == {"late": LATE_MAX, "off": 1}
     assert "is off for a minute; until then requests that need a new answer" in caplog.text
     assert undecided(schemes.is_valid, "token", "ann")
     assert schemes.on_connect(ORIGIN) == (("undecided", "token"),)
@@ -249,7 +250,7 @@ def test_a_provider_that_was_off_is_asked_again(
     schemes = registry(third_party, provider, limit_s=0.05)
     for n in range(LATE_MAX):
         assert undecided(schemes.is_valid, "token", f"id{n}")
-    assert schemes.statistics()["token"]["off"] == 1
+    assert faults(schemes)["off"] == 1
     began = time.monotonic()
     monkeypatch.setattr(time, "monotonic", lambda: began + OFF_S)
     assert undecided(schemes.is_valid, "token", "ann"), "its calls have not ended"
@@ -269,7 +270,7 @@ def test_late_calls_far_apart_do_not_put_a_provider_off(
         monkeypatch.setattr(time, "monotonic", lambda n=n: began + n * OFF_S)
         assert undecided(schemes.is_valid, "token", f"id{n}")
         provider.end()
-    assert schemes.statistics()["token"]["off"] == 0
+    assert "off" not in faults(schemes)
 
 
 def test_the_answer_of_a_shipped_provider_counts_also_when_it_is_late(third_party: Make) -> None:
@@ -284,8 +285,8 @@ def test_the_answer_of_a_shipped_provider_counts_also_when_it_is_late(third_part
     schemes = registry(third_party, Broken(slow), shipped=True, limit_s=0.05)
     for n in range(LATE_MAX):
         assert schemes.is_valid("token", f"id{n}")
-    assert schemes.statistics()["token"]["off"] == 0
-    assert schemes.statistics()["token"]["late"] == LATE_MAX
+    assert "off" not in faults(schemes)
+    assert faults(schemes)["late"] == LATE_MAX
 
 
 def test_answers_of_third_parties_are_kept(third_party: Make) -> None:

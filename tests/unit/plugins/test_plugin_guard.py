@@ -12,7 +12,7 @@ import time
 import pytest
 
 from zkd.base.errors import OperatorError
-from zkd.metrics.registry import CounterSet
+from zkd.metrics.instruments import CounterSet
 from zkd.plugins.guard import Faults, Late, Limited, Provenance, described, run_limited
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 from zkd.config import load, memory
-from zkd.metrics.registry import families
+from zkd.metrics.render import families
 from zkd.server.admin.memory_watch import MemoryWatch
 from zkd.system.cgroup import ControlGroup, Memory
 

@@ -10,6 +10,7 @@ import socket
 import threading
 import time
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from zkd.config import Config
@@ -58,43 +59,27 @@ class ExporterRunner:
         exporters: Sequence[Loaded[MetricsExporter]],
         read_metrics: ReadMetrics,
         *,
-        faults: Faults | None = None,
-        back_off_s: float = BACK_OFF_S,
+        faults: Faults,
     ) -> None:
-        self._faults = faults if faults is not None else Faults()
+        self._exporters = exporters
+        self._faults = faults
         self._read_metrics = read_metrics
-        self._back_off_s = back_off_s
         self._stopping = threading.Event()
-        self._running: set[str] = set()
-        self._threads = [
-            (
-                loaded,
-                threading.Thread(
-                    target=self._run,
-                    args=(loaded,),
-                    name=f"exporter {loaded.item.name}",
-                    daemon=True,
-                ),
-            )
-            for loaded in exporters
-        ]
-
-    @property
-    def running(self) -> frozenset[str]:
-        """Names of the exporters whose `start` has returned."""
-        return frozenset(self._running)
+        self._threads: list[threading.Thread] = []
 
     def start(self) -> None:
-        for _, thread in self._threads:
+        """Start a thread for each exporter."""
+        for loaded in self._exporters:
+            name = f"exporter {loaded.item.name}"
+            thread = threading.Thread(target=self._run, args=(loaded,), name=name, daemon=True)
             thread.start()
+            self._threads.append(thread)
 
     def stop(self, timeout_s: float = 2.0) -> None:
         """Stop all; one that does not return in time is left behind and logged."""
         self._stopping.set()
         deadline = time.monotonic() + timeout_s
-        for loaded, thread in self._threads:
-            if not thread.is_alive():
-                continue
+        for loaded, thread in zip(self._exporters, self._threads, strict=False):
             thread.join(max(0.0, deadline - time.monotonic()))
             if thread.is_alive():
                 self._faults.report(
@@ -102,28 +87,12 @@ class ExporterRunner:
                 )
 
     def _run(self, loaded: Loaded[MetricsExporter]) -> None:
-        exporter = loaded.item
-        pause = self._back_off_s
-        while not self._start_one(loaded):
-            self._stop_one(loaded)
+        exporter, attempt = loaded.item, partial(self._faults.attempt, loaded.source)
+        pause = BACK_OFF_S
+        while not attempt("start", lambda: exporter.start(self._read_metrics)):
+            attempt("stop", exporter.stop)
             if self._stopping.wait(pause):
                 return
             pause = min(pause * 2, BACK_OFF_MAX_S)
-        self._running.add(exporter.name)
         self._stopping.wait()
-        self._running.discard(exporter.name)
-        self._stop_one(loaded)
-
-    def _start_one(self, loaded: Loaded[MetricsExporter]) -> bool:
-        try:
-            loaded.item.start(self._read_metrics)
-        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._faults.report(loaded.source, "raised", "raised in start", error)
-            return False
-        return True
-
-    def _stop_one(self, loaded: Loaded[MetricsExporter]) -> None:
-        try:
-            loaded.item.stop()
-        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._faults.report(loaded.source, "raised", "raised in stop", error)
+        attempt("stop", exporter.stop)

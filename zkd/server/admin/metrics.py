@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import resource
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -20,10 +19,10 @@ from zkd.backup import status as backup_status
 from zkd.backup.destination import state_of
 from zkd.base.escape import printable
 from zkd.metrics.loop_stalls import Stalls
-from zkd.metrics.registry import Dump, Metrics, families, merge
+from zkd.metrics.registry import Dump, Metrics, merge, resident_bytes
+from zkd.metrics.render import families
 from zkd.metrics.table import BY_NAME
 from zkd.plugins.api import MetricFamily
-from zkd.plugins.guard import Faults
 from zkd.server.admin.memory_watch import MemoryWatch
 from zkd.system.files import replace_bytes
 
@@ -48,39 +47,35 @@ class AdminMetrics:
     ) -> None:
         """`name`: of the process. The functions give the values of two gauges, by observer and by
         certificate."""
-        self.registry = self._metrics = Metrics(name)
+        self.registry = Metrics(name)
         self._starts = Starts(config.data_dir / STARTS_NAME)
-        self._metrics.gauge_set("zkd_observer_lag_txns", observer_lags)
-        self._metrics.gauge_set("zkd_certificate_expiry_seconds", certificate_seconds_left)
+        self.registry.gauge_set("zkd_observer_lag_txns", observer_lags)
+        self.registry.gauge_set("zkd_certificate_expiry_seconds", certificate_seconds_left)
         configured = config.backup_to is not None or bool(config.backup_put)
         backup_status.record_configured(
             config.data_dir, state_of(config).name if configured else None
         )
         for metric, read in backup_status.gauges(config.data_dir, configured=configured).items():
-            self._metrics.gauge(metric, read)
-        self.stalls = Stalls(self._metrics, config, log)
+            self.registry.gauge(metric, read)
+        self.stalls = Stalls(self.registry, config, log)
         self.memory = MemoryWatch(log, os.getppid())
 
     def count_starts(self, lives: dict[str, int]) -> None:
-        """Some of these lives are new; the supervisor's is that of the server."""
+        """Count the processes that have started anew. The supervisor's pid stands for its life."""
         self._starts.count({**lives, "supervisor": os.getppid()})
 
-    def count_faults(self, faults: Faults) -> None:
-        """Count what the plugins of this process do wrong."""
-        faults.feed(self._metrics.counter_set("zkd_plugin_faults_total").add)
-
     def count(self, name: str) -> None:
-        """One more."""
-        self._metrics.counter(name).add()
+        """Add one to the counter of this name."""
+        self.registry.counter(name).add()
 
     def took(self, name: str, seconds: float) -> None:
-        """Something has taken so long."""
-        self._metrics.summary(name).add(round(seconds * 1000))
+        """Add a duration to the summary of this name."""
+        self.registry.summary(name).add(round(seconds * 1000))
 
     def dump(self) -> Dump:
-        """All values, up to date."""
-        self._metrics.counter_set("zkd_process_starts_total").values = dict(self._starts.counts)
-        return merge([self._metrics.dump(), supervisor_dump(os.getppid()), self.memory.dump()])
+        """Return the present metrics of this process and of the supervisor."""
+        self.registry.counter_set("zkd_process_starts_total").values = dict(self._starts.counts)
+        return merge([self.registry.dump(), supervisor_dump(os.getppid()), self.memory.dump()])
 
 
 class Starts:
@@ -111,13 +106,13 @@ class Starts:
 def supervisor_dump(pid: int) -> Dump:
     """Memory and CPU of the supervisor, from /proc; nothing if it is gone."""
     try:
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+        resident = resident_bytes(pid)
         ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
     except (OSError, IndexError, ValueError):
         return {}
     seconds = sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
     return {
-        "zkd_process_resident_bytes": {"supervisor": pages * resource.getpagesize()},
+        "zkd_process_resident_bytes": {"supervisor": resident},
         "zkd_process_cpu_seconds_total": {"supervisor": seconds},
     }
 

@@ -17,7 +17,6 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -25,7 +24,7 @@ from zkd.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily, Page
 from zkd.plugins.guard import Faults, Late, Provenance, run_limited
 from zkd.plugins.loader import Loaded
-from zkd.server.admin.commits import decode as decode_commit
+from zkd.server.admin.commits import decode
 from zkd.server.admin.cursors import Cursor, CursorFile
 from zkd.server.admin.families import is_sound
 
@@ -33,10 +32,10 @@ log = logging.getLogger("zkd.admin.observers")
 
 BATCH_MAX: Final = 1000
 BATCH_BYTES: Final = 4 << 20
-"""A batch ends with the transaction that makes it so large, whatever their number."""
+"""A batch ends with the transaction with which it reaches this size."""
 CURSOR_INTERVAL_S: Final = 1.0
 IDLE_S: Final = 0.05
-"""The cursor is saved after so long without a transaction, not after each commit of the log."""
+"""The cursor is saved after this time without a transaction, not after each commit of the log."""
 BACK_OFF_S: Final = 0.1
 BACK_OFF_MAX_S: Final = 30.0
 METRICS_LIMIT_S: Final = 0.5
@@ -47,8 +46,6 @@ ReadLog = Callable[[int, int], list[tuple[int, bytes]]]
 """(after_zxid, limit) -> at most `limit` rows (zxid, body), fewer if they are large, the oldest
 first; raises LogPurged. After any other exception it is asked again later."""
 
-Decode = Callable[[int, bytes], Commit]
-
 
 class LogPurged(Exception):
     """Rows after the zxid asked for are gone: all up to `upto` are."""
@@ -56,20 +53,6 @@ class LogPurged(Exception):
     def __init__(self, upto: int) -> None:
         super().__init__(f"the log was purged up to {upto:#x}")
         self.upto = upto
-
-
-@dataclass(frozen=True, slots=True)
-class ObserverStatistics:
-    """`zxid`: handled up to there. `retries`: batches that were handed over again.
-    `waiting_s`: how long the present call of the plugin has lasted, 0 if there is none."""
-
-    name: str
-    plugin: str
-    zxid: int
-    handled: int
-    retries: int
-    gaps: int
-    waiting_s: float
 
 
 def pages_of(observers: Sequence[Loaded[CommitObserver]], faults: Faults) -> dict[str, Page]:
@@ -88,7 +71,7 @@ class ObserverRunner:
     """Runs all observers. `read_log` is called by one thread at a time.
 
     `history` names the server's history (it changes with a restore): a cursor of another history
-    is not used. `clock`: monotonic seconds. All methods are for the thread of the owner.
+    is not used. All methods are for the thread of the owner.
     """
 
     def __init__(
@@ -96,28 +79,25 @@ class ObserverRunner:
         observers: Sequence[Loaded[CommitObserver]],
         read_log: ReadLog,
         cursor_dir: Path,
-        clock: Callable[[], float] = time.monotonic,
         *,
-        decode: Decode = decode_commit,
-        faults: Faults | None = None,
+        faults: Faults,
         history: str = "",
-        batch_max: int = BATCH_MAX,
-        back_off_s: float = BACK_OFF_S,
     ) -> None:
-        self._faults = faults if faults is not None else Faults()
+        self._read_log = read_log
         self._log_lock = threading.Lock()
         self._tasks: list[_Task] = []
         cursor_dir.mkdir(parents=True, exist_ok=True)
-        shared = _Shared(
-            read_log, self._log_lock, decode, clock, self._faults, history, batch_max, back_off_s
-        )
         for loaded in observers:
-            if any(task.name == loaded.item.name for task in self._tasks):
-                self._faults.report(
-                    loaded.source, "hook", f"is not used: observer {loaded.item.name} exists"
-                )
+            name = loaded.item.name
+            if any(task.name == name for task in self._tasks):
+                faults.report(loaded.source, "hook", f"is not used: observer {name} exists")
                 continue
-            self._tasks.append(_Task(loaded, shared, CursorFile(cursor_dir, loaded.item.name)))
+            file = CursorFile(cursor_dir, name)
+            self._tasks.append(_Task(loaded, self._read_batch, file, faults, history))
+
+    def _read_batch(self, after: int) -> list[tuple[int, bytes]]:
+        with self._log_lock:
+            return self._read_log(after, BATCH_MAX)
 
     def start(self, committed_zxid: int) -> None:
         """Start the threads. Without a cursor an observer begins after `committed_zxid`."""
@@ -138,52 +118,43 @@ class ObserverRunner:
         for task in self._tasks:
             task.join(max(0.0, deadline - time.monotonic()))
 
-    def statistics(self) -> list[ObserverStatistics]:
-        return [task.statistics() for task in self._tasks]
+    def handled(self) -> dict[str, int]:
+        """Return the last zxid that each observer has handled, by the observer's name."""
+        return {task.name: task.zxid for task in self._tasks}
 
     def metrics(self) -> list[MetricFamily]:
         """The families of all observers; what cannot be shown (families.py) is dropped. For any
         one thread at a time."""
-        found: list[MetricFamily] = []
-        for task in self._tasks:
-            found += task.metrics()
-        return found
-
-
-@dataclass(frozen=True, slots=True)
-class _Shared:
-    read_log: ReadLog
-    log_lock: threading.Lock
-    decode: Decode
-    clock: Callable[[], float]
-    faults: Faults
-    history: str
-    batch_max: int
-    back_off_s: float
+        return [family for task in self._tasks for family in task.metrics()]
 
 
 class _Task:
     """One observer and its thread."""
 
-    def __init__(self, loaded: Loaded[CommitObserver], shared: _Shared, file: CursorFile) -> None:
+    def __init__(
+        self,
+        loaded: Loaded[CommitObserver],
+        read_batch: Callable[[int], list[tuple[int, bytes]]],
+        file: CursorFile,
+        faults: Faults,
+        history: str,
+    ) -> None:
         self._observer = loaded.item
         self._source: Provenance = loaded.source
         self.name = loaded.item.name
-        self._shared = shared
+        self._read_batch = read_batch
+        self._faults = faults
+        self._history = history
         self._file = file
         self._wake = threading.Condition()
         self._committed = 0
         self._stopping = False
         self._for_good = True
         self._thread: threading.Thread | None = None
-        self._zxid = 0
+        self.zxid = 0
         self._saved: Cursor | None = None
         self._saved_at = 0.0
-        self._called_at: float | None = None
         self._metrics_at = 0.0
-        self.handled = 0
-        self.retries = 0
-        self.gaps = 0
 
     def start(self, committed: int) -> None:
         self._committed = committed
@@ -209,41 +180,27 @@ class _Task:
             return
         self._thread.join(timeout_s)
         if self._thread.is_alive():
-            self._shared.faults.report(
+            self._faults.report(
                 self._source, "late", f"observer {self.name} did not stop; it is abandoned"
             )
 
-    def statistics(self) -> ObserverStatistics:
-        called_at = self._called_at
-        waiting = 0.0 if called_at is None else self._shared.clock() - called_at
-        return ObserverStatistics(
-            self.name,
-            str(self._source),
-            self._zxid,
-            self.handled,
-            self.retries,
-            self.gaps,
-            waiting,
-        )
-
     def metrics(self) -> list[MetricFamily]:
-        clock = self._shared.clock
-        if clock() < self._metrics_at:
+        if time.monotonic() < self._metrics_at:
             return []
         try:
             families = run_limited(
                 self.name, lambda: list(self._observer.metrics()), METRICS_LIMIT_S
             )
         except Late as late:
-            self._metrics_at = clock() + METRICS_PAUSE_S
-            self._shared.faults.report(self._source, "late", f"{late} in metrics")
+            self._metrics_at = time.monotonic() + METRICS_PAUSE_S
+            self._faults.report(self._source, "late", f"{late} in metrics")
             return []
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._shared.faults.report(self._source, "raised", "raised in metrics", error)
+            self._faults.report(self._source, "raised", "raised in metrics", error)
             return []
         good = [family for family in families if is_sound(family)]
         if len(good) < len(families):
-            self._shared.faults.report(
+            self._faults.report(
                 self._source,
                 "rubbish",
                 "returned something other than metric families called zkd_*",
@@ -254,21 +211,21 @@ class _Task:
 
     def _run(self, committed: int) -> None:
         self._begin(committed)
-        pause = self._shared.back_off_s
+        pause = BACK_OFF_S
         while self._await_more():
             try:
                 self._step()
-                pause = self._shared.back_off_s
+                pause = BACK_OFF_S
             except Exception as error:  # noqa: BLE001  the thread's main loop
                 self._report("log", "cannot read the log", error)
                 self._pause(pause)
                 pause = min(pause * 2, BACK_OFF_MAX_S)
         self._save()
         if self._for_good:
-            self._call("close", self._observer.close)
+            self._faults.attempt(self._source, "close", self._observer.close)
 
     def _report(self, what: str, text: str, error: BaseException) -> None:
-        self._shared.faults.report(self._source, what, f"observer {self.name}: {text}", error)
+        self._faults.report(self._source, what, f"observer {self.name}: {text}", error)
 
     def _begin(self, committed: int) -> None:
         cursor = None
@@ -278,12 +235,12 @@ class _Task:
             self._report("cursor", "starts again, because its cursor cannot be read", error)
         fresh = 0 if self._from_oldest() else committed
         if cursor is None:
-            self._zxid = fresh
-        elif cursor.history != self._shared.history:
-            self._zxid = fresh
+            self.zxid = fresh
+        elif cursor.history != self._history:
+            self.zxid = fresh
             self._gap(cursor.zxid, fresh, "the server's history was replaced")
         else:
-            self._zxid = cursor.zxid
+            self.zxid = cursor.zxid
         self._saved = cursor
         self._save()
 
@@ -298,7 +255,7 @@ class _Task:
         """True if there is a transaction to hand over, False to stop. Saves an idle cursor."""
 
         def is_awake() -> bool:
-            return self._stopping or self._committed > self._zxid
+            return self._stopping or self._committed > self.zxid
 
         with self._wake:
             if self._wake.wait_for(is_awake, IDLE_S):
@@ -311,37 +268,37 @@ class _Task:
     def _step(self) -> None:
         upto = self._committed
         try:
-            with self._shared.log_lock:
-                rows = self._shared.read_log(self._zxid, self._shared.batch_max)
+            rows = self._read_batch(self.zxid)
         except LogPurged as purged:
-            self._gap(self._zxid, purged.upto, "the log was purged")
-            self._zxid = max(self._zxid, purged.upto)
+            self._gap(self.zxid, purged.upto, "the log was purged")
+            self.zxid = max(self.zxid, purged.upto)
             return
-        rows = [row for row in rows if self._zxid < row[0] <= upto]
+        rows = [row for row in rows if self.zxid < row[0] <= upto]
         if not rows:
-            self._pause(self._shared.back_off_s)
+            self._pause(BACK_OFF_S)
             return
         batch: list[Commit] = []
         for zxid, body in rows:
             try:
-                batch.append(self._shared.decode(zxid, body))
+                batch.append(decode(zxid, body))
             except Malformed as error:
                 if not batch:
-                    self._gap(self._zxid, zxid, f"a transaction cannot be decoded: {error}")
-                    self._zxid = zxid
+                    self._gap(self.zxid, zxid, f"a transaction cannot be decoded: {error}")
+                    self.zxid = zxid
                     return
                 break
         if self._hand_over(batch):
-            self._zxid = batch[-1].zxid
-            self.handled += len(batch)
-            if self._shared.clock() - self._saved_at >= CURSOR_INTERVAL_S:
+            self.zxid = batch[-1].zxid
+            if time.monotonic() - self._saved_at >= CURSOR_INTERVAL_S:
                 self._save()
 
     def _hand_over(self, batch: list[Commit]) -> bool:
         """Hand the batch over until the observer has taken it; False if it is to stop before."""
-        pause = self._shared.back_off_s
-        while not self._call("on_commit", lambda: self._observer.on_commit(tuple(batch))):
-            self.retries += 1
+        pause = BACK_OFF_S
+        commits = tuple(batch)
+        while not self._faults.attempt(
+            self._source, "on_commit", lambda: self._observer.on_commit(commits)
+        ):
             self._save()
             if not self._pause(pause):
                 return False
@@ -349,7 +306,6 @@ class _Task:
         return True
 
     def _gap(self, after: int, upto: int, reason: str) -> None:
-        self.gaps += 1
         log.error(
             "observer %s does not get the transactions after %#x up to %#x: %s",
             self.name,
@@ -357,18 +313,9 @@ class _Task:
             upto,
             reason,
         )
-        self._call("on_gap", lambda: self._observer.on_gap(after, upto, reason))
-
-    def _call(self, what: str, call: Callable[[], None]) -> bool:
-        self._called_at = self._shared.clock()
-        try:
-            call()
-        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._shared.faults.report(self._source, "raised", f"raised in {what}", error)
-            return False
-        finally:
-            self._called_at = None
-        return True
+        self._faults.attempt(
+            self._source, "on_gap", lambda: self._observer.on_gap(after, upto, reason)
+        )
 
     def _pause(self, seconds: float) -> bool:
         """Wait; False if it is to stop meanwhile."""
@@ -376,11 +323,11 @@ class _Task:
             return not self._wake.wait_for(lambda: self._stopping, seconds)
 
     def _save(self) -> None:
-        cursor = Cursor(self._zxid, self._shared.history)
+        cursor = Cursor(self.zxid, self._history)
         if cursor != self._saved:
             try:
                 self._file.save(cursor)
                 self._saved = cursor
             except OSError as error:
                 self._report("cursor", "cannot save its cursor", error)
-        self._saved_at = self._shared.clock()
+        self._saved_at = time.monotonic()

@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Sequence
 from functools import partial
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
 
 import zmq
@@ -75,10 +75,9 @@ class Admin:
         self.plugins: loader.PluginSet | None = None
         self.observers: ObserverRunner | None = None
         self.exporters: ExporterRunner | None = None
-        self.observed = ObservedLog(self.config.data_log_dir)
         self.certificates = Certificates(self.log, self.config)
         self._history = ""
-        """What names the log that `observed` reads."""
+        """The name of the history whose log the observers read."""
         self._is_known = False
         """Whether storage has had the same log since it began its life."""
         self.metrics = AdminMetrics(
@@ -251,14 +250,13 @@ class Admin:
 
     def _take_loaded(self) -> None:
         """The plugins have been imported: start the exporters and the observers."""
-        try:
-            loaded = self._loaded.get_nowait()
-        except Empty:
+        if self._loaded.empty():
             return
+        loaded = self._loaded.get()
         if isinstance(loaded, BaseException):
             raise loaded
         self.plugins = loaded
-        self.metrics.count_faults(loaded.faults)
+        loaded.faults.feed(self.metrics.registry.counter_set("zkd_plugin_faults_total").add)
         self.exporters = ExporterRunner(loaded.exporters, self.read_metrics, faults=loaded.faults)
         self.exporters.start()
         if self.committed >= 0:
@@ -274,12 +272,12 @@ class Admin:
         """Storage has said what is durable and committed."""
         self.committed = self.recorder.committed = committed
         if self.plugins is not None and self.plugins.observers and not self._is_known:
-            self._look_at_history()
+            self._look_at_history(self.plugins)
         if self.observers is not None:
             self.observers.committed(committed)
 
-    def _look_at_history(self) -> None:
-        """Storage has begun a life: perhaps with another log, out of a snapshot."""
+    def _look_at_history(self, plugins: loader.PluginSet) -> None:
+        """Start the observers, or restart them if storage has restarted with another log."""
         observed = ObservedLog(self.config.data_log_dir)
         history = observed.history()
         if history is None:
@@ -290,17 +288,10 @@ class Admin:
             return
         if self.observers is not None:
             self.observers.stop(STOP_LIMIT_S, for_good=False)
-        self.observed, self._history = observed, history
-        self._start_observers(history)
-
-    def _start_observers(self, history: str) -> None:
-        assert self.plugins is not None
+        self._history = history
+        cursors = self.config.data_dir / FOLDER
         runner = ObserverRunner(
-            self.plugins.observers,
-            self.observed.read,
-            self.config.data_dir / FOLDER,
-            faults=self.plugins.faults,
-            history=history,
+            plugins.observers, observed.read, cursors, faults=plugins.faults, history=history
         )
         runner.start(self.committed)
         self.observers = runner
@@ -326,8 +317,7 @@ class Admin:
         """How many transactions each observer is behind."""
         if self.observers is None:
             return {}
-        found = self.observers.statistics()
-        return {one.name: lag(one.zxid, self.committed) for one in found}
+        return {name: lag(zxid, self.committed) for name, zxid in self.observers.handled().items()}
 
     def _reply(self, query: Query) -> Reply:
         """Return the statistics of this process, which no order concerns."""

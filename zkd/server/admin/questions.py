@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.bus.queries import Query, Reply, Statistics, pack
@@ -87,11 +87,8 @@ class ThreadQuestions:
     def send_and_end(self) -> None:
         """Send what threads have asked since the last call, and end what has taken too long."""
         alike: dict[str, list[Answers]] = {}
-        while True:
-            try:
-                asked = self._asked.get_nowait()
-            except Empty:
-                break
+        while not self._asked.empty():
+            asked = self._asked.get()
             shared = isinstance(asked.query, Statistics)  # an order is carried out for each thread
             key = repr((pack(asked.query), asked.only) if shared else id(asked))
             alike.setdefault(key, []).append(asked)

@@ -17,7 +17,6 @@ the peer died and is read from the log afterwards is not audited. (`AuditHelper.
 from __future__ import annotations
 
 import os
-import pwd
 import time
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
@@ -38,6 +37,7 @@ from zkd.plugins.api import AuditEvent, AuditResult
 from zkd.server.child import Child
 from zkd.server.frontend import states
 from zkd.server.frontend.client import Client
+from zkd.system.rights import user_name
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -89,7 +89,7 @@ class Audit:
         self._emit = self._dispatcher.emit
         self.reads: bool = self._config.audit_reads
         """Every read is audited, not only those that are denied."""
-        self._server_user = _user_name()
+        self._server_user = user_name(os.geteuid())
         self._users: dict[tuple[Identity, ...], Described] = {}
         self._left: dict[int, Left] = {}
         """By connection number, the oldest first."""
@@ -207,11 +207,3 @@ class Audit:
 
 def _now_ms() -> int:
     return int(time.time() * 1000)
-
-
-def _user_name() -> str:
-    """Who runs the server."""
-    try:
-        return pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:
-        return str(os.geteuid())

@@ -227,8 +227,7 @@ class LargeRequestBudget:
         """
         if self.threshold == -1 or length <= self.threshold:
             return 0
-        if self.in_flight + others + length > self.max_bytes:
-            self.rejected += 1
+        if not self.could_admit(length, others):
             return -1
         self.in_flight += length
         return length

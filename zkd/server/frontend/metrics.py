@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from zkd.metrics.loop_stalls import Stalls
 from zkd.metrics.registry import Metrics
+from zkd.status.answers import DEFAULT_TRACE_MASK
 
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.logs import Log
     from zkd.plugins.guard import Faults
     from zkd.storage.errors import RowDamaged
-
-DEFAULT_TRACE_MASK: Final = 306
 
 
 class FrontEndMetrics:

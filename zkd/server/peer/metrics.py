@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from zkd.metrics.loop_stalls import Stalls
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
     from zkd.tree.state import TreeState
 
 ITERATIONS_MAX = 64
-"""So many iterations of the loop are gathered before they are counted."""
+"""The number of iterations of the loop that are gathered before they are counted."""
 
 
 class PeerMetrics(Metrics):
@@ -75,29 +76,21 @@ class PeerMetrics(Metrics):
         self.gauge("zkd_accepting_writes", lambda: int(self.accepting))
         self.gauge("global_sessions", lambda: len(sessions))
         self.gauge("uptime", self.uptime_ms)
-        self._tree_gauge("znode_count", lambda tree: tree.node_count)
-        self._tree_gauge("approximate_data_size", lambda tree: tree.data_bytes)
-        self._tree_gauge("ephemerals_count", self._ephemerals)
-        self._tree_gauge_by_process("zkd_pinned_bytes", lambda tree: tree.pinned_bytes)
-        self._tree_gauge_by_process("zkd_cache_bytes", lambda tree: tree.cached_bytes)
+        of_tree = self._of_tree
+        self.gauge("znode_count", partial(of_tree, lambda tree: tree.node_count))
+        self.gauge("approximate_data_size", partial(of_tree, lambda tree: tree.data_bytes))
+        self.gauge("ephemerals_count", partial(of_tree, self._ephemerals))
+        self.gauge_set("zkd_pinned_bytes", lambda: {name: of_tree(lambda tree: tree.pinned_bytes)})
+        self.gauge_set("zkd_cache_bytes", lambda: {name: of_tree(lambda tree: tree.cached_bytes)})
         self.gauge_set("zkd_queued_txns", lambda: {name: held()})
         for what in ("count", "bytes"):
             for kind, found in (("limit", self._quota_limits), ("usage", self._quota_usage)):
-                self.gauge_set(f"quota_{what}_{kind}_per_namespace", _bound(found, what))
+                self.gauge_set(f"quota_{what}_{kind}_per_namespace", partial(found, what))
 
-    def _tree_gauge(self, name: str, read: Callable[[TreeState], int]) -> None:
-        def value() -> int:
-            tree = self._tree()
-            return read(tree) if tree is not None else 0
-
-        self.gauge(name, value)
-
-    def _tree_gauge_by_process(self, name: str, read: Callable[[TreeState], int]) -> None:
-        def value() -> dict[str, int]:
-            tree = self._tree()
-            return {self._child.name: read(tree) if tree is not None else 0}
-
-        self.gauge_set(name, value)
+    def _of_tree(self, read: Callable[[TreeState], int]) -> int:
+        """Return a figure of the tree; 0 while there is no tree."""
+        tree = self._tree()
+        return read(tree) if tree is not None else 0
 
     def uptime_ms(self) -> int:
         """How long this process has run."""
@@ -106,7 +99,7 @@ class PeerMetrics(Metrics):
     # -- fed -----------------------------------------------------------------------------------
 
     def damaged(self, fault: RowDamaged) -> None:
-        """Something in the tree's file is: say it, and count it."""
+        """Log and count damage in the tree's file."""
         self._damages.value += 1
         self._log.error(
             "tree.damaged", per=fault.what, what=fault.what, where=fault.where, mend=fault.mend
@@ -230,10 +223,6 @@ class PeerMetrics(Metrics):
             name = namespace(prefix)
             found[name] = found.get(name, 0) + (usage or {}).get(what, 0)
         return found
-
-
-def _bound(found: Callable[[str], dict[str, int]], what: str) -> Callable[[], dict[str, int]]:
-    return lambda: found(what)
 
 
 def namespace(path: str) -> str:

@@ -1,4 +1,4 @@
-"""Session passwords: what they are derived from, and how they are compared.
+"""Session passwords: what they are derived from.
 
 | configuration | a session's password |
 |---|---|
@@ -68,8 +68,3 @@ def _make(path: Path) -> None:
     """Write a new key so that it is there whole or not at all."""
     with replacing(path, sync="content", mode=0o600) as file:
         file.write(_secrets.token_hex(32).encode() + b"\n")
-
-
-def equal(one: bytes, other: bytes) -> bool:
-    """Are two secrets the same? Takes the same time whatever they are."""
-    return hmac.compare_digest(one, other)

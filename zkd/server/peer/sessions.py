@@ -8,6 +8,7 @@ time from the moment that it is heard of again or dies.
 
 from __future__ import annotations
 
+import hmac
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -82,7 +83,15 @@ class Sessions:
             self._next = next_session_id(self._next)
         session = self._next
         self._next = next_session_id(session)
-        return session, self.clamp(timeout_ms), password_of(session, self.key)
+        return session, self.clamp(timeout_ms), self.password(session)
+
+    def password(self, session: int) -> bytes:
+        """Return the password of a session."""
+        return password_of(session, self.key)
+
+    def password_fits(self, session: int, password: bytes) -> bool:
+        """Return whether a password is the session's. The comparison takes constant time."""
+        return hmac.compare_digest(self.password(session), password)
 
     def clamp(self, timeout_ms: int) -> int:
         """The timeout that a client gets."""
@@ -102,14 +111,13 @@ class Sessions:
         old = self.owners.get(session)
         if old is not None:
             self.owners[session] = None
-        expected = password_of(session, self.key)
-        if session not in self.owners or not session_passwords.equal(expected, password):
+        if session not in self.owners or not self.password_fits(session, password):
             conn.session = 0
             return None
         timeout_ms = self.clamp(timeout_ms)
         self.owners[session] = conn
         self.tracker.create(session, timeout_ms, int(now_s * 1000))
-        return session, timeout_ms, expected
+        return session, timeout_ms, self.password(session)
 
     def attached(self, answer: tuple[int, int, bytes]) -> tuple[Any, ...]:
         """The payload of ATTACHED for a session's id, timeout and password."""

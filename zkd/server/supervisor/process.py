@@ -23,7 +23,7 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 
 from zkd import config as configuration
 from zkd import installation, logs
@@ -86,7 +86,6 @@ class Supervisor:
         self.board = Board(config.frontends)
         self.systemd = Systemd(os.environ)
         self.workers: list[Worker] = []
-        self.stopping = False
         self._restart_wanted = ""
         """Why all processes that hold data should be started again."""
         self._members_changed = False
@@ -256,10 +255,9 @@ class Supervisor:
         """Go round until everything has stopped; the exit status."""
         while True:
             self._poll(self._timeout_s())
-            for number in self._take_signals():
+            while self._signals:
+                number = self._signals.pop(0)
                 if number in (signal.SIGTERM, signal.SIGINT):
-                    if self.stopping:
-                        continue
                     return self._stop_all()
                 if number == signal.SIGHUP:
                     self._reload()
@@ -434,10 +432,6 @@ class Supervisor:
             self.log.info("server.not_compiled", reason=plain.reason, mend=plain.mend)
         self.systemd.tell("READY=1")
 
-    def _take_signals(self) -> Iterator[int]:
-        while self._signals:
-            yield self._signals.pop(0)
-
     def _reap(self) -> OperatorError | None:
         """Notice children that have ended; an error if one refuses to start at all."""
         refusal = None
@@ -596,7 +590,6 @@ class Supervisor:
 
     def _stop_all(self) -> int:
         """Stop the children in order; whoever is late is killed (nothing is lost by that)."""
-        self.stopping = True
         began = time.monotonic()
         self.systemd.tell("STOPPING=1")
         self.log.info("server.stopping")

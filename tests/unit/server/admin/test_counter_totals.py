@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from zkd.metrics.registry import Metrics, families, merge
+from zkd.metrics.registry import Metrics, merge
+from zkd.metrics.render import families
 from zkd.plugins.api import HistogramValue, SummaryValue
 from zkd.server.admin.counter_totals import CounterTotals
 from zkd_metrics_statsd import StatsdExporter

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkd.metrics.registry import Histogram, Sizes, Summary, SummarySet
+from zkd.metrics.instruments import Histogram, Sizes, Summary, SummarySet
 from zkd.plugins.api import HistogramValue, MetricFamily, SummaryValue
 from zkd.server.admin.families import is_sound
 from zkd.server.admin.metrics import as_families

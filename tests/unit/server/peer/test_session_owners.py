@@ -12,7 +12,7 @@ from zkd.base.errors import OperatorError
 from zkd.jute.protocol import Err
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member.sessions import MemberSessions
-from zkd.server.peer.session_passwords import KEY_BYTES_MIN, equal, session_key
+from zkd.server.peer.session_passwords import KEY_BYTES_MIN, session_key
 from zkd.server.peer.sessions import HAND_OVER_LIMIT_S, Sessions
 
 
@@ -45,6 +45,7 @@ def test_a_session_has_one_connection_or_none(tmp_path: Path) -> None:
     assert sessions.reattach(second, session, password, 10000, 1.0) == (session, 10000, password)
     sessions.gone(first)
     assert sessions.owners[session] is second
+    assert not sessions.password_fits(session, b"")
     assert sessions.reattach(first, session, bytes(16), 10000, 1.0) is None
     assert sessions.owners[session] is None, "the old connection is closed in any case"
 
@@ -72,5 +73,3 @@ def test_a_server_alone_makes_its_key_once(tmp_path: Path) -> None:
     config.session_key.write_bytes(b"x" * (KEY_BYTES_MIN - 1))
     with pytest.raises(OperatorError, match="too short"):
         session_key(config)
-    assert equal(key, bytes(key))
-    assert not equal(key, b"")

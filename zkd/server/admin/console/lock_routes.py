@@ -138,16 +138,14 @@ class _Finder:
 
     def lock(self, path: str) -> Lock | None:
         """The lock at a path; None if there is none that the caller may read."""
-        node = self._reader.node(path)
-        if node is None or not self._call.caller.may(node[2], Perm.READ):
+        if (znode := self.read([path]).get(path)) is None:
             return None
         children = self.children(path)
         related = {other: self.children(other) for other in related_paths(path, children)}
-        return lock_of(path, _znode(self._call, path, node[1]), children, related)
+        return lock_of(path, znode[0], children, related)
 
     def children(self, path: str, most: int = CHILDREN_MAX) -> list[Znode]:
-        node = self._reader.node(path)
-        if node is None or not self._call.caller.may(node[2], Perm.READ):
+        if not self.read([path]):
             return []
         rows = scans.child_stats(self._reader, path, most)
         self.is_cut |= len(rows) == CHILDREN_MAX

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import os
-import resource
 import threading
 import time
 from collections import deque
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Any, Final
 
 from zkd.bus.queries import Statistics
-from zkd.metrics.registry import Dump, merge
+from zkd.metrics.registry import Dump, merge, resident_bytes
 from zkd.server.admin.console import series
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.web.handlers import Site
@@ -85,8 +83,8 @@ class Monitor:
 
 
 def _resident_bytes(pids: Iterable[int]) -> int:
-    pages = 0
+    total = 0
     for pid in pids:
         with contextlib.suppress(OSError):
-            pages += int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-    return pages * resource.getpagesize()
+            total += resident_bytes(pid)
+    return total

@@ -8,16 +8,19 @@ Each function takes a `CommandInput` and gives the fields in Apache's order, wit
 from __future__ import annotations
 
 import os
+import tempfile
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.addresses import java_form
 from zkd.config.redaction import shown, shown_file
+from zkd.jute.codec import wrap_long
 from zkd.metrics.names import without_names
-from zkd.metrics.registry import merge, monitor
-from zkd.metrics.render import average
-from zkd.status.environment import environment, full_version, temporary_folder, working_folder
+from zkd.metrics.registry import merge
+from zkd.metrics.render import monitor
+from zkd.status.environment import environment, full_version, or_unknown
+from zkd.status.four_letter_words import by_path, latencies, monitor_head, socket_address
 from zkd.system import textfiles
 from zkd.tree.digest import DIGEST_VERSION
 
@@ -28,7 +31,6 @@ if TYPE_CHECKING:
 Fields = dict[str, Any]
 
 NO_SIZES: Final = (-1, -1, -1)
-DEFAULT_TRACE_MASK: Final = 306
 LONG: Final = 1 << 63
 
 
@@ -62,12 +64,6 @@ class Refused(Exception):
     """The command's answer is an error; its text stands in `error`."""
 
 
-def address(host: str, port: int) -> str:
-    """As Jackson writes an InetSocketAddress."""
-    host = java_form(host)
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
 def configuration(seen: CommandInput) -> Fields:
     config = seen.config
     return {
@@ -85,7 +81,7 @@ def configuration(seen: CommandInput) -> Fields:
 
 def _connection(c: Connection, *, brief: bool) -> Fields:
     fields = {
-        "remote_socket_address": address(c["address"], c["port"]),
+        "remote_socket_address": socket_address(c["address"], c["port"]),
         "interest_ops": c["interest"],
         "outstanding_requests": c["queued"],
         "packets_received": c["recved"],
@@ -148,19 +144,14 @@ def environment_of(seen: CommandInput) -> Fields:
 def hashes(seen: CommandInput) -> Fields:
     return {
         "digests": [
-            {
-                "zxid": zxid,
-                "digest": digest - 2 * LONG if digest >= LONG else digest,
-                "digest_version": DIGEST_VERSION,
-            }
+            {"zxid": zxid, "digest": wrap_long(digest), "digest_version": DIGEST_VERSION}
             for zxid, digest in seen.peer.get("digests", [])
         ]
     }
 
 
 def trace_mask(seen: CommandInput) -> Fields:
-    masks = [frontend["trace_mask"] for frontend in seen.gathered.answered]
-    return {"tracemask": masks[0] if masks else DEFAULT_TRACE_MASK}
+    return {"tracemask": seen.gathered.trace_mask}
 
 
 def asked_mask(arguments: Mapping[str, str]) -> int:
@@ -169,13 +160,10 @@ def asked_mask(arguments: Mapping[str, str]) -> int:
     what = "setTraceMask requires long traceMask argument"
     if text is None:
         raise Refused(what)
-    try:
-        mask = int(text)
-    except ValueError:
-        raise Refused(f"{what}, got {text}") from None
-    if not -LONG <= mask < LONG:
-        raise Refused(f"{what}, got {text}")
-    return mask
+    with suppress(ValueError):
+        if -LONG <= (mask := int(text)) < LONG:
+            return mask
+    raise Refused(f"{what}, got {text}")
 
 
 def initial_configuration(seen: CommandInput) -> Fields:
@@ -213,20 +201,10 @@ def _is_hex(text: str) -> bool:
 
 
 def monitor_of(seen: CommandInput) -> Fields:
-    """Also while nobody is served: then it is most wanted."""
-    peer = seen.gathered.peer
-    fields: Fields = {"version": full_version()}
-    if peer is not None:
-        fields["server_state"] = peer["mode"]
-        if "state" in peer:
-            fields["peer_state"] = peer["state"]
-        if "observer_master_id" in peer:
-            fields["observer_master_id"] = peer["observer_master_id"]
-    storage = seen.gathered.storage
-    if storage is not None and "ensemble_id" in storage:
-        fields["zkd_ensemble_id"] = storage["ensemble_id"]
+    """Return the metrics, also while no client is served: they are needed most then."""
     merged = merge([seen.own_metrics or {}, *seen.gathered.dumps()])
-    return fields | monitor(merged if seen.shows_names else without_names(merged))
+    metrics = monitor(merged if seen.shows_names else without_names(merged))
+    return {**monitor_head(seen.gathered), **metrics}
 
 
 def nothing(seen: CommandInput) -> Fields:
@@ -238,7 +216,7 @@ def server_stats(seen: CommandInput) -> Fields:
     peer, frontends = seen.peer, seen.gathered.answered
     metrics = merge(seen.gathered.dumps())
     sizes = _sizes(metrics.get("client_response_size", NO_SIZES))
-    timed = [frontend for frontend in frontends if frontend["latency_count"]]
+    least, mean, greatest = latencies(frontends)
     data_size, log_size = seen.gathered.sizes
     storage = seen.gathered.storage or {}
     fields: Fields = {
@@ -255,11 +233,9 @@ def server_stats(seen: CommandInput) -> Fields:
             "last_processed_zxid": peer["zxid"],
             "outstanding_requests": sum(f["outstanding"] for f in frontends),
             "server_state": peer["mode"],
-            "avg_latency": average(
-                sum(f["latency_total"] for f in timed), sum(f["latency_count"] for f in timed)
-            ),
-            "max_latency": max((f["latency_max"] for f in timed), default=0),
-            "min_latency": min((f["latency_min"] for f in timed), default=0),
+            "avg_latency": mean,
+            "max_latency": greatest,
+            "min_latency": least,
             "num_alive_client_connections": sum(f["connection_count"] for f in frontends),
             "auth_failed_count": metrics.get("auth_failed_count", 0),
             "non_mtlsremote_conn_count": metrics.get("non_mtls_remote_conn_count", 0),
@@ -287,11 +263,11 @@ def system_properties(seen: CommandInput) -> Fields:
     system = os.uname()
     found = {f"zookeeper.{name}": shown(name, text) for name, text in seen.config.raw.items()}
     found |= {
-        "java.io.tmpdir": temporary_folder(),
+        "java.io.tmpdir": or_unknown(tempfile.gettempdir),
         "os.arch": system.machine,
         "os.name": system.sysname,
         "os.version": system.release,
-        "user.dir": working_folder(),
+        "user.dir": or_unknown(os.getcwd),
     }
     return dict(sorted(found.items()))
 
@@ -302,11 +278,7 @@ def watches(seen: CommandInput) -> Fields:
 
 
 def watches_by_path(seen: CommandInput) -> Fields:
-    sessions: dict[str, list[int]] = {}
-    for sid, paths in _visible(seen, seen.gathered.watches()):
-        for path in paths:
-            sessions.setdefault(path, []).append(sid)
-    return {"path_to_session_ids": sessions}
+    return {"path_to_session_ids": by_path(_visible(seen, seen.gathered.watches()))}
 
 
 def watch_summary(seen: CommandInput) -> Fields:

@@ -1,7 +1,7 @@
 """The base of all handlers of the admin port: it identifies the caller and applies the gate.
 
-Nothing here blocks the loop: processes are asked over the main thread (`Site.ask`), what may take
-long runs in a thread. A request that fails is logged and answered with 500; the next one is served.
+Nothing here blocks the loop: processes are asked through the main thread (`Site.gather`), and slow
+work runs in a thread. A request that fails is logged and answered with 500; the next one is served.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from zkd.http.guard import Refusal
 from zkd.plugins.api import Origin, Page
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
-from zkd.server.admin.questions import SLACK_S, Answers, ThreadQuestions
+from zkd.server.admin.questions import SLACK_S, ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.web.commands import NOT_SERVING
 from zkd.server.admin.web.logins import GUESS_EVERY_S, Credentials, Login, Logins, Schemes
@@ -89,8 +89,9 @@ class Site:
         self.frontends = FrontEnds(self.config, self.questions)
         self.gate_threads = ThreadPoolExecutor(GATE_THREADS, thread_name_prefix="gate")
 
-    async def ask(self, query: Query) -> Answers:
-        """Ask all processes. Raises TimeoutError if the main loop does not go round."""
+    async def gather(self, query: Query) -> tuple[Gathered, dict[str, Any]]:
+        """Return the answers of the server's other processes, and this process's own answer.
+        Raises TimeoutError if the main loop does not go round."""
         loop = asyncio.get_running_loop()
         done = asyncio.Event()
 
@@ -101,11 +102,6 @@ class Site:
         answers = self.questions.ask(query, then)
         async with asyncio.timeout(ANSWER_LIMIT_S + SLACK_S):
             await done.wait()
-        return answers
-
-    async def gather(self, query: Query) -> tuple[Gathered, dict[str, Any]]:
-        """The answers of the server's processes, and this one's own."""
-        answers = await self.ask(query)
         own = answers.by_name.get("admin", {})
         return Gathered.of(answers.by_name, self.config.frontends), own
 

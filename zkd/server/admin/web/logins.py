@@ -26,10 +26,11 @@ from zkd.audit.events import Described
 from zkd.config.gate import LATE, Denied, Identities, Requester
 from zkd.plugins import loader
 from zkd.plugins.api import AuthFailed, Disconnect, Identity, Origin
-from zkd.plugins.auth import SASL, AuthRegistry, Undecided
+from zkd.plugins.auth import SASL, AuthRegistry
 from zkd.sasl import digest
 from zkd.sasl.mechanism import SaslFailed
 from zkd.tree import acl as acls
+from zkd.tree.errors import Undecided
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from zkd import __version__
 from zkd.server.admin.web.commands import COMMANDS, Command
-from zkd.status.environment import zkd_version
 from zkd.status.health import CHECKS
 
 Part = dict[str, Any]
@@ -115,7 +115,7 @@ def description(command_url: str, more_paths: Part | None = None) -> Part:
         "openapi": "3.1.0",
         "info": {
             "title": "zkd admin server",
-            "version": zkd_version(),
+            "version": __version__,
             "summary": "Apache ZooKeeper's AdminServer commands, health, and the console's API.",
         },
         "paths": _health()

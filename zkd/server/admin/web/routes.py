@@ -144,7 +144,8 @@ class AdminApplication(Application):
         if refusal := guard.refusal(asked, self._names, self._site.config.admin_hosts):
             handler, more = RefusalHandler, {"refusal": refusal}
         arguments = {"site": self._site, "route": route, **more}
-        return self.get_handler_delegate(request, handler, arguments, path_kwargs=_raw(named))
+        raw = {name: text.encode() for name, text in named.items()}
+        return self.get_handler_delegate(request, handler, arguments, path_kwargs=raw)
 
     def _route(self, request: HTTPServerRequest) -> tuple[Route, dict[str, str]]:
         """The route of a request. A path outside the table may be the page of a plugin that is
@@ -163,10 +164,6 @@ class AdminApplication(Application):
             return page_route(path), {}
         handler = NoApiRouteHandler if is_api else NoRouteHandler
         return Route(method, path, Need.NOTHING, "", handler, found), {}
-
-
-def _raw(named: dict[str, str]) -> dict[str, bytes]:
-    return {name: text.encode() for name, text in named.items()}
 
 
 def _log_request(handler: RequestHandler) -> None:

@@ -13,7 +13,7 @@ import ssl
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.http.listener import listen_on_all
@@ -22,9 +22,6 @@ from zkd.server.admin.web.handlers import Site
 from zkd.server.admin.web.ports import Port
 from zkd.server.admin.web.routes import AdminApplication
 from zkd.tls.contexts import server_context
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 RETRY_S: Final = 2.0
 UNLIMITED_S: Final = 10 * 365 * 86_400.0
@@ -40,7 +37,7 @@ class WebServer:
         """`listeners`: the port's sockets, if they are there already."""
         self._site = site
         self._listeners = listeners
-        self._config: Config = site.config
+        self._config = site.config
         self._log = site.log
         self._loop: asyncio.AbstractEventLoop | None = None
         self._ending: asyncio.Event | None = None

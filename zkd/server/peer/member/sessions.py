@@ -14,11 +14,9 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from zkd.jute.protocol import Err
-from zkd.server.peer import session_passwords
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.sessions import LearnerOwner, Sessions, shown
 from zkd.zab.local_sessions import LocalSessions
-from zkd.zab.sessions import password_of
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -150,7 +148,7 @@ class MemberSessions(Sessions):
         super().gone(conn)
         mine = not self.leading and conn.session not in self.local
         if mine and self.owners.get(conn.session, conn) is None:
-            self._forget(conn.session)
+            self.ended(conn.session)
 
     def frontend_died(self, link: FrontEndLink, now_s: float) -> None:
         if self.leading:
@@ -160,10 +158,7 @@ class MemberSessions(Sessions):
             self.gone(conn)
 
     def ended(self, session: int) -> None:
-        """A learner's: its closeSession is in the log."""
-        self._forget(session)
-
-    def _forget(self, session: int) -> None:
+        """Forget a session on a learner: its closeSession is in the log, or its client has gone."""
         self.owners.pop(session, None)
         self.timeouts.pop(session, None)
 
@@ -171,12 +166,6 @@ class MemberSessions(Sessions):
         """Of this server alone: it is over."""
         self.local.close(session)
         self.owners.pop(session, None)
-
-    def password(self, session: int) -> bytes:
-        return password_of(session, self.key)
-
-    def password_fits(self, session: int, password: bytes) -> bool:
-        return session_passwords.equal(self.password(session), password)
 
     def take_table(self) -> Mapping[int, int]:
         """Whom this learner has heard of since the last time."""

@@ -153,7 +153,7 @@ class Followers:
 
     @property
     def synced_non_voting(self) -> int | None:
-        """Those of them that no configuration names as voters."""
+        """The number of followers that are up to date and are not voters."""
         if not isinstance(self._core.role, Leader):
             return None
         voters = {line.id for line in self._core.state.committed.voters()}
@@ -177,21 +177,13 @@ def register(
     """Have `metrics` show all of this. `core`: the present one, if any; `led_ms`: how long this
     server has led, None if it does not. The sizes of proposals are fed by whoever proposes."""
 
-    def of(read: Callable[[Followers], int | None]) -> Callable[[], int | None]:
-        def look() -> int | None:
-            present = core()
-            return read(Followers(present)) if present is not None else None
+    def of(read: Callable[[Peer], int | None]) -> Callable[[], int | None]:
+        return lambda: read(present) if (present := core()) is not None else None
 
-        return look
-
-    def voters() -> int | None:
-        present = core()
-        return len(present.state.committed.voters()) if present is not None else None
-
-    metrics.gauge("learners", of(lambda seen: seen.learners))
-    metrics.gauge("synced_followers", of(lambda seen: seen.synced_followers))
-    metrics.gauge("synced_non_voting_followers", of(lambda seen: seen.synced_non_voting))
-    metrics.gauge("synced_observers", of(lambda seen: seen.synced_observers))
-    metrics.gauge("pending_syncs", of(lambda seen: seen.pending_syncs))
+    metrics.gauge("learners", of(lambda peer: Followers(peer).learners))
+    metrics.gauge("synced_followers", of(lambda peer: Followers(peer).synced_followers))
+    metrics.gauge("synced_non_voting_followers", of(lambda peer: Followers(peer).synced_non_voting))
+    metrics.gauge("synced_observers", of(lambda peer: Followers(peer).synced_observers))
+    metrics.gauge("pending_syncs", of(lambda peer: Followers(peer).pending_syncs))
     metrics.gauge("leader_uptime", led_ms)
-    metrics.gauge("quorum_size", voters)
+    metrics.gauge("quorum_size", of(lambda peer: len(peer.state.committed.voters())))

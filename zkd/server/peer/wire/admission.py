@@ -9,10 +9,11 @@ forward lookup needs no PTR record.
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import socket
 from collections.abc import Callable, Mapping
 from typing import Any, Final
+
+from zkd.base.addresses import parse_ip
 
 REFUSAL: Final = b"zkd refuses: "
 """Begins the text that a refused server gets on the election port, in place of the protocol."""
@@ -99,11 +100,9 @@ class Gate(asyncio.Protocol):
 def is_same_machine(one: str, other: str) -> bool:
     """Whether two addresses are equal, or both loopback: a connection to a loopback address comes
     from 127.0.0.1, whichever loopback address its server has."""
-    try:
-        first, second = (ipaddress.ip_address(text.strip()) for text in (one, other))
-    except ValueError:
+    first, second = parse_ip(one.strip()), parse_ip(other.strip())
+    if first is None or second is None:
         return False
-    first, second = (getattr(each, "ipv4_mapped", None) or each for each in (first, second))
     return first == second or (first.is_loopback and second.is_loopback)
 
 

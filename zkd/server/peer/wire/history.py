@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from pathlib import Path
 
 from zkd.base.errors import OperatorError
@@ -20,8 +21,7 @@ def history(log_dir: Path, after: int, upto: int, *, vfs: str = "") -> Producer:
     last one is not there."""
 
     async def produce(sink: Sink) -> None:
-        log = LogReader(log_dir / LOG_NAME, vfs=vfs)
-        try:
+        with closing(LogReader(log_dir / LOG_NAME, vfs=vfs)) as log:
             last = after
             batch: list[tuple[int, bytes]] = []
             size = 0
@@ -40,7 +40,5 @@ def history(log_dir: Path, after: int, upto: int, *, vfs: str = "") -> Producer:
                 )
             if batch:
                 await sink.write(encode_history(batch))
-        finally:
-            log.close()
 
     return produce

@@ -26,6 +26,7 @@ import resource
 import select
 import socket
 import sys
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -135,24 +136,19 @@ class Control:
 def send(job: Job, control: Control) -> None:
     """Write the tree to the descriptor that comes."""
     reader = open_tree(Path(job.data_dir), Path(job.log_dir), cache_bytes=CACHE_BYTES)
-    try:
+    with closing(reader):
         control.say(zxid=reader.zxid)
         _, fd, _ = control.hear()
         out = Descriptor(fd, job.stall_s)
         nodes = write_stream(out, reader)
         os.close(fd)
         control.say(nodes=nodes, bytes=out.moved, peak=_peak())
-    finally:
-        reader.close()
 
 
 def receive(job: Job, control: Control) -> None:
     """Read a tree from the descriptor that comes into the next generation."""
-    log = LogReader(Path(job.log_dir) / LOG_NAME)
-    try:
+    with closing(LogReader(Path(job.log_dir) / LOG_NAME)) as log:
         meta = log.meta()
-    finally:
-        log.close()
     message, fd, before = control.hear()
     while len(before) < message["rest"]:
         part = control.sock.recv(message["rest"] - len(before))

@@ -154,11 +154,8 @@ async def receive_snapshot(
 
 
 def _generation(log_dir: Path) -> int:
-    log = LogReader(log_dir / LOG_NAME)
-    try:
-        return log.meta().generation
-    finally:
-        log.close()
+    with contextlib.closing(LogReader(log_dir / LOG_NAME)) as reader:
+        return reader.meta().generation
 
 
 async def _from_socket(link: Link, child: _Child) -> tuple[dict[str, Any], bytes]:
@@ -216,11 +213,8 @@ def _pair() -> Iterator[tuple[socket.socket, socket.socket]]:
     """Two connected sockets, this process's end non-blocking."""
     mine, its = socket.socketpair()
     mine.setblocking(False)
-    try:
+    with mine, its:
         yield mine, its
-    finally:
-        mine.close()
-        its.close()
 
 
 class _Child:
