@@ -42,7 +42,7 @@ def split(hosts: str) -> tuple[list[str], str]:
 
 def config_in(server: str) -> Path | None:
     """The file that this argument names; None if it is an address. Raises OperatorError."""
-    if len(os.fsencode(server.partition("/")[0])) > _NAME_MAX:
+    if names_no_file(server):
         return None
     path = Path(server)
     if path.is_file():
@@ -55,6 +55,15 @@ def config_in(server: str) -> Path | None:
         )
         raise OperatorError(what, server, "give HOST:PORT, or the server's CONFIG or dataDir")
     return None
+
+
+def names_no_file(server: str) -> bool:
+    """Whether an argument is an address that the file system cannot be asked about: it is too long,
+    or the current directory is closed, as it often is after `sudo -u zkd`."""
+    if len(os.fsencode(server.partition("/")[0])) > _NAME_MAX:
+        return True
+    is_closed = not os.access(".", os.X_OK, effective_ids=True)
+    return is_closed and not _LOOKS_LIKE_A_FILE.fullmatch(server)
 
 
 def is_host(name: str) -> bool:

@@ -29,6 +29,7 @@ from zkd.client.addresses import (
     config_in,
     is_host,
     joined,
+    names_no_file,
     split,
 )
 from zkd.client.profile import Profile
@@ -68,7 +69,8 @@ class Target(Access):
         try:
             os.lstat(self.given)
         except PermissionError:  # whoever opens the file reports it
-            pass
+            if names_no_file(self.given):
+                return None
         except OSError:
             return None
         return Path(self.given)

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import os
+
+import pytest
+
 from zkd import cli
 from zkd.client.target import Target
 
@@ -17,3 +21,19 @@ def test_an_empty_argument_does_not_name_the_default_files(tmp_path, monkeypatch
     monkeypatch.chdir(tmp_path)
     assert cli.main(["leader", "move", "1", ""]) == 2
     assert "there is no such file" in capsys.readouterr().err
+
+
+def test_an_address_works_in_a_directory_that_is_closed(tmp_path, monkeypatch) -> None:
+    """`sudo -u zkd` stays in the home directory of another user."""
+    monkeypatch.chdir(tmp_path)
+    user = os.geteuid()
+    tmp_path.chmod(0)
+    os.seteuid(user or 65534)
+    try:
+        for hosts in ("localhost", "localhost:1", "localhost:1/app"):
+            assert (Target(given=hosts).path, Target(given=hosts).config) == (None, None)
+        with pytest.raises(PermissionError):
+            _ = Target(given="zoo.cfg").config
+    finally:
+        os.seteuid(user)
+        tmp_path.chmod(0o700)
