@@ -58,7 +58,9 @@ def stalled() -> Iterator[str]:
 
 
 def watch_of(server: str, timeout_s: float = 30) -> StopWatch:
-    return StopWatch(ServerStatus(server, facts={"packets_received": 1000000}), Access(timeout_s))
+    return StopWatch(
+        ServerStatus(server, facts={"packets_received": 1000000}), Access(timeout_s=timeout_s)
+    )
 
 
 def test_silence_is_no_stop_but_a_refusal_is(stalled: str) -> None:

@@ -53,10 +53,10 @@ def import_(
     server = server_for(found, target)
     with bar(as_json) as progress:
         done = import_folders(found, server, ImportOptions(**allowed), progress)
-    if as_json:
-        options.print_json(_report(server, done))
-    else:
-        _print(found, server, done)
+    lines = map(printable, _lines(found, server, done))
+    options.print_result(as_json, _report(server, done), *lines)
+    for warning in () if as_json else done.source.warnings:
+        click.echo(f"warning: {printable(warning)}", err=True)
     if done.refusal is not None:
         raise done.refusal
 
@@ -82,7 +82,7 @@ def _report(server: Config, done: Imported) -> dict[str, Any]:
     }
 
 
-def _print(found: ApacheFolders, server: Config, done: Imported) -> None:
+def _lines(found: ApacheFolders, server: Config, done: Imported) -> list[str]:
     source = done.source
     lines = [
         f"imported {source.snapshot or found.log_dir} into {server.data_dir}",
@@ -90,11 +90,7 @@ def _print(found: ApacheFolders, server: Config, done: Imported) -> None:
         f"{done.nodes} znodes and {done.sessions} sessions at 0x{source.zxid:x}",
         f"all are equal to the source; {_DIGEST[source.digest_equal]}",
     ]
-    lines += [
+    return lines + [
         f"the previous data is in {folder}; `zkd restore --undo` brings it back"
         for folder in done.moved
     ]
-    for line in lines:
-        click.echo(printable(line))
-    for warning in source.warnings:
-        click.echo(f"warning: {printable(warning)}", err=True)

@@ -5,7 +5,6 @@ Exit status 0 only if there was a result and every answer was right.
 
 from __future__ import annotations
 
-import sys
 from typing import Any
 
 import click
@@ -113,4 +112,4 @@ def bench(target: Target, as_json: bool, **choices: Any) -> None:
             "The generator was the limit, not the server: the server can handle more than this.",
             err=True,
         )
-    sys.exit(1 if found["bad"] or not found["ops"] else 0)
+    raise SystemExit(1 if found["bad"] or not found["ops"] else 0)

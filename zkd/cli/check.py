@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
-import json
 from typing import Any
 
 import click
 
+from zkd.base.units import hexadecimal
 from zkd.cli import options
 from zkd.cli.progress import bar
 from zkd.client.target import Target
@@ -46,11 +45,11 @@ def check(target: Target, accept_log_end: bool, as_json: bool) -> None:
             server.data_dir, server.data_log_dir, storage_settings(server).tree, progress
         )
     if as_json:
-        click.echo(json.dumps(_report(server, findings, given_up), indent=2))
+        options.print_json(_report(server, findings, given_up), indent=2)
     else:
         _print(server, findings, given_up)
     if findings:
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)
 
 
 def _report(server: Config, findings: list[Finding], given_up: GivenUp | None) -> dict[str, Any]:
@@ -58,7 +57,7 @@ def _report(server: Config, findings: list[Finding], given_up: GivenUp | None) -
         "data_dir": str(server.data_dir),
         "data_log_dir": str(server.data_log_dir),
         "sound": not findings,
-        "findings": [dataclasses.asdict(finding) for finding in findings],
+        "findings": findings,
     }
     if given_up is not None:
         report["accepted"] = {
@@ -80,7 +79,7 @@ def _described(zxid: int, body: bytes) -> dict[str, Any]:
     except Malformed:
         return fields | {"type": "damaged"}
     fields["type"] = _OPS.get(found.header.type, str(found.header.type))
-    fields["session"] = f"0x{found.header.session & (1 << 64) - 1:x}"
+    fields["session"] = hexadecimal(found.header.session)
     fields["time_ms"] = found.header.time_ms
     path = getattr(found.record, "path", None)
     return fields if path is None else fields | {"path": path}
@@ -88,8 +87,7 @@ def _described(zxid: int, body: bytes) -> dict[str, Any]:
 
 def _print(server: Config, findings: list[Finding], given_up: GivenUp | None) -> None:
     if given_up is not None:
-        for line in _accepted(given_up):
-            click.echo(line)
+        click.echo("\n".join(_accepted(given_up)))
     for finding in findings:
         click.echo(f"{finding.where}: {finding.what}")
         if finding.mend:

@@ -25,7 +25,7 @@ from zkd.cli.serve import USAGE as SERVE_USAGE
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """Where a subcommand is, and the one line that describes it."""
+    """A subcommand: its module below zkd.cli, its name there, and the line that describes it."""
 
     module: str
     attribute: str
@@ -33,66 +33,62 @@ class Entry:
 
 
 TABLE = {
-    "serve": Entry("zkd.cli.commands", "serve", "Run a server in the foreground."),
-    "init": Entry("zkd.cli.init", "init", "Create the folders that a configuration names."),
+    "serve": Entry("commands", "serve", "Run a server in the foreground."),
+    "init": Entry("init", "init", "Create the folders that a configuration names."),
     "install-service": Entry(
-        "zkd.cli.install_service", "install_service", "Install a systemd service for a server."
+        "install_service", "install_service", "Install a systemd service for a server."
     ),
-    "reload": Entry("zkd.cli.reload", "reload", "Reload the server, for systemctl reload."),
+    "reload": Entry("reload", "reload", "Reload the server, for systemctl reload."),
     "container": Entry(
-        "zkd.cli.container.command", "container", "Run a server by the variables of a container."
+        "container.command", "container", "Run a server by the variables of a container."
     ),
-    "config": Entry("zkd.cli.config", "config", "Check and explain a configuration file."),
-    "status": Entry("zkd.cli.status", "status", "Show the state of running servers."),
-    "top": Entry("zkd.cli.diagnosis.top", "top", "Show a live view of a server."),
+    "config": Entry("config", "config", "Check and explain a configuration file."),
+    "status": Entry("status", "status", "Show the state of running servers."),
+    "top": Entry("diagnosis.top", "top", "Show a live view of a server."),
     "timeline": Entry(
-        "zkd.cli.diagnosis.timeline", "timeline", "Show elections, crashes, expiries and stalls."
+        "diagnosis.timeline", "timeline", "Show elections, crashes, expiries and stalls."
     ),
-    "locks": Entry("zkd.cli.diagnosis.locks", "locks", "Show who holds a lock and who waits."),
-    "shell": Entry("zkd.cli.shell", "shell", "Read and change znodes, like zkCli."),
-    "subtree": Entry(
-        "zkd.cli.subtree", "subtree", "Save a subtree in a file, and create it from one."
-    ),
-    "cp": Entry("zkd.cli.subtree", "cp", "Copy znodes within an ensemble."),
-    "du": Entry("zkd.cli.subtree", "du", "Show where the znodes and their bytes are."),
-    "sessions": Entry("zkd.cli.sessions", "sessions", "List sessions and their ephemerals."),
-    "tenants": Entry("zkd.cli.tenants", "tenants", "Show each tenant's usage and limits."),
-    "requests": Entry("zkd.cli.requests", "requests", "Show a server's last requests."),
-    "log": Entry("zkd.cli.log", "log", "Show what is in a transaction log."),
-    "history": Entry("zkd.cli.history.changes", "history", "List who changed a znode, and when."),
+    "locks": Entry("diagnosis.locks", "locks", "Show who holds a lock and who waits."),
+    "shell": Entry("shell", "shell", "Read and change znodes, like zkCli."),
+    "subtree": Entry("subtree", "subtree", "Save a subtree in a file, and create it from one."),
+    "cp": Entry("subtree", "cp", "Copy znodes within an ensemble."),
+    "du": Entry("subtree", "du", "Show where the znodes and their bytes are."),
+    "sessions": Entry("sessions", "sessions", "List sessions and their ephemerals."),
+    "tenants": Entry("tenants", "tenants", "Show each tenant's usage and limits."),
+    "requests": Entry("requests", "requests", "Show a server's last requests."),
+    "log": Entry("log", "log", "Show what is in a transaction log."),
+    "history": Entry("history.changes", "history", "List who changed a znode, and when."),
     "history callers": Entry(
-        "zkd.cli.history.changes", "callers", "Answer the `zkd history` of another member."
+        "history.changes", "callers", "Answer the `zkd history` of another member."
     ),
-    "show": Entry("zkd.cli.history.trees", "show", "Show a znode as it was at a past moment."),
-    "diff": Entry("zkd.cli.history.trees", "diff", "Show what has changed between two moments."),
-    "sql": Entry("zkd.cli.sql.command", "sql", "Query znodes, sessions and history with SQL."),
-    "shed": Entry("zkd.cli.shed", "shed", "Move a share of the clients to other servers."),
+    "show": Entry("history.trees", "show", "Show a znode as it was at a past moment."),
+    "diff": Entry("history.trees", "diff", "Show what has changed between two moments."),
+    "sql": Entry("sql.command", "sql", "Query znodes, sessions and history with SQL."),
+    "shed": Entry("sessions", "shed", "Move a share of the clients to other servers."),
     "ensemble": Entry(
-        "zkd.cli.ensemble.command",
-        "ensemble",
-        "Create an ensemble; show, restart and change its members.",
+        "ensemble.command", "ensemble", "Create an ensemble; show, restart and change its members."
     ),
-    "leader": Entry("zkd.cli.leader", "leader", "Make another member of the ensemble the leader."),
-    "snapshot": Entry("zkd.cli.snapshot", "snapshot", "Save a server's whole tree in a file."),
-    "snapshot dump": Entry("zkd.cli.snapshot_contents", "dump", "Print the znodes of a snapshot."),
+    "leader": Entry("leader", "leader", "Make another member of the ensemble the leader."),
+    "snapshot": Entry("snapshot", "snapshot", "Save a server's whole tree in a file."),
+    "snapshot dump": Entry("snapshot_contents", "dump", "Print the znodes of a snapshot."),
     "snapshot compare": Entry(
-        "zkd.cli.snapshot_contents", "compare", "Show what differs in two snapshots."
+        "snapshot_contents", "compare", "Show what differs in two snapshots."
     ),
-    "backup": Entry("zkd.cli.backup.command", "backup", "Back up a server, once or continuously."),
-    "backup list": Entry("zkd.cli.backup.listing", "listing", "Show what a backup can restore."),
-    "backup verify": Entry("zkd.cli.backup.verify", "verify", "Check a backup by restoring it."),
-    "restore": Entry("zkd.cli.restore", "restore", "Bring back a past tree or subtree."),
-    "import": Entry("zkd.cli.apache_import", "import_", "Take over the data of Apache ZooKeeper."),
-    "export": Entry("zkd.cli.apache_export", "export", "Write data for Apache ZooKeeper."),
-    "purge": Entry("zkd.cli.purge", "purge", "Remove old snapshots."),
-    "check": Entry("zkd.cli.check", "check", "Check a server's files and report faults."),
-    "doctor": Entry("zkd.cli.doctor", "doctor", "Look for faults of running servers."),
-    "tls": Entry("zkd.cli.tls", "tls", "Create and check certificates."),
-    "users": Entry("zkd.cli.users", "users", "Add and remove users who log in by SASL."),
-    "plugins": Entry("zkd.cli.plugins", "plugins", "List the plugins and whether they are used."),
-    "bench": Entry("zkd.cli.bench", "bench", "Measure a server's speed."),
-    "version": Entry("zkd.cli.version", "version", "Show the version of zkd."),
-    "help": Entry("zkd.cli.commands", "help_", "Show the help of zkd or of a command."),
+    "backup": Entry("backup.command", "backup", "Back up a server, once or continuously."),
+    "backup list": Entry("backup.command", "listing", "Show what a backup can restore."),
+    "backup verify": Entry("backup.verify", "verify", "Check a backup by restoring it."),
+    "restore": Entry("restore", "restore", "Bring back a past tree or subtree."),
+    "import": Entry("apache_import", "import_", "Take over the data of Apache ZooKeeper."),
+    "export": Entry("apache_export", "export", "Write data for Apache ZooKeeper."),
+    "purge": Entry("snapshot", "purge", "Remove old snapshots."),
+    "check": Entry("check", "check", "Check a server's files and report faults."),
+    "doctor": Entry("doctor", "doctor", "Look for faults of running servers."),
+    "tls": Entry("tls", "tls", "Create and check certificates."),
+    "users": Entry("users", "users", "Add and remove users who log in by SASL."),
+    "plugins": Entry("plugins", "plugins", "List the plugins and whether they are used."),
+    "bench": Entry("bench", "bench", "Measure a server's speed."),
+    "version": Entry("version", "version", "Show the version of zkd."),
+    "help": Entry("commands", "help_", "Show the help of zkd or of a command."),
 }
 
 GROUPS = {
@@ -122,7 +118,7 @@ class Subcommands(click.Group):
         entry = TABLE.get(cmd_name)
         if entry is None:
             return None
-        command = getattr(importlib.import_module(entry.module), entry.attribute)
+        command = getattr(importlib.import_module(f"zkd.cli.{entry.module}"), entry.attribute)
         assert isinstance(command, click.Command), f"{entry.module}.{entry.attribute}"
         return command
 
@@ -229,7 +225,7 @@ serve.get_help = lambda ctx: SERVE_USAGE  # type: ignore[method-assign]
 @click.argument("command", nargs=-1)
 def help_(command: tuple[str, ...]) -> None:
     """Show the help of zkd, or of a COMMAND such as `backup list`."""
-    raise click.exceptions.Exit(run([*command, "--help"]))
+    raise SystemExit(run([*command, "--help"]))
 
 
 def run(arguments: Sequence[str]) -> int:

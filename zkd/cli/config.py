@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-import json
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -65,7 +63,7 @@ def check(
     examined = examine_here(file, settings, strict=strict, measured=measured)
     listed = rows(examined, everything=everything)
     if as_json:
-        click.echo(json.dumps(_report(file, examined, listed), indent=2))
+        options.print_json(_report(file, examined, listed), indent=2)
     elif security and examined.config is not None:
         _print_risks(_risks(examined.config))
         for error in examined.errors:
@@ -73,7 +71,7 @@ def check(
     else:
         _print(file, examined, [] if quiet else listed)
     if examined.errors:
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)
 
 
 @config.command()
@@ -92,15 +90,15 @@ def _report(file: Path, examined: Examination, listed: Sequence[KeyRow]) -> dict
     return {
         "file": str(file),
         "ok": not examined.errors,
-        "keys": [dataclasses.asdict(row) for row in listed],
-        "findings": [dataclasses.asdict(finding) for finding in examined.findings],
+        "keys": listed,
+        "findings": examined.findings,
         "security": None if examined.config is None else _security(examined.config),
     }
 
 
 def _security(config: Config) -> dict[str, Any]:
     found = _risks(config)
-    return {"grade": risks.grade(found), "risks": [dataclasses.asdict(risk) for risk in found]}
+    return {"grade": risks.grade(found), "risks": found}
 
 
 def _risks(config: Config) -> list[risks.Risk]:

@@ -47,8 +47,7 @@ doctor.add_command(bundle)
 @doctor.command("all")
 @options.server(options.ANSWER_S)
 @options.as_json()
-@click.pass_context
-def all_(context: click.Context, target: Target, as_json: bool) -> None:
+def all_(target: Target, as_json: bool) -> None:
     """Check the files of the server on this machine, the state of all members, and their trees.
 
     This runs `zkd doctor files` and `zkd doctor digest` where they apply, and changes nothing. Exit
@@ -75,7 +74,7 @@ def all_(context: click.Context, target: Target, as_json: bool) -> None:
         if trees is not None:
             _print_trees(trees)
     differ = trees is not None and trees.equal is False
-    context.exit(1 if exposed or differ or any(map(checkup.faults_of, statuses)) else 0)
+    raise SystemExit(1 if exposed or differ or any(map(checkup.faults_of, statuses)) else 0)
 
 
 @doctor.command()
@@ -87,8 +86,7 @@ def all_(context: click.Context, target: Target, as_json: bool) -> None:
     "its digest.",
 )
 @options.as_json()
-@click.pass_context
-def digest(context: click.Context, target: Target, advance: bool, as_json: bool) -> None:
+def digest(target: Target, advance: bool, as_json: bool) -> None:
     """Compare the trees of all members by their digests at one zxid.
 
     The digests come from the word `hash`, also with Apache ZooKeeper. If that word is not allowed,
@@ -102,14 +100,13 @@ def digest(context: click.Context, target: Target, advance: bool, as_json: bool)
         options.print_json(trees.as_object())
     else:
         _print_trees(trees)
-    context.exit({True: 0, False: 1, None: 2}[trees.equal])
+    raise SystemExit({True: 0, False: 1, None: 2}[trees.equal])
 
 
 @doctor.command()
 @options.server()
 @options.as_json()
-@click.pass_context
-def files(context: click.Context, target: Target, as_json: bool) -> None:
+def files(target: Target, as_json: bool) -> None:
     """Find files on this machine with wrong permissions, and show the commands that correct them.
 
     A server does not start if every user may read its secrets or znodes, or if its own user
@@ -122,7 +119,7 @@ def files(context: click.Context, target: Target, as_json: bool) -> None:
         options.print_json({"files": list(map(checkup.file_object, found))})
     else:
         _print_files(target.files, found)
-    context.exit(1 if found else 0)
+    raise SystemExit(1 if found else 0)
 
 
 def _print_files(server: Config, found: list[Exposure]) -> None:

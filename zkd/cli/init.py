@@ -18,13 +18,9 @@ from zkd.local.first_directories import MYID, initialize
 def init(file: Path, my_id: int | None, empty: bool, as_json: bool) -> None:
     """Create the directories that CONFIG names, and the file myid."""
     done = initialize(file, my_id, empty=empty)
-    if as_json:
-        summary = {"data_dir": str(done.data_dir), "data_log_dir": str(done.log_dir), "myid": my_id}
-        lists = {"made": list(map(str, done.made)), "aside": list(map(str, done.aside))}
-        options.print_json(summary | lists)
-        return
-    for directory in done.aside:
-        click.echo(f"the old data are in {directory}")
-    for directory in done.made:
-        click.echo(f"created {directory}")
-    click.echo(f"no {MYID} was written" if my_id is None else f"wrote {done.data_dir / MYID}")
+    summary = {"data_dir": str(done.data_dir), "data_log_dir": str(done.log_dir), "myid": my_id}
+    lists = {"made": list(map(str, done.made)), "aside": list(map(str, done.aside))}
+    lines = [f"the old data are in {directory}" for directory in done.aside]
+    lines += [f"created {directory}" for directory in done.made]
+    lines.append(f"no {MYID} was written" if my_id is None else f"wrote {done.data_dir / MYID}")
+    options.print_result(as_json, summary | lists, *lines)

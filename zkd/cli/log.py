@@ -6,12 +6,11 @@ written or locked, and memory does not grow with the log.
 
 from __future__ import annotations
 
-import json
 from typing import Any, Final
 
 import click
 
-from zkd.archive.history import Moment, time_text
+from zkd.archive.history import time_text
 from zkd.base.escape import printable
 from zkd.cli import options
 from zkd.cli.rows import RowPrinter
@@ -63,16 +62,7 @@ def log() -> None:
 @options.last()
 @options.with_data("Also show the data that was written.")
 @options.as_json("Print a JSON object for each, one a line.")
-def dump(
-    target: Target,
-    since: Moment | None,
-    until: Moment | None,
-    path: str | None,
-    session: int | None,
-    last: int | None,
-    with_data: bool,
-    as_json: bool,
-) -> None:
+def dump(target: Target, last: int | None, with_data: bool, as_json: bool, **which: Any) -> None:
     """Print the transactions of a log in their order, one a line.
 
     SERVER may also be a log file, or a directory with a log. Logs of Apache ZooKeeper work, too.
@@ -81,7 +71,7 @@ def dump(
     Damaged transactions are reported and left out. Exit status 1 if there are any.
     """
     faults = Faults()
-    wanted = Selection(since, until, path, session)
+    wanted = Selection(**which)
     with opened_log(target) as source:
         if last is None:
             found = wanted.transactions(source, faults.tell)
@@ -92,11 +82,11 @@ def dump(
             table.print_titles()
         for one in found:
             if as_json:
-                print(json.dumps(_as_object(one, with_data)))
+                options.print_json(_as_object(one, with_data), flush=False)
             else:
-                _print(table, one, path, with_data)
+                _print(table, one, wanted.path, with_data)
     if faults.count:
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)
 
 
 def _as_object(one: Transaction, with_data: bool) -> dict[str, Any]:
@@ -158,30 +148,23 @@ def _most_telling(changes: list[TxnChange], below: str | None) -> TxnChange | No
 @options.server()
 @_which_transactions
 @options.as_json()
-def stats(
-    target: Target,
-    since: Moment | None,
-    until: Moment | None,
-    path: str | None,
-    session: int | None,
-    as_json: bool,
-) -> None:
+def stats(target: Target, as_json: bool, **which: Any) -> None:
     """Count the transactions of a log, by operation, path and session.
 
     SERVER and the moments are the same as for `zkd log dump`. Exit status 1 if the log is damaged.
     """
     faults = Faults()
-    found = LogStatistics()
+    wanted, found = Selection(**which), LogStatistics()
     with opened_log(target) as source:
-        for one in Selection(since, until, path, session).transactions(source, faults.tell):
-            found.add(one, path)
+        for one in wanted.transactions(source, faults.tell):
+            found.add(one, wanted.path)
     shown = found.as_object()
     if as_json:
         options.print_json(shown | {"faults": faults.count})
     else:
         _print_stats(shown)
     if faults.count:
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)
 
 
 def _print_stats(shown: dict[str, Any]) -> None:

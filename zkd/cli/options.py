@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from dataclasses import asdict
 from functools import wraps
@@ -30,9 +30,29 @@ Command = Callable[..., Any]
 Decorator = Callable[[Command], Command]
 
 
-def print_json(value: object) -> None:
-    """Print a value as one line of JSON. A dataclass becomes an object."""
-    click.echo(json.dumps(value, default=asdict))
+def print_json(value: object, *, indent: int | None = None, flush: bool = True) -> None:
+    """Print a value as JSON, in one line unless `indent` is given. A dataclass becomes an object.
+    The rows of a long list are printed faster without `flush`."""
+    print(json.dumps(value, default=asdict, indent=indent), flush=flush)
+
+
+def print_json_with_list(
+    head: Mapping[str, object], key: str, items: Iterable[object], tail: Any = None
+) -> None:
+    """Print one JSON object whose long list is not held in memory. The fields of the dataclass
+    `tail` follow the list, and are read after its last item."""
+    print(json.dumps({**head, key: []})[:-2], end="")
+    for number, item in enumerate(items):
+        print(", " * bool(number) + json.dumps(item), end="")
+    print("]}" if tail is None else f"], {json.dumps(asdict(tail))[1:]}")
+
+
+def print_result(as_json: bool, value: object, *lines: str) -> None:
+    """Print the result of a command: `value` with --json, and otherwise the lines."""
+    if as_json:
+        print_json(value)
+    elif lines:
+        click.echo("\n".join(lines))
 
 
 # -- types -----------------------------------------------------------------------------------------

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import logging
 from collections.abc import Sequence
-from dataclasses import asdict
 
 import click
 
@@ -31,15 +29,14 @@ def plugins(target: Target, as_json: bool, json_object: bool) -> None:
     logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # the table says it all
     has_config = target.is_named or (target.named is not None and target.named.config is not None)
     found = rows(configuration.load(target.config_file if has_config else None).raw)
-    listed = [asdict(row) for row in found]
     if json_object:
-        options.print_json({"plugins": listed})
+        options.print_json({"plugins": found})
     elif as_json:
-        click.echo(json.dumps(listed, indent=2))
+        options.print_json(found, indent=2)
     else:
         _print(found)
     if any(row.state == "refused" for row in found):
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)
 
 
 def _print(found: Sequence[Row]) -> None:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from typing import Any
 
 import click
 
 from zkd.base.escape import printable
+from zkd.base.units import hexadecimal
 from zkd.cli import options, terminal
 from zkd.cli.progress import bar
 from zkd.local.processes import committed_of
@@ -24,10 +24,8 @@ def show_plan(past: PastTree, request: Request, as_json: bool) -> None:
         refusal = None if committed is None else live.refusal(request.server)
         if as_json:
             head = _report(past, request, plan, plan.counts) | {"refusal": refusal}
-            print(json.dumps(head)[:-1], end=', "plan": [')
-            for number, (verb, path) in enumerate(plan.steps()):
-                print(", " * bool(number) + json.dumps({"op": verb, "path": path}), end="")
-            print("]}")
+            steps = ({"op": verb, "path": path} for verb, path in plan.steps())
+            options.print_json_with_list(head, "plan", steps)
             return
         for verb, path in plan.steps():
             print(verb, printable(path))
@@ -57,7 +55,7 @@ def restore_live(past: PastTree, request: Request, as_json: bool) -> None:
 def _print_ephemerals(plan: Plan, request: Request) -> None:
     """Name the ephemerals that are in the way, and what happens to them."""
     for path, session in plan.ephemerals.items():
-        whose = f"session 0x{session & (1 << 64) - 1:x}"
+        whose = f"session {hexadecimal(session)}"
         if request.delete_ephemerals:
             print(f"warning: {whose} is not notified that it loses {printable(path)}")
         else:
@@ -73,8 +71,7 @@ def _print_summary(head: str, past: PastTree, counts: Counter[str]) -> None:
 
 def _report(past: PastTree, request: Request, plan: Plan, counts: Counter[str]) -> dict[str, Any]:
     ephemerals = [
-        {"path": path, "session": hex(session & (1 << 64) - 1)}
-        for path, session in plan.ephemerals.items()
+        {"path": path, "session": hexadecimal(session)} for path, session in plan.ephemerals.items()
     ]
     return {
         "source": past.where,

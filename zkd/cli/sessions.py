@@ -1,4 +1,4 @@
-"""`zkd sessions`: who is connected, and what ephemerals any session has."""
+"""`zkd sessions` and `zkd shed`: list a server's clients, and send a share of them elsewhere."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import options
 from zkd.client.target import Target
-from zkd.local.sessions import SessionRow, sessions_at
+from zkd.local.sessions import SessionRow, sessions_at, shed_at
 
 NO_CONNECTION = "not connected here"
 
@@ -56,3 +56,22 @@ def _print(found: list[SessionRow]) -> None:
         for row in found
     )
     show(("Session", "Timeout ms", "Client", "Front-end", "Ephemerals"), cells)
+
+
+@click.command()
+@click.option(
+    "--percent", type=click.FloatRange(0, 100, min_open=True), required=True, metavar="N",
+    help="Percentage of the connections of each front-end to close.",
+)  # fmt: skip
+@options.server()
+@options.as_json()
+def shed(percent: float, target: Target, as_json: bool) -> None:
+    """Close a random share of the client connections of a server on this machine.
+
+    The clients keep their sessions and reconnect, most of them to other servers. Use it before a
+    stop, or when one server has too many of the clients.
+    """
+    closed, left = shed_at(target.sockets, percent)
+    count = sum(closed.values())
+    found = {"closed": count, "left": left, "by": closed}
+    options.print_result(as_json, found, f"closed {count} connections, {left} remain")

@@ -12,13 +12,14 @@ import re
 import shlex
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import replace
 
 import click
 
 from zkd.base.errors import OperatorError
 from zkd.cli import options
-from zkd.cli.shell_commands import COMMANDS
+from zkd.cli.shell_commands import COMMANDS, Typist
 from zkd.cli.shell_session import Quit, Shell, names, run_lines
 from zkd.cli.shell_text import Arguments, ShellError
 from zkd.client.addresses import config_in
@@ -30,21 +31,6 @@ _SERVER_OPTIONS = ("-s", "-server", "--server")
 _ADDRESSES = re.compile(r"(\[[^\]]+\]|[\w.-]+):\d{1,5}(,(\[[^\]]+\]|[\w.-]+):\d{1,5})*(/.*)?")
 _DATA_AT = {"create": 1, "set": 1}
 """Which word of a command is data, where that may follow an option -s of the command's own."""
-
-
-class Typist:
-    """The person at the terminal from which one command is run. `always`: agree to all."""
-
-    def __init__(self, *, always: bool = False) -> None:
-        self.always = always
-
-    def agrees(self, question: str) -> bool:
-        """Ask for yes or no."""
-        return self.always or click.confirm(question, err=True)
-
-    def secret(self, question: str) -> str:
-        """Ask for a password, which is not shown."""
-        return str(click.prompt(question.rstrip(": "), hide_input=True, err=True))
 
 
 def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
@@ -110,7 +96,8 @@ def shell(
         connect_timeout_s=timeout,
         tls=target.context(),
     )
-    context.exit(_one_shot(run, words) if words else _lines(run, yes))
+    with closing(run):
+        context.exit(_one_shot(run, words) if words else _lines(run, yes))
 
 
 def _refuse_options_behind(context: click.Context, words: Sequence[str]) -> None:
@@ -167,18 +154,13 @@ def _one_shot(run: Shell, words: tuple[str, ...]) -> int:
         return run.command(words)
     except Quit:
         return run.status
-    finally:
-        run.close()
 
 
 def _lines(run: Shell, yes: bool) -> int:
-    try:
-        run.connect(run.hosts)
-        run.out("Welcome to ZooKeeper!")
-        if sys.stdin.isatty():
-            from zkd.cli.shell_prompt import interact
+    run.connect(run.hosts)
+    run.out("Welcome to ZooKeeper!")
+    if sys.stdin.isatty():
+        from zkd.cli.shell_prompt import interact
 
-            return interact(run, always=yes)
-        return run_lines(run, sys.stdin)
-    finally:
-        run.close()
+        return interact(run, always=yes)
+    return run_lines(run, sys.stdin)

@@ -14,8 +14,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
+import click
+
 from zkd.base.escape import printable
 from zkd.cli.shell_text import Arguments, ShellError, hex_dump, java_list, stat_lines
+from zkd.client import quotas
 from zkd.client.session import Client, ZkError
 from zkd.client.subtree.lines import TTL_MAX_MS
 from zkd.client.subtree.reading import walk
@@ -23,6 +26,7 @@ from zkd.client.text import (
     check_path,
     code_message,
     data_object,
+    json_line,
     parse_acl,
     permissions,
     some_of,
@@ -40,27 +44,30 @@ WATCH_MODES = ("PERSISTENT", "PERSISTENT_RECURSIVE")
 _REMOVABLE = {"c": 1, "d": 2, "p": 4, "r": 5, "a": 3}
 
 
-class Person(Protocol):
-    """Who types the commands, if that is no program."""
+@dataclass(frozen=True)
+class Typist:
+    """The person who types the commands at a terminal. `always`: agree to every question."""
+
+    always: bool = False
 
     def agrees(self, question: str) -> bool:
         """Ask for yes or no."""
+        return self.always or click.confirm(question, err=True)
 
     def secret(self, question: str) -> str:
         """Ask for a password, which is not shown."""
+        return str(click.prompt(question.rstrip(": "), hide_input=True, err=True))
 
 
 class Surroundings(Protocol):
     """The shell, as a command sees it."""
 
     as_json: bool
+    person: Typist | None
+    """Who types the commands; None if a program gives them."""
 
     @property
     def client(self) -> Client: ...
-
-    @property
-    def person(self) -> Person | None:
-        """Who types the commands; None if a program gives them."""
 
     def out(self, text: str) -> None:
         """Print to standard output. A terminal obeys nothing in it; a pipe gets it as it is."""
@@ -70,9 +77,6 @@ class Surroundings(Protocol):
 
     def name(self, text: str) -> str:
         """A name from the tree, for `out`: on a terminal it stays on its line."""
-
-    def emit(self, value: Mapping[str, Any]) -> None:
-        """Print a JSON object on one line."""
 
 
 Run = Callable[[Surroundings, Arguments], None]
@@ -124,8 +128,16 @@ def _deprecated_watch(shell: Surroundings, a: Arguments, old: str, new: str) -> 
     return a.has("w")
 
 
+def _answer(shell: Surroundings, fields: Mapping[str, Any], *lines: str) -> None:
+    """Print the answer of a command: the fields as JSON, or else the lines."""
+    if shell.as_json:
+        print(json_line(fields))
+    else:
+        shell.out("\n".join(lines))
+
+
 def _show_stat(shell: Surroundings, a: Arguments, stat: Stat) -> None:
-    if a.has("s"):
+    if a.has("s") and not shell.as_json:
         shell.out("\n".join(stat_lines(stat)))
 
 
@@ -142,11 +154,8 @@ def ls(shell: Surroundings, a: Arguments) -> None:
         return
     names, stat = shell.client.children(path, watch)
     names.sort()
-    if shell.as_json:
-        extra = {"stat": stat_object(stat)} if a.has("s") else {}
-        shell.emit({"path": path, "children": names} | extra)
-        return
-    shell.out(java_list(map(shell.name, names)))
+    extra = {"stat": stat_object(stat)} if a.has("s") else {}
+    _answer(shell, {"path": path, "children": names} | extra, java_list(map(shell.name, names)))
     _show_stat(shell, a, stat)
 
 
@@ -156,7 +165,7 @@ def _ls_subtree(shell: Surroundings, path: str, watch: bool) -> None:
     paths = walk(shell.client, path, watch, refused)
     if shell.as_json:
         found = {"path": path, "paths": list(paths)}
-        shell.emit(found | ({"not_readable": refused} if refused else {}))
+        _answer(shell, found | ({"not_readable": refused} if refused else {}))
     else:
         for one in paths:
             shell.out(shell.name(one))
@@ -183,7 +192,7 @@ def get(shell: Surroundings, a: Arguments) -> None:
     watch = _deprecated_watch(shell, a, "get path [watch]", "get [-s] [-w] path")
     data, stat = shell.client.get(path, watch)
     if shell.as_json:
-        shell.emit({"path": path} | data_object(data) | {"stat": stat_object(stat)})
+        _answer(shell, {"path": path} | data_object(data) | {"stat": stat_object(stat)})
         return
     shown = b"null" if data is None else data
     if a.has("x"):
@@ -203,10 +212,7 @@ def stat(shell: Surroundings, a: Arguments) -> None:
     found = shell.client.exists(path, watch)
     if found is None:
         raise ZkError(Err.NO_NODE, path)
-    if shell.as_json:
-        shell.emit({"path": path, "stat": stat_object(found)})
-    else:
-        shell.out("\n".join(stat_lines(found)))
+    _answer(shell, {"path": path, "stat": stat_object(found)}, *stat_lines(found))
 
 
 @command("getAcl", "[-s] path", "s", arguments=1, reads=True)
@@ -218,7 +224,7 @@ def get_acl(shell: Surroundings, a: Arguments) -> None:
         rows = [
             {"scheme": e.id.scheme, "id": e.id.id, "permissions": permissions(e.perms)} for e in acl
         ]
-        shell.emit({"path": path, "acl": rows, "stat": stat_object(found)})
+        _answer(shell, {"path": path, "acl": rows, "stat": stat_object(found)})
         return
     for entry in acl:
         scheme, ident = printable(entry.id.scheme or ""), printable(entry.id.id or "")
@@ -231,10 +237,7 @@ def get_ephemerals(shell: Surroundings, a: Arguments) -> None:
     """List the ephemeral nodes of this session."""
     prefix = check_path(a.words[0]) if a.words else "/"
     paths = shell.client.ephemerals(prefix)
-    if shell.as_json:
-        shell.emit({"path": prefix, "ephemerals": paths})
-    else:
-        shell.out(java_list(map(shell.name, paths)))
+    _answer(shell, {"path": prefix, "ephemerals": paths}, java_list(map(shell.name, paths)))
 
 
 @command("getAllChildrenNumber", "path", arguments=1, reads=True)
@@ -242,22 +245,16 @@ def get_all_children_number(shell: Surroundings, a: Arguments) -> None:
     """Count the nodes below a node."""
     path = check_path(a.words[0])
     count = shell.client.descendants_count(path)
-    if shell.as_json:
-        shell.emit({"path": path, "count": count})
-    else:
-        shell.out(str(count))
+    _answer(shell, {"path": path, "count": count}, str(count))
 
 
 @command("whoami", "", most=0, reads=True)
 def whoami(shell: Surroundings, a: Arguments) -> None:
     """Show the identities of this session."""
     identities = shell.client.who_am_i()
-    if shell.as_json:
-        shell.emit({"identities": [{"scheme": s, "user": u} for s, u in identities]})
-        return
-    shell.out("Auth scheme: User")
-    for scheme, user in identities:
-        shell.out(f"{printable(scheme)}: {printable(user)}")
+    rows = [{"scheme": scheme, "user": user} for scheme, user in identities]
+    lines = [f"{printable(scheme)}: {printable(user)}" for scheme, user in identities]
+    _answer(shell, {"identities": rows}, "Auth scheme: User", *lines)
 
 
 @command("config", "[-c] [-w] [-s]", "cws", most=0, reads=True)
@@ -265,10 +262,8 @@ def config(shell: Surroundings, a: Arguments) -> None:
     """Show the ensemble's configuration; -c: as a connect string."""
     data, found = shell.client.get(CONFIG_NODE, a.has("w"))
     text = "null" if data is None else data.decode("utf-8", "replace")
-    if shell.as_json:
-        shell.emit({"config": text, "stat": stat_object(found)})
-        return
-    shell.out(client_config(text) if a.has("c") else text)
+    shown = client_config(text) if a.has("c") else text
+    _answer(shell, {"config": text, "stat": stat_object(found)}, shown)
     _show_stat(shell, a, found)
 
 
@@ -291,10 +286,7 @@ def version(shell: Surroundings, a: Arguments) -> None:
     """Show the version of this shell."""
     from zkd.status.environment import full_version
 
-    if shell.as_json:
-        shell.emit({"version": full_version()})
-    else:
-        shell.out(f"ZooKeeper CLI version: {full_version()}")
+    _answer(shell, {"version": full_version()}, f"ZooKeeper CLI version: {full_version()}")
 
 
 @command("sync", "path", arguments=1)
@@ -503,3 +495,55 @@ def remove_watches(shell: Surroundings, a: Arguments) -> None:
     """Remove this session's watches on a node; -l: locally, even without a server."""
     kind = next((number for flag, number in _REMOVABLE.items() if a.has(flag)), WatcherType.ANY)
     shell.client.remove_watches(check_path(a.words[0]), kind, a.has("l"))
+
+
+_OF_OPTION = {"n": quotas.COUNT, "b": quotas.BYTES, "N": quotas.COUNT_HARD, "B": quotas.BYTES_HARD}
+
+
+# -- quotas ----------------------------------------------------------------------------------------
+
+
+@command("listquota", "path", arguments=1, reads=True)
+def list_quota(shell: Surroundings, a: Arguments) -> None:
+    """Show the quota of a path and its use."""
+    path = check_path(a.words[0])
+    shell.err(f"absolute path is {quotas.limits_path(path)}")
+    limits, stats = quotas.limits_and_usage(shell.client, path)
+    quota = f"Output quota for {path} {quotas.format_track(limits)}"
+    usage = f"Output stat for {path} {quotas.format_track(stats)}"
+    _answer(shell, {"path": path, "limits": limits, "usage": stats}, quota, usage)
+
+
+@command("setquota", "-n|-b|-N|-B val path", "", "nbNB", arguments=1)
+def set_quota(shell: Surroundings, a: Arguments) -> None:
+    """Limit the nodes or bytes below a path: -n, -b soft (a warning), -N, -B hard (refused)."""
+    path = check_path(a.words[0])
+    if path.startswith(quotas.ROOT):
+        raise ShellError(f"cannot set a quota under the path: {quotas.ROOT}")
+    for what, used in quotas.set_limits(shell.client, path, _wanted(a)).items():
+        shell.out(f"[Warning]: the {what} quota you create is less than the existing {what}:{used}")
+
+
+def _wanted(a: Arguments) -> dict[str, int]:
+    """The limit that is asked for; exactly one option is allowed, as in zkCli."""
+    if len(a.options) != 1:
+        raise ShellError(COMMANDS["setquota"].usage_line)
+    option, text = next(iter(a.options.items()))
+    try:
+        value = int(text)
+    except ValueError:
+        raise ShellError("NumberFormatException happens when parsing the option value") from None
+    if option in "nN" and value <= 0:
+        raise ShellError("the num quota must be greater than zero")
+    if option in "bB" and value < 0:
+        raise ShellError("the bytes quota must be greater than or equal to zero")
+    return {_OF_OPTION[option]: value}
+
+
+@command("delquota", "[-n|-b|-N|-B] path", "nbNB", arguments=1)
+def del_quota(shell: Surroundings, a: Arguments) -> None:
+    """Remove one limit of a quota, or all."""
+    path = check_path(a.words[0])
+    if len(a.options) > 1:
+        raise ShellError(COMMANDS["delquota"].usage_line)
+    quotas.remove(shell.client, path, next((_OF_OPTION[one] for one in a.options), None))

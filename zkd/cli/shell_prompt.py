@@ -17,7 +17,7 @@ from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from prompt_toolkit.patch_stdout import patch_stdout
 
 from zkd.base.escape import printable
-from zkd.cli.shell_commands import COMMANDS
+from zkd.cli.shell_commands import COMMANDS, Typist
 from zkd.cli.shell_session import Quit, Shell, names
 from zkd.client.session import ZkError
 from zkd.client.text import Refused
@@ -34,18 +34,13 @@ class SafeHistory(FileHistory):
             super().store_string(string)
 
 
-class Typist:
-    """The person who types lines after the prompt. `always`: he agrees to all."""
-
-    def __init__(self, *, always: bool = False) -> None:
-        self.always = always
+class _PromptTypist(Typist):
+    """A typist who is asked by prompt_toolkit, which has the terminal."""
 
     def agrees(self, question: str) -> bool:
-        """Ask for yes or no."""
         return self.always or prompt(f"{question} [y/N]: ").strip().lower() in ("y", "yes")
 
     def secret(self, question: str) -> str:
-        """Ask for a password, which is not shown."""
         return prompt(question, is_password=True)
 
 
@@ -109,7 +104,7 @@ def open_history(path: Path | None) -> History:
 def interact(shell: Shell, *, always: bool = False) -> int:
     """Read and run lines until the user leaves; the status of the last command. `always`: do not
     ask before many znodes are deleted."""
-    shell.person = Typist(always=always)
+    shell.person = _PromptTypist(always=always)
     session: PromptSession[str] = PromptSession(
         history=open_history(history_file()),
         completer=ThreadedCompleter(ShellCompleter(shell)),

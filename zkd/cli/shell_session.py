@@ -1,7 +1,7 @@
 """One run of the shell: its connection, its history, and what becomes of a line.
 
 The commands that concern the shell itself are here (connect, close, history, redo, printwatches,
-help, quit); those that ask a server are in `shell_commands` and `shell_quota`. The behaviour is
+help, quit); those that ask a server are in `shell_commands`. The behaviour is
 that of zkCli's ZooKeeperMain: a line gets the number of the history, `redo` runs it again, watch
 events are printed as they come, and after `close` every command says "Not connected".
 """
@@ -11,19 +11,17 @@ from __future__ import annotations
 import difflib
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
 
-import zkd.cli.shell_quota
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.cli.shell_commands import COMMANDS, Command, Person
+from zkd.cli.shell_commands import COMMANDS, Command, Typist
 from zkd.cli.shell_text import Arguments, ShellError, harmless, split
 from zkd.client.connection import CLOSED
 from zkd.client.server_status import DIAGNOSIS_S, wait_for
 from zkd.client.server_status import reason as reasons
 from zkd.client.session import Client, Event, ZkError
-from zkd.client.text import Refused, explain, json_line
+from zkd.client.text import Refused, explain
 from zkd.client.tls import Tls
 from zkd.jute.protocol import Err
 
@@ -39,7 +37,6 @@ OWN_COMMANDS = {
     "quit": "",
     "redo": "cmdno",
 }
-_QUOTA_COMMANDS = zkd.cli.shell_quota  # imported for what it adds to COMMANDS
 
 
 class Quit(Exception):
@@ -57,7 +54,7 @@ class Shell:
         as_json: bool = False,
         announce: bool = False,
         connect_timeout_s: float = 30.0,
-        person: Person | None = None,
+        person: Typist | None = None,
         tls: Tls | None = None,
     ) -> None:
         """`announce`: say what is connected to, as an interactive shell does. `person`: None if a
@@ -92,9 +89,6 @@ class Shell:
 
     def name(self, text: str) -> str:
         return printable(text) if sys.stdout.isatty() else text
-
-    def emit(self, value: Mapping[str, Any]) -> None:
-        print(json_line(value))
 
     # -- the connection ------------------------------------------------------------------------
 

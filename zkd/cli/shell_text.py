@@ -10,7 +10,8 @@ import time
 from collections.abc import Iterable, Mapping
 
 from zkd.base.escape import printable
-from zkd.client.text import Refused, hexadecimal
+from zkd.base.units import hexadecimal
+from zkd.client.text import Refused
 from zkd.jute.records import Stat
 
 _WORD = re.compile(r"""\s*([^"']\S*|"[^"]*"|'[^']*')\s*""")

@@ -1,7 +1,7 @@
-"""`zkd snapshot`: keep a whole tree in one file, from a running or a stopped server.
+"""`zkd snapshot` keeps a whole tree in one file; `zkd purge` removes old snapshots.
 
-It works in a process of its own with a low priority; what was acknowledged before it began is in
-the file. All else is in zkd/snapshots/taking.py.
+A snapshot is taken in a process of its own with a low priority; what was acknowledged before it
+began is in the file. All else is in zkd/snapshots/taking.py.
 """
 
 from __future__ import annotations
@@ -14,13 +14,14 @@ from pathlib import Path
 
 import click
 
+from zkd.base.escape import printable
 from zkd.cli import options
 from zkd.cli.progress import bar
 from zkd.client.target import Target
 from zkd.config import Config
 from zkd.config.derived import rank_among_members
 from zkd.local.processes import committed_of
-from zkd.snapshots.taking import DEFAULT_FORMAT, FOLDER, NICENESS, take
+from zkd.snapshots.taking import DEFAULT_FORMAT, FOLDER, NICENESS, purge_by_hand, take
 from zkd.storage.stagger import wait_for_slot
 
 
@@ -76,16 +77,13 @@ def snapshot(
             scheduled=scheduled,
             progress=partial(progress, "znodes"),
         )
-    if as_json:
-        options.print_json(taken.as_object())
-        return
-    done = "wrote" if taken.fresh else "already exists:"
-    click.echo(f"{done} {taken.path}")
-    click.echo(
-        f"{taken.nodes} znodes at 0x{taken.zxid:x}, {taken.size} bytes, {taken.seconds:.2f} s"
+    options.print_result(
+        as_json,
+        taken.as_object(),
+        f"{'wrote' if taken.fresh else 'already exists:'} {taken.path}",
+        f"{taken.nodes} znodes at 0x{taken.zxid:x}, {taken.size} bytes, {taken.seconds:.2f} s",
+        *(f"removed {path}" for path in taken.removed),
     )
-    for path in taken.removed:
-        click.echo(f"removed {path}")
 
 
 def _wait_for_slot(config: Config) -> None:
@@ -99,3 +97,27 @@ def _wait_for_slot(config: Config) -> None:
 def _is_unit() -> bool:
     """Whether systemd has started this very process, as a timer's unit without --scheduled does."""
     return os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid())
+
+
+@click.command()
+@options.server()
+@options.option(
+    "--retain", "count", old=["-n", "--count"], type=click.IntRange(min=1), metavar="N",
+    help="Keep only the N newest of each format, whatever the configuration says.",
+)  # fmt: skip
+@options.plan("Show what would be removed; change nothing.")
+@options.as_json()
+def purge(target: Target, count: int | None, plan: bool, as_json: bool) -> None:
+    """Remove old snapshots of a running or stopped server.
+
+    Without --retain, autopurge.snapRetainCount and snapshot.keep.* say which ones stay, even if the
+    server's own purging is switched off. The server shortens its transaction log by itself.
+
+    The installed service is the default server only with --plan.
+    """
+    sizes = purge_by_hand(target.files if plan else target.files_to_alter, count, plan=plan)
+    total = sum(sizes.values())
+    found = {"plan": plan, "removed": list(map(str, sizes)), "bytes": total}
+    done = "would be removed" if plan else "removed"
+    lines = [f"{done}: {printable(str(path))}" for path in sizes]
+    options.print_result(as_json, found, *lines, f"{len(sizes)} snapshots {done}, {total} bytes")

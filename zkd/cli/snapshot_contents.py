@@ -9,12 +9,7 @@ import click
 
 from zkd.base.errors import OperatorError
 from zkd.cli import options, terminal
-from zkd.cli.znodes import (
-    difference_line,
-    node_json,
-    node_text,
-    print_differences_json,
-)
+from zkd.cli.znodes import difference_line, print_differences_json, print_node
 from zkd.client.target import Target
 from zkd.client.trees import opened_tree
 from zkd.diagnosis.znodes import Counts, differences
@@ -42,13 +37,12 @@ def dump(target: Target, path: str | None, with_data: bool, as_json: bool) -> No
     SERVER is a snapshot of zkd or Apache ZooKeeper, or a tree-N.db. If it names a server, the
     command prints the current tree of that server.
     """
-    show = node_json if as_json else node_text
     count = size = 0
     with opened_tree(target, terminal.tell) as tree:
         for node in _below(tree, path):
             count += 1
             size += len(node.data or b"")
-            print(show(node, with_data))
+            print_node(node, with_data, as_json)
     if path is not None and not count:
         where = target.path or target.files.data_dir
         raise OperatorError("there is no such znode", path, f"it is not in {where}")
@@ -87,4 +81,4 @@ def compare(a: Path, b: Path, path: str | None, as_json: bool) -> None:
                 f"{counts.different} different, {counts.equal} equal"
             )
     if counts.differ:
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)

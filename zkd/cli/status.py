@@ -21,8 +21,7 @@ from zkd.diagnosis.checkup import awaited_statuses
     default="0s",
 )
 @options.as_json()
-@click.pass_context
-def status(context: click.Context, target: Target, wait: float, as_json: bool) -> None:
+def status(target: Target, wait: float, as_json: bool) -> None:
     """Show the state of running servers.
 
     Exit status 0: clients can read and write at every server. 1: they cannot; the table has the
@@ -33,4 +32,4 @@ def status(context: click.Context, target: Target, wait: float, as_json: bool) -
         options.print_json({"servers": [one.as_object() for one in statuses]})
     else:
         print_table(statuses)
-    context.exit(0 if all(one.usable for one in statuses) else 1)
+    raise SystemExit(0 if all(one.usable for one in statuses) else 1)

@@ -223,7 +223,7 @@ def _tell_refused(refused: list[str]) -> None:
         click.echo(
             f"left out, because this session may not read them: {some_of(refused)}", err=True
         )
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)
 
 
 def _tell_counts(writer: Writer, *, as_json: bool) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -110,12 +109,12 @@ def check(target: Target, hosts: tuple[str, ...], as_json: bool) -> None:
     wrong = any(finding.wrong for findings in found.values() for finding in findings)
     if as_json:
         listed = {prefix: [vars(one) for one in findings] for prefix, findings in found.items()}
-        click.echo(json.dumps({"ok": not wrong, "sets": listed}, indent=2))
+        options.print_json({"ok": not wrong, "sets": listed}, indent=2)
     else:
         for prefix, findings in found.items():
             _print(prefix, findings)
     if wrong:
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)
 
 
 def _print(prefix: str, findings: Sequence[Finding]) -> None:

@@ -19,10 +19,14 @@ from zkd.system import textfiles
 CLIENTS, SERVERS = "clients", "servers"
 
 _file = click.argument("file", metavar="FILE", type=options.FILE)
-_name = click.argument("name")
-_group = options.option(
-    "--for-servers", "group", old=["--server"], flag_value=SERVERS, default=CLIENTS,
-    help="The user is a server of the ensemble.",
+_user = options.together(
+    _file,
+    click.argument("name"),
+    options.option(
+        "--for-servers", "group", old=["--server"], flag_value=SERVERS, default=CLIENTS,
+        help="The user is a server of the ensemble.",
+    ),
+    options.as_json(),
 )  # fmt: skip
 
 
@@ -32,34 +36,24 @@ def users() -> None:
 
 
 @users.command()
-@_file
-@_name
-@_group
-@options.as_json()
+@_user
 def add(file: Path, name: str, group: str, as_json: bool) -> None:
     """Add NAME to FILE, or change the password of NAME. A missing FILE is created.
 
     The command asks for the password, or reads it from standard input if that is not a terminal.
     """
     existed = file_of_users.set_password(file, group, name, lambda: _password(name))
-    if as_json:
-        options.print_json({"name": name, "group": group, "added": not existed})
-    else:
-        click.echo(f"{'changed' if existed else 'added'} {name} in {group} of {file}")
+    text = f"{'changed' if existed else 'added'} {name} in {group} of {file}"
+    options.print_result(as_json, {"name": name, "group": group, "added": not existed}, text)
 
 
 @users.command()
-@_file
-@_name
-@_group
-@options.as_json()
+@_user
 def remove(file: Path, name: str, group: str, as_json: bool) -> None:
     """Remove NAME from FILE. Existing connections stay open."""
     file_of_users.remove(file, group, name)
-    if as_json:
-        options.print_json({"name": name, "group": group})
-    else:
-        click.echo(f"removed {name} from {group} of {file}")
+    text = f"removed {name} from {group} of {file}"
+    options.print_result(as_json, {"name": name, "group": group}, text)
 
 
 @users.command("list")

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
-from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
 from zkd.base.escape import printable
+from zkd.cli import options
 from zkd.client.text import data_object, stat_object
 from zkd.diagnosis.znodes import (
     Counts,
@@ -28,18 +26,21 @@ def data_text(data: bytes | None) -> str:
     return "no data" if value is None else f"{key}: {printable(value)}"
 
 
-def node_json(node: SnapshotNode, with_data: bool) -> str:
-    """Return a znode as one line of JSON: path, type, Stat, ACL and, if asked for, data."""
+def print_node(node: SnapshotNode, with_data: bool, as_json: bool) -> None:
+    """Print a znode: path, type, Stat, ACL and, if asked for, data."""
+    if not as_json:
+        print(_node_text(node, with_data))
+        return
     shown = {
         "path": node.path,
         "type": type_text(node),
         "stat": stat_object(client_stat(node)),
         "acl": acl_entries(node),
     }
-    return json.dumps(shown | data_object(node.data) if with_data else shown)
+    options.print_json(shown | data_object(node.data) if with_data else shown, flush=False)
 
 
-def node_text(node: SnapshotNode, with_data: bool) -> str:
+def _node_text(node: SnapshotNode, with_data: bool) -> str:
     """Return a znode as lines for a terminal: its path, then one indented line for each field."""
     lines = [printable(node.path), f"  type = {type_text(node)}"]
     lines += [
@@ -64,14 +65,11 @@ def print_differences_json(
     found: Iterable[Difference], counts: Counts, trees: dict[str, tuple[Path, int]]
 ) -> None:
     """Print one JSON object, piece by piece. `trees`: file and zxid under the keys "a" and "b"."""
-    head: dict[str, Any] = {
-        name: {"file": str(path), "zxid": hex(zxid)} for name, (path, zxid) in trees.items()
-    }
-    print(json.dumps(head)[:-1], end=', "differences": [')
-    separator = ""
-    for path, only_in, changed in found:
-        values = {name: {"a": one, "b": other} for name, (one, other) in changed.items()}
-        print(separator + json.dumps({"path": path, "only_in": only_in, "changed": values}), end="")
-        separator = ", "
-    tail = asdict(counts)
-    print("], " + json.dumps(tail)[1:])
+    head = {name: {"file": str(path), "zxid": hex(zxid)} for name, (path, zxid) in trees.items()}
+    options.print_json_with_list(head, "differences", map(_difference_object, found), counts)
+
+
+def _difference_object(difference: Difference) -> dict[str, object]:
+    path, only_in, changed = difference
+    values = {name: {"a": one, "b": other} for name, (one, other) in changed.items()}
+    return {"path": path, "only_in": only_in, "changed": values}

@@ -44,7 +44,7 @@ _PORT_WITHIN_S: Final = 1.0
 Login = tuple[str, str]
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Access:
     """The options of a command that connects. Files are read when they are first needed, so every
     property and method may raise OperatorError.

@@ -88,12 +88,8 @@ def plan_for(target: Target, root: str, **choices: Any) -> Plan:
     if not target.is_named and target.server == "localhost" and not target.secure:
         host = "127.0.0.1"
     timeout_ms = int(min(target.timeout_s * 1000, login.TIMEOUT_MAX_MS))
-    connection: dict[str, Any] = {
-        "timeout_ms": timeout_ms,
-        "tls": target.context(),
-        "logins": logins,
-    }
-    return Plan(host, port, root=chroot.rstrip("/") + root, **connection, **choices)
+    root, tls = chroot.rstrip("/") + root, target.context()
+    return Plan(host, port, root=root, timeout_ms=timeout_ms, tls=tls, logins=logins, **choices)
 
 
 @dataclass(slots=True)

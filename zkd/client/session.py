@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from typing import Any, NamedTuple
+from itertools import islice
+from typing import Any, NamedTuple, TypeVar
 
 from zkd.base.errors import OperatorError
 from zkd.client import connection, login
@@ -24,6 +25,8 @@ from zkd.client.tls import Tls
 from zkd.jute import records as rec
 from zkd.jute.codec import Malformed
 from zkd.jute.protocol import Err, Op, WatcherType
+
+Item = TypeVar("Item")
 
 DATA, EXIST, CHILD, PERSISTENT, RECURSIVE = range(5)
 """Kinds of watches, in the order of setWatches2."""
@@ -294,30 +297,21 @@ class Client:
 
     def children_of_many(self, paths: Sequence[str]) -> list[list[str] | int]:
         """Return for each path the names of its children, or an error code."""
-        found: list[Any] = []
-        waiting: deque[tuple[Sent, str]] = deque()
-        for i in range(0, len(paths), LISTING_BATCH):
-            if len(waiting) == LISTINGS_IN_FLIGHT:
-                found += self.receive(*waiting.popleft())
-            batch = map(self.full, paths[i : i + LISTING_BATCH])
-            waiting.append((self.send(rq.multi_read(Op.GET_CHILDREN, batch)), paths[i]))
-        while waiting:
-            found += self.receive(*waiting.popleft())
+        batches = (paths[i : i + LISTING_BATCH] for i in range(0, len(paths), LISTING_BATCH))
+        asked = (
+            (self.send(rq.multi_read(Op.GET_CHILDREN, map(self.full, batch))), batch[0])
+            for batch in batches
+        )
+        found = (one for sent in ahead(asked, LISTINGS_IN_FLIGHT) for one in self.receive(*sent))
         return [one if isinstance(one, int) else list(one.children) for one in found]
 
     def delete_many(self, paths: Sequence[str], batch: int) -> bool:
         """Delete in this order, `batch` znodes a transaction; False if a transaction has failed."""
-        waiting: deque[Sent] = deque()
         done = True
-        for i in range(0, len(paths), batch):
-            if len(waiting) == MULTIS_IN_FLIGHT:
-                done = not any(self.receive(waiting.popleft(), None)) and done
-            if not done:
-                break
-            operations = [rq.delete(self.full(path), -1) for path in paths[i : i + batch]]
-            waiting.append(self.send(rq.multi(operations)))
-        while waiting:
-            done = not any(self.receive(waiting.popleft(), None)) and done
+        batches = (paths[i : i + batch] for i in range(0, len(paths), batch) if done)
+        multis = (rq.multi(rq.delete(self.full(path), -1) for path in some) for some in batches)
+        for sent in ahead(map(self.send, multis), MULTIS_IN_FLIGHT):
+            done = not any(self.receive(sent, None)) and done
         return done
 
     # -- watches -------------------------------------------------------------------------------
@@ -381,6 +375,14 @@ class Client:
             record = rec.SetWatches2(self.last_zxid, *(one[i : i + WATCHES_BATCH] for one in kinds))
             requests.append(Request(Op.SET_WATCHES2, record.encode()))
         return requests
+
+
+def ahead(sending: Iterator[Item], count: int) -> Iterator[Item]:
+    """Yield the items of an iterator that sends requests, while `count` of them are in progress."""
+    waiting = deque(islice(sending, count))
+    while waiting:
+        yield waiting.popleft()
+        waiting.extend(islice(sending, 1))
 
 
 def _parsed(hosts: str) -> tuple[list[tuple[str, int]], str]:

@@ -46,7 +46,7 @@ SERVICE_CONFIG: Final = Path("/etc/zkd/zoo.cfg")
 _ALTERS: Final = "this command removes or replaces files, so it does not"
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Target(Access):
     """The server of a command. `given` is SERVER; `data` and `log_dir` are --data and --log-dir.
 

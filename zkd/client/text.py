@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.units import hexadecimal
 from zkd.client.session import ZkError
 from zkd.jute.records import ACL, Id, Stat
 from zkd.tree.paths import is_valid
@@ -142,11 +143,6 @@ def permissions(perms: int) -> str:
 
 
 # -- output --------------------------------------------------------------------------------------
-
-
-def hexadecimal(value: int) -> str:
-    """Return a long in hexadecimal digits without a sign, as Java prints it."""
-    return f"0x{value & 0xFFFF_FFFF_FFFF_FFFF:x}"
 
 
 def some_of(paths: Sequence[str]) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 import socket
 import ssl
-from collections.abc import Iterable
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -47,25 +47,14 @@ class Tls:
         self._verifies_host = verifies_host
         self._names: dict[tuple[str, int], tuple[str, ...]] = {}
         self._own: bytes | None = None
-        try:
-            if ca is not None:
-                with _readable(ca) as file:
-                    self.context.load_verify_locations(file)
-            elif config is None or cert is not None or not config.client_tls.trust_store_location:
-                self.context.load_default_certs()
-        except OSError as error:
+        if ca is not None:
             mend = "give a file with the certificate of the CA, in PEM"
-            raise OperatorError(
-                f"TLS cannot use these files: {_why(error)}", ca or "", mend
-            ) from None
-        try:
-            if cert is not None:
-                with _readable(cert) as file:
-                    self.context.load_cert_chain(file)
-        except OSError as error:
-            what = f"TLS cannot use these files: {_why(error)}"
+            _load(self.context.load_verify_locations, ca, mend)
+        elif config is None or cert is not None or not config.client_tls.trust_store_location:
+            self.context.load_default_certs()
+        if cert is not None:
             mend = "give one file with a key and its certificate, both in PEM"
-            raise OperatorError(what, cert or "", mend) from None
+            _load(self.context.load_cert_chain, cert, mend)
         if config is not None:
             self._take_stores(config, trust=ca is None, identity=cert is None)
 
@@ -126,16 +115,17 @@ class Tls:
         )
 
 
-def _readable(file: str) -> AbstractContextManager[str]:
-    """A copy of a PEM file that OpenSSL reads, whichever editor saved it. Raises OSError."""
+def _load(load: Callable[[str], None], file: str, mend: str) -> None:
+    """Have OpenSSL read a PEM file, whichever editor saved it. Raises OperatorError."""
     from zkd.tls.contexts import in_memory
 
-    return in_memory(textfiles.pem(Path(file).read_bytes()))
+    try:
+        with in_memory(textfiles.pem(Path(file).read_bytes())) as copy:
+            load(copy)
+    except OSError as error:
+        what = f"TLS cannot use these files: {error.strerror or error}"
+        raise OperatorError(what, file, mend) from None
 
 
 def _certificates(pem: bytes) -> list[bytes]:
     return [ssl.PEM_cert_to_DER_cert(one.decode("latin-1")) for one in _CERTIFICATE.findall(pem)]
-
-
-def _why(error: OSError) -> str:
-    return str(error.strerror or error)

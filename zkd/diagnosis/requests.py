@@ -211,10 +211,7 @@ def _with_clients(sockets: Path, found: list[SortedRow]) -> list[RequestRow]:
         query = Statistics(clients=sorted(unknown))
         for answer in ask_at(sockets, ("frontend",), query).values():
             known |= answer.get("clients", {})
-    rows = []
-    for one in found:
-        client = one.row.client
-        if not client and one.session in known:
-            client = "{}:{}".format(*known[one.session])
-        rows.append(replace(one.row, client=client))
-    return rows
+    clients = {session: f"{host}:{port}" for session, (host, port) in known.items()}
+    return [
+        replace(one.row, client=one.row.client or clients.get(one.session, "")) for one in found
+    ]

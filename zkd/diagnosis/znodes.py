@@ -12,6 +12,7 @@ from zkd.base.units import hexadecimal
 from zkd.client.text import permissions
 from zkd.jute.records import Stat
 from zkd.plugins.api import SnapshotNode
+from zkd.storage.schema import split
 from zkd.tree import acl as acls
 from zkd.tree import stat as stats
 from zkd.tree.ephemeral import KIND_NAMES, TTL, kind, ttl_ms
@@ -81,12 +82,12 @@ def differences(
     """Yield the differences of two trees that are sorted by parent and name; add to `counts`."""
     one, other = next(first, None), next(second, None)
     while one is not None or other is not None:
-        if other is None or (one is not None and _key(one) < _key(other)):
+        if other is None or (one is not None and split(one.path) < split(other.path)):
             assert one is not None
             counts.only_in_a += 1
             yield one.path, "a", {}
             one = next(first, None)
-        elif one is None or _key(other) < _key(one):
+        elif one is None or split(other.path) < split(one.path):
             counts.only_in_b += 1
             yield other.path, "b", {}
             other = next(second, None)
@@ -98,12 +99,6 @@ def differences(
             else:
                 counts.equal += 1
             one, other = next(first, None), next(second, None)
-
-
-def _key(node: SnapshotNode) -> tuple[str, str]:
-    """Return the key by which the znodes of a tree are sorted."""
-    parent, _, name = node.path.rpartition("/")
-    return parent, name
 
 
 def _changed(one: SnapshotNode, other: SnapshotNode) -> dict[str, tuple[str, str]]:

@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager
-from typing import Final
+from collections.abc import Callable, Collection, Generator, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from functools import partial
+from typing import Any, Final
 
 import apsw
+from zmq import ZMQError
 
+from zkd.archive.callers import read_journal
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.bus.queries import Statistics
 from zkd.client.target import Target
+from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.config.kinds import show_ms
-from zkd.sql import history, sessions, sources, znodes
+from zkd.local.histories import history_store
+from zkd.local.processes import ask, recent_callers
+from zkd.sql import history, sessions, znodes
 from zkd.sql.limits import (
     MEMORY_BYTES,
     PROCESS_BYTES,
@@ -24,7 +31,9 @@ from zkd.sql.limits import (
     time_limit,
 )
 from zkd.sql.query import SEE_VIEWS, WHERE, Query, Row
-from zkd.sql.tables import View
+from zkd.sql.tables import Rows, View
+from zkd.sql.tree import TreeIndex
+from zkd.storage.database import leaving_no_trace
 from zkd.tree.settings import TreeSettings
 
 LONGEST_MS: Final = 365 * 86_400_000
@@ -74,7 +83,7 @@ def _rows(
     query: Query, target: Target, limits: AbstractContextManager[None], warn: Callable[[str], None]
 ) -> Generator[Row, None, None]:
     try:
-        with limits, sources.opened(target, query.views, warn) as opened, closing(query):
+        with limits, _sources(target, query.views, warn) as opened, closing(query):
             yield from query.rows(opened)
     except (MemoryError, apsw.NoMemError, apsw.TooBigError) as error:
         raise _too_large() from error
@@ -107,3 +116,40 @@ def _too_large() -> OperatorError:
     )
     what = f"the query needs more memory than its limits allow: {limits}"
     return OperatorError(what, WHERE, "select fewer or shorter values")
+
+
+@contextmanager
+def _sources(
+    target: Target, views: Collection[str], warn: Callable[[str], None]
+) -> Iterator[dict[str, Rows]]:
+    """Open the rows of these views, by name. Raises OperatorError and apsw errors."""
+    sources: dict[str, Rows] = {}
+    with leaving_no_trace(), ExitStack() as stack:
+        # The history is opened first: it looks whether the databases are in use, and that would
+        # drop the lock of a read transaction that this process has begun.
+        if history.VIEW.name in views:
+            found = stack.enter_context(target.history())
+            sources[history.VIEW.name] = partial(history.rows, found)
+        if znodes.NAME in views or sessions.VIEW.name in views:
+            if target.stored:
+                mend = "give a server's CONFIG or its dataDir; a backup has only the view history"
+                raise OperatorError("there is no data of a zkd server", str(target.stored), mend)
+            config = target.files
+            tree = TreeIndex(stack.enter_context(closing(target.current_tree(warn))))
+            sources[znodes.NAME] = partial(znodes.rows, tree)
+            if sessions.VIEW.name in views:
+                callers = read_journal(history_store(config).path)
+                callers.update(recent_callers(config))
+                known = sessions.Sessions(tree, _connections(config), callers)
+                sources[sessions.VIEW.name] = known.rows
+        yield sources
+
+
+def _connections(config: Config) -> dict[int, dict[str, Any]]:
+    """Return the clients' connections by session; none if the server does not answer."""
+    try:
+        answers = ask(config, ("frontend",), Statistics(["connections"]))
+    except (OperatorError, OSError, ZMQError):
+        return {}
+    found = (one for answer in answers.values() for one in answer["connections"])
+    return {one["sid"]: one for one in found if one["sid"]}

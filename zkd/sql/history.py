@@ -10,8 +10,7 @@ from zkd.archive.changes import HistoryEntry
 from zkd.archive.history import History, Moment
 from zkd.jute.changes import CLOSED, EXPIRED, MULTI, REAPED
 from zkd.sql.conditions import Condition, bounds, equal_text, in_ms, prefix
-from zkd.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View
-from zkd.sql.values import text_of, time_of
+from zkd.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View, text_of, time_of
 from zkd.storage.schema import signed
 
 Row = tuple[HistoryEntry, int]

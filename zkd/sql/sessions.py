@@ -7,9 +7,8 @@ from typing import Any, Final, NamedTuple
 
 from zkd.archive.callers import Callers
 from zkd.sql.conditions import Condition, equal_number
-from zkd.sql.tables import HEX, INTEGER, TEXT, TIME, Column, View
+from zkd.sql.tables import HEX, INTEGER, TEXT, TIME, Column, View, time_of
 from zkd.sql.tree import TreeIndex
-from zkd.sql.values import time_of
 
 
 class Session(NamedTuple):

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.logs.format import stamp
 from zkd.sql.conditions import EQUAL, FROM, GLOB, LIKE, UPTO, Condition
 
 TEXT: Final = "TEXT"
@@ -198,3 +199,19 @@ class Cursor:
     def Close(self) -> None:
         """Release the rows."""
         self._rows = iter(())
+
+
+def text_of(data: bytes | None) -> str | None:
+    """Data as text; None if it is not UTF-8."""
+    try:
+        return None if data is None else data.decode()
+    except UnicodeDecodeError:
+        return None
+
+
+def time_of(time_ms: int) -> str | None:
+    """A time in ms since 1970 as text; None if it is outside of the calendar."""
+    try:
+        return stamp(time_ms / 1000)
+    except (ValueError, OverflowError, OSError):
+        return None

@@ -9,9 +9,8 @@ from typing import Final
 
 from zkd.client.text import permissions
 from zkd.sql.conditions import Condition, equal_number, equal_text, prefix
-from zkd.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View
+from zkd.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View, text_of, time_of
 from zkd.sql.tree import TreeIndex, Znode
-from zkd.sql.values import text_of, time_of
 from zkd.tree import acl as acls
 from zkd.tree import ephemeral
 from zkd.tree import stat as stats

@@ -1,20 +1,22 @@
-"""`zkd backup`: send a server's snapshots and transactions to a destination."""
+"""`zkd backup` and `zkd backup list`: send a server's data to a destination, and list them."""
 
 from __future__ import annotations
 
-import json
 import os
+from collections.abc import Mapping
 from functools import partial
+from typing import Any
 
 import click
 
 from zkd.backup.job import BackupJob
+from zkd.backup.ranges import ranges
 from zkd.backup.rounds import Follower, Rounds, warnings_of
 from zkd.backup.sending import Round, Sender
 from zkd.base.escape import printable
 from zkd.base.units import size
-from zkd.cli import explain, options
-from zkd.cli.backup.destination import with_job
+from zkd.cli import explain, options, tables
+from zkd.cli.backup.destination import with_backup, with_job
 from zkd.cli.progress import bar
 from zkd.local.processes import committed_of, recent_callers
 from zkd.snapshots.taking import NICENESS
@@ -56,9 +58,8 @@ def backup(
 
     def report(done: Round, is_notable: bool) -> None:
         if done.size if as_json else is_notable:
-            click.echo(described(job, done))
+            _print(job, done, as_json)
 
-    described = _as_json if as_json else _as_text
     with bar(as_json or follow) as progress:
         asked = partial(committed_of, config), partial(recent_callers, config)
         sender = Sender(config, job.destination, *asked, progress)
@@ -68,7 +69,7 @@ def backup(
             return
         with rounds.locked():
             done = rounds.round(last=True)
-    click.echo(described(job, done))
+    _print(job, done, as_json)
     if done.complete_ms is None:
         click.echo(
             "this member does not serve, or cannot be asked: its ensemble may have later "
@@ -77,25 +78,20 @@ def backup(
         )
 
 
-def _as_json(job: BackupJob, done: Round) -> str:
-    return json.dumps(
-        {
-            "destination": job.destination.store.where,
-            "timeline": done.timeline,
-            "zxid": f"0x{done.zxid:x}",
-            "complete": done.complete_ms is not None,
-            "snapshot": None if done.snapshot is None else done.snapshot.name,
-            "gap": done.gap,
-            "transactions": done.transactions,
-            "bytes": done.size,
-            "removed": done.removed,
-            "seconds": round(done.seconds, 3),
-            "warnings": warnings_of(done),
-        }
-    )
-
-
-def _as_text(job: BackupJob, done: Round) -> str:
+def _print(job: BackupJob, done: Round, as_json: bool) -> None:
+    found = {
+        "destination": job.destination.store.where,
+        "timeline": done.timeline,
+        "zxid": f"0x{done.zxid:x}",
+        "complete": done.complete_ms is not None,
+        "snapshot": None if done.snapshot is None else done.snapshot.name,
+        "gap": done.gap,
+        "transactions": done.transactions,
+        "bytes": done.size,
+        "removed": done.removed,
+        "seconds": round(done.seconds, 3),
+        "warnings": warnings_of(done),
+    }
     snapshot = "" if done.snapshot is None else f"a snapshot at 0x{done.snapshot.zxid:x} and "
     removed = f"; removed {done.removed} old files" if done.removed else ""
     lines = [
@@ -108,4 +104,32 @@ def _as_text(job: BackupJob, done: Round) -> str:
             "there is a gap before this snapshot; to avoid gaps, back up more often or raise "
             "history.retain"
         )
-    return "\n".join([*lines, *(f"warning: {printable(one)}" for one in warnings_of(done))])
+    lines += (f"warning: {printable(one)}" for one in warnings_of(done))
+    options.print_result(as_json, found, *lines)
+
+
+_TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots", "files", "size")
+
+
+@click.command("list")
+@with_backup
+@options.as_json()
+def listing(job: BackupJob, as_json: bool) -> None:
+    """Show from when to when a backup can restore, and where it has gaps.
+
+    A timeline is one unbroken life of one server's log; a restore or another member begins another
+    one. Only the names of the files are read: `zkd backup verify` checks their content. SERVER may
+    be the directory of a backup.
+    """
+    rows = ranges(job)
+    if as_json:
+        options.print_json({"destination": job.destination.store.where, "ranges": rows})
+    else:
+        tables.show(_TITLES, map(_cells, rows))
+
+
+def _cells(row: Mapping[str, Any]) -> list[object]:
+    zxids = " to ".join(dict.fromkeys((row["first_zxid"], row["last_zxid"])))
+    taken = "?" if row["bytes"] is None else size(row["bytes"])
+    start = [row["timeline"], row["server"] or "?", row["restores"], row["from"], row["to"]]
+    return [*start, zxids, row["snapshots"], row["files"], taken]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import time
 from functools import partial
@@ -53,8 +52,8 @@ def verify(job: BackupJob, scratch: Path | None, as_json: bool) -> None:
     folder = scratch or Path(os.getenv("TMPDIR") or "/var/tmp")
     with bar(as_json) as progress:
         result = verification.verify(job, partial(committed_of, job.config), folder, progress)
-    click.echo(_as_json(result) if as_json else "\n".join(map(printable, _lines(result))))
-    click.get_current_context().exit(1 if result.faults else 0)
+    options.print_result(as_json, _as_object(result), *map(printable, _lines(result)))
+    raise SystemExit(1 if result.faults else 0)
 
 
 def _lines(result: Verdict) -> list[str]:
@@ -78,7 +77,7 @@ def _ago(time_ms: int) -> str:
     return f"{time_text(time_ms)}, {duration(max(0, time.time() * 1000 - time_ms))} ago"
 
 
-def _as_json(result: Verdict) -> str:
+def _as_object(result: Verdict) -> dict[str, object]:
     restored = None
     if (trial := result.trial) is not None:
         newest_ms = trial.transaction_ms
@@ -91,12 +90,10 @@ def _as_json(result: Verdict) -> str:
             "newest_transaction": None if newest_ms is None else time_text(newest_ms),
             "complete_until": time_text(result.complete_ms),
         }
-    return json.dumps(
-        {
-            "good": not result.faults,
-            "files": result.files,
-            "restored": restored,
-            "faults": [{"where": fault.where, "what": fault.what} for fault in result.faults],
-            "seconds": round(result.seconds, 3),
-        }
-    )
+    return {
+        "good": not result.faults,
+        "files": result.files,
+        "restored": restored,
+        "faults": [{"where": fault.where, "what": fault.what} for fault in result.faults],
+        "seconds": round(result.seconds, 3),
+    }

@@ -48,7 +48,7 @@ def prepare(id_from_hostname: bool, as_json: bool) -> None:
     """
     source = _prepared(id_from_hostname)
     found = {"config": str(source.file), "mounted": source.mounted}
-    options.print_json(found) if as_json else printable(str(source.file))
+    options.print_result(as_json, found, printable(str(source.file)))
 
 
 @container.command()
@@ -57,8 +57,7 @@ def prepare(id_from_hostname: bool, as_json: bool) -> None:
     help="Check only that the server runs, even without a quorum.",
 )  # fmt: skip
 @options.as_json()
-@click.pass_context
-def health(context: click.Context, live: bool, as_json: bool) -> None:
+def health(live: bool, as_json: bool) -> None:
     """Check that the server of this container is ready for clients.
 
     Exit status 0: it is. 1: it is not; the reason is printed.
@@ -68,11 +67,9 @@ def health(context: click.Context, live: bool, as_json: bool) -> None:
         reason = fault(configuration.load(source.file, source.overrides), live=live)
     else:
         reason = f"the server has not started: there is no {source.file}"
-    if as_json:
-        options.print_json({"healthy": not reason, "reason": reason or None})
-    else:
-        click.echo(printable(reason) or ("alive" if live else "ready"))
-    context.exit(1 if reason else 0)
+    found = {"healthy": not reason, "reason": reason or None}
+    options.print_result(as_json, found, printable(reason) or ("alive" if live else "ready"))
+    raise SystemExit(1 if reason else 0)
 
 
 def _prepared(id_from_hostname: bool) -> files.ConfigFile:

@@ -28,10 +28,7 @@ _UNKNOWN: Final = (
 @options.server(options.SESSION_S)
 @options.recursive("Find all locks at and below PATH.")
 @options.as_json()
-@click.pass_context
-def locks(
-    context: click.Context, /, path: str, target: Target, recursive: bool, as_json: bool
-) -> None:
+def locks(path: str, target: Target, recursive: bool, as_json: bool) -> None:
     """Show who holds the lock at PATH and who waits for it, in their order.
 
     It knows the locks, semaphores and elections of Curator, kazoo and ZooKeeper's manual, and a
@@ -56,7 +53,7 @@ def locks(
     if report.refused:
         first, count = printable(report.refused[0]), len(report.refused)
         terminal.tell(f"incomplete: ACLs hide {count} znodes, such as {first}; use --auth")
-    context.exit(2 if report.refused else 0 if report.locks else 1)
+    raise SystemExit(2 if report.refused else 0 if report.locks else 1)
 
 
 def _print(found: list[dict[str, Any]]) -> None:

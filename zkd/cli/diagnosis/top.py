@@ -34,8 +34,7 @@ ONCE_LINES: Final = 60
 )  # fmt: skip
 @click.option("--once", is_flag=True, help="Print the figures of one interval, and exit.")
 @options.as_json("Print a JSON object once, and exit.")
-@click.pass_context
-def top(context: click.Context, target: Target, interval: float, once: bool, as_json: bool) -> None:
+def top(target: Target, interval: float, once: bool, as_json: bool) -> None:
     """Show a live view of a server: problems, rates, latencies, the busiest paths and clients.
 
     The key q quits. Percentiles, top lists and events need a zkd server on this machine and the
@@ -57,7 +56,7 @@ def top(context: click.Context, target: Target, interval: float, once: bool, as_
         options.print_json(figures.as_object())
     else:
         console.print(screen(figures, console.width, ONCE_LINES))
-    context.exit(0 if figures.role else 1)
+    raise SystemExit(0 if figures.role else 1)
 
 
 def _show_live(watcher: Watcher, console: Console, interval_s: float) -> None:

@@ -65,12 +65,9 @@ def add(lines: tuple[str, ...], file: Path | None, **given: Any) -> None:
     def make(before: Membership, port: int | None) -> MembershipChange:
         return changes.add(before, [changes.read_line(one, port) for one in lines], place)
 
-    if file is None:
-        _run(make, **given)
-    elif len(lines) != 1:
+    if file is not None and len(lines) != 1:
         raise click.UsageError("--write needs one new server")
-    else:
-        _write_first(file, make, **given)
+    _join(file, make, **given)
 
 
 @click.command()
@@ -111,10 +108,7 @@ def replace(number: int, line: str, file: Path | None, **given: Any) -> None:
             return changes.vacate(before, number, new, place)
         return changes.substitute(before, number, new, place)
 
-    if file is None:
-        _run(make, **given)
-    else:
-        _write_first(file, make, **given)
+    _join(file, make, **given)
 
 
 @click.command()
@@ -135,11 +129,14 @@ def demote(number: int, **given: Any) -> None:
     _run(lambda before, port: changes.give_role(before, number, OBSERVER, port), **given)
 
 
-def _write_first(
-    file: Path, make: Make, target: Target, allow_plain: bool, plan: bool, as_json: bool
+def _join(
+    file: Path | None, make: Make, target: Target, allow_plain: bool, plan: bool, as_json: bool
 ) -> None:
-    """Write the first configuration of the server that joins by a change. A lost member leaves
-    first if the new server gets its number on another host."""
+    """Make a change by which a server joins, or with `file` write the server's first configuration.
+    A lost member leaves first if the new server gets its number on another host."""
+    if file is None:
+        _run(make, target, plan, as_json, allow_plain)
+        return
     source = first_configuration.source_for(file, target.server)
     change = plain_change(make, members_of(target.server, target), target, allow_plain=allow_plain)
     if change.successor is None:
@@ -183,7 +180,7 @@ def _run(make: Make, target: Target, plan: bool, as_json: bool, allow_plain: boo
     if as_json:
         options.print_json(found)
     if planned.refused:
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)
 
 
 def _show(plan: Plan) -> None:

@@ -67,7 +67,7 @@ def recover(
         _tell_next(losses, target.config_file, backup)
     for text in () if as_json else losses.refused:
         click.echo(printable(f"refused: {text}"), err=True)
-    click.get_current_context().exit(1 if losses.refused else 0)
+    raise SystemExit(1 if losses.refused else 0)
 
 
 @click.command()
@@ -86,16 +86,14 @@ def fork(target: Target, as_json: bool) -> None:
     seal_history(server)
     before = fork_data(server.data_dir, server.data_log_dir)
     members = sorted(server.listed.servers) if server.distributed else []
-    if as_json:
-        found = {"data_dir": str(server.data_dir), "original": before.id, "members": members}
-        options.print_json(found)
-        return
+    found = {"data_dir": str(server.data_dir), "original": before.id, "members": members}
     unnamed = "its original, which has no ensemble ID: name no server of it in this configuration"
     name = next(reversed(before.forked().copy_of), "")  # restored data have no ID of their own yet
     original = f"ensemble {name}" if name else unnamed
-    click.echo(printable(f"{server.data_dir} is separated from {original}"))
+    separated = printable(f"{server.data_dir} is separated from {original}")
     role = f"with the servers {', '.join(map(str, members))}" if members else "standalone"
-    click.echo(f"it gets a new ensemble ID when it first serves, {role}")
+    renewed = f"it gets a new ensemble ID when it first serves, {role}"
+    options.print_result(as_json, found, separated, renewed)
 
 
 def _named_server(target: Target) -> Config:

@@ -58,8 +58,7 @@ _one_at_a_time = options.together(
 
 @click.command()
 @_one_at_a_time
-@click.pass_context
-def restart(context: click.Context, /, **given: Any) -> None:
+def restart(**given: Any) -> None:
     """Restart all members, one at a time, while clients are served.
 
     Observers are first, the leader is last: if it runs zkd, it hands over before it stops. The next
@@ -67,7 +66,7 @@ def restart(context: click.Context, /, **given: Any) -> None:
 
     Exit status 0: all have restarted. 1: it stopped at one; how to go on is said there.
     """
-    context.exit(_roll("restart", **given))
+    raise SystemExit(_roll("restart", **given))
 
 
 @click.command()
@@ -77,14 +76,13 @@ def restart(context: click.Context, /, **given: Any) -> None:
     "put in.",
 )  # fmt: skip
 @_one_at_a_time
-@click.pass_context
-def upgrade(context: click.Context, /, **given: Any) -> None:
+def upgrade(**given: Any) -> None:
     """Install another version on all members and restart them, one at a time.
 
     The order, the checks and the exit status are those of `zkd ensemble restart`. The version of
     each server before and after is shown.
     """
-    context.exit(_roll("upgrade", **given))
+    raise SystemExit(_roll("upgrade", **given))
 
 
 def _roll(
@@ -94,9 +92,8 @@ def _roll(
         target, tell=lambda text: click.echo(printable(text), err=as_json), **settings
     )
     ensemble, left, faults = rolling.prepare()
-    commands = [rolling.commands(member) for member in left]
     if plan:
-        _show_plan(ensemble, left, commands, faults, as_json=as_json)
+        _show_plan(rolling, ensemble, left, faults, as_json)
         return 1 if faults else 0
     if faults:
         raise OperatorError(
@@ -114,18 +111,25 @@ def _roll(
         go_on = _go_on(name, rolling) if rest else ""
         _tell_end(stopped, rest, go_on)
     if as_json:
-        options.print_json(_result(rolling, rest, stopped, go_on))
+        result = {
+            "restarted": [one.as_object() for one in rolling.restarted],
+            "left": [one.id for one in rest],
+            "stopped_at": None if stopped is None else stopped.member.id,
+            "error": None if stopped is None else str(stopped),
+            "go_on": go_on or None,
+        }
+        options.print_json(result)
     return 0 if stopped is None else 1
 
 
 def _show_plan(
+    rolling: Rolling,
     ensemble: Ensemble,
     left: Sequence[Member],
-    commands: Sequence[Sequence[str]],
     faults: Sequence[str],
-    *,
     as_json: bool,
 ) -> None:
+    commands = [rolling.commands(member) for member in left]
     if as_json:
         steps = [
             {"id": one.id, "server": one.status.server, "mode": one.mode, "commands": list(run)}
@@ -166,15 +170,3 @@ def _tell_end(stopped: NotBack | None, rest: Sequence[Member], go_on: str) -> No
         lines.append(f"to go on when all serve: {go_on}")
     for line in lines:
         click.echo(printable(line), err=True)
-
-
-def _result(
-    rolling: Rolling, rest: Sequence[Member], stopped: NotBack | None, go_on: str
-) -> dict[str, Any]:
-    return {
-        "restarted": [one.as_object() for one in rolling.restarted],
-        "left": [one.id for one in rest],
-        "stopped_at": None if stopped is None else stopped.member.id,
-        "error": None if stopped is None else str(stopped),
-        "go_on": go_on or None,
-    }

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections import deque
 from collections.abc import Iterable, Sequence
@@ -100,7 +99,7 @@ def history(
             count += 1
             unknown += change.caller is None and not change.by_server
             if as_json:
-                print(json.dumps(as_object(change, with_data)))
+                options.print_json(as_object(change, with_data), flush=False)
             else:
                 _print(table, change, with_data)
         remarks = _limits(source.spans(), since or Moment(), found_any=count > 0)

@@ -18,13 +18,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import options
 from zkd.cli.progress import bar
-from zkd.cli.znodes import (
-    data_text,
-    difference_line,
-    node_json,
-    node_text,
-    print_differences_json,
-)
+from zkd.cli.znodes import data_text, difference_line, print_differences_json, print_node
 from zkd.client.target import Target
 from zkd.client.trees import past_tree, subtree_nodes
 from zkd.diagnosis.znodes import Counts, differences
@@ -83,7 +77,7 @@ def show(
                 if raw:
                     sys.stdout.buffer.write(node.data or b"")
                 else:
-                    print((node_json if as_json else node_text)(node, True))
+                    print_node(node, True, as_json)
 
 
 @click.command()
@@ -138,7 +132,7 @@ def diff(
                     f"B (0x{second.zxid:x}), {counts.different} different, {counts.equal} equal"
                 )
     if counts.differ:
-        raise click.exceptions.Exit(1)
+        raise SystemExit(1)
 
 
 def data_lines(old: bytes | None, new: bytes | None) -> list[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import csv
-import json
 import math
 import re
 import sys
@@ -13,9 +12,10 @@ from itertools import chain
 from typing import Final
 
 from zkd.base.escape import printable
+from zkd.cli import options
 from zkd.cli.terminal import width
 from zkd.sql.query import Row
-from zkd.sql.values import text_of
+from zkd.sql.tables import text_of
 
 AHEAD_BYTES: Final = 16 << 20
 """The approximate size of the part of a result that is read before its first row is printed."""
@@ -59,7 +59,7 @@ def print_json(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row]
     for at, name in enumerate(columns, 1):
         names.append(f"{name}:{at}" if name in names else name)
     for row in chain(first, rest):
-        print(json.dumps(dict(map(_member, names, row))))
+        options.print_json(dict(map(_member, names, row)), flush=False)
 
 
 def print_csv(

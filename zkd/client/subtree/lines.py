@@ -31,10 +31,6 @@ TTL_MAX_MS = (1 << 40) - 1
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 
-class _BadLine(Exception):
-    """Why a line is no znode."""
-
-
 @dataclass(frozen=True, slots=True)
 class Znode:
     """One znode. `path` is relative to the top of the subtree, which has the path ""."""
@@ -112,7 +108,10 @@ def read(
                 last.update(fields)
         else:
             count += 1
-            yield number, _znode(fields, name, number)
+            try:
+                yield number, _parsed(fields)
+            except Refused as error:
+                raise _fault(str(error), name, number) from None
     if not begun:
         raise _empty(name)
     if not ended:
@@ -145,11 +144,8 @@ def _objects(file: Iterable[bytes], name: str) -> Iterator[tuple[int, dict[str, 
             raise _fault("this line is not text in UTF-8", name, number) from None
         except (ValueError, RecursionError) as error:
             if number == 1 and line.strip() == b"[":
-                what, mend = (
-                    "the file is a JSON array",
-                    "for Consul's keys give --input-format consul",
-                )
-                raise OperatorError(what, f"{name}, line 1", mend) from None
+                mend = "for Consul's keys give --input-format consul"
+                raise OperatorError("the file is a JSON array", f"{name}, line 1", mend) from None
             raise _fault(f"this line is not a JSON object: {error}", name, number) from None
         if not isinstance(fields, dict):
             raise _fault("this line is not a JSON object", name, number)
@@ -171,49 +167,39 @@ def _fault(what: str, name: str, number: int) -> OperatorError:
     return OperatorError(what, f"{name}, line {number}", "correct the line, or export again")
 
 
-def _znode(fields: dict[str, Any], name: str, number: int) -> Znode:
-    try:
-        return _parsed(fields)
-    except _BadLine as error:
-        raise _fault(str(error), name, number) from None
-
-
 def _parsed(fields: dict[str, Any]) -> Znode:
-    """The znode of a line. Raises _BadLine with the cause."""
+    """The znode of a line. Raises Refused with the cause."""
     if unknown := fields.keys() - {"path", "data", "data_base64", "acl", "kind", "ttl_ms"}:
-        raise _BadLine(f"unknown field: {', '.join(sorted(unknown))}")
+        raise Refused(f"unknown field: {', '.join(sorted(unknown))}")
     path, kind, ttl_ms = fields.get("path"), fields.get("kind", PERSISTENT), fields.get("ttl_ms", 0)
     if not isinstance(path, str):
-        raise _BadLine("there is no path")
+        raise Refused("there is no path")
     if path:
-        try:
-            check_path(f"/{path}")
-        except Refused as error:
-            raise _BadLine(str(error)) from None
+        check_path(f"/{path}")
     if kind not in KINDS:
-        raise _BadLine(f"{kind!r} is none of the kinds {', '.join(KINDS)}")
+        raise Refused(f"{kind!r} is none of the kinds {', '.join(KINDS)}")
     if type(ttl_ms) is not int or (kind == TTL) != (0 < ttl_ms <= TTL_MAX_MS):
-        raise _BadLine(f"ttl_ms has to be between 1 and {TTL_MAX_MS}, and only of kind {TTL}")
+        raise Refused(f"ttl_ms has to be between 1 and {TTL_MAX_MS}, and only of kind {TTL}")
     return Znode(path, _data(fields), _acl(fields.get("acl")), kind, ttl_ms)
 
 
 def _data(fields: dict[str, Any]) -> bytes | None:
     if ("data" in fields) == ("data_base64" in fields):
-        raise _BadLine("a line needs either data or data_base64")
+        raise Refused("a line needs either data or data_base64")
     data = fields.get("data", fields.get("data_base64"))
     if data is None and "data" in fields:
         return None
     if not isinstance(data, str):
-        raise _BadLine("the data is not a text")
+        raise Refused("the data is not a text")
     try:
         return data.encode() if "data" in fields else base64.b64decode(data, validate=True)
     except (binascii.Error, UnicodeEncodeError) as error:
-        raise _BadLine(f"the data cannot be read: {error}") from None
+        raise Refused(f"the data cannot be read: {error}") from None
 
 
 def _acl(entries: Any) -> tuple[ACL, ...]:
     if not isinstance(entries, list) or not entries:
-        raise _BadLine('there is no acl, such as ["world:anyone:cdrwa"]')
+        raise Refused('there is no acl, such as ["world:anyone:cdrwa"]')
     return tuple(_acl_entry(entry) for entry in entries)
 
 
@@ -221,8 +207,8 @@ def _acl_entry(entry: Any) -> ACL:
     scheme, colon, rest = entry.partition(":") if isinstance(entry, str) else ("", "", "")
     ident, colon_2, letters = rest.rpartition(":")
     if not colon or not colon_2:
-        raise _BadLine(f"{entry!r} in acl does not have the form scheme:id:permissions")
+        raise Refused(f"{entry!r} in acl does not have the form scheme:id:permissions")
     known, complaints = parse_acl(f"x:x:{letters}")
     if complaints:
-        raise _BadLine(f"{entry!r} in acl has other permissions than the letters cdrwa")
+        raise Refused(f"{entry!r} in acl has other permissions than the letters cdrwa")
     return ACL(known[0].perms, Id(scheme, ident))

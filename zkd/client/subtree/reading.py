@@ -8,7 +8,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from zkd.client import requests as rq
-from zkd.client.session import LISTING_BATCH, Client, Sent, ZkError
+from zkd.client.session import LISTING_BATCH, Client, Sent, ZkError, ahead
 from zkd.client.subtree.lines import EPHEMERAL, PERSISTENT, Znode, joined
 from zkd.jute.protocol import Err, Op
 from zkd.jute.records import ACL, Stat
@@ -48,14 +48,9 @@ class Found(NamedTuple):
 
 def read(client: Client, paths: Sequence[str], *, acl: bool) -> Iterator[Found | ZkError]:
     """Yield each znode, or the server's refusal. After a lost connection it is read again."""
-    waiting: deque[tuple[Sequence[str], list[Sent]]] = deque()
-    for i in range(0, len(paths), _TOGETHER):
-        if len(waiting) == _IN_FLIGHT:
-            yield from _received(client, *waiting.popleft())
-        some = paths[i : i + _TOGETHER]
-        waiting.append((some, _asked(client, some, acl)))
-    while waiting:
-        yield from _received(client, *waiting.popleft())
+    batches = (paths[i : i + _TOGETHER] for i in range(0, len(paths), _TOGETHER))
+    for some, asked in ahead(((one, _asked(client, one, acl)) for one in batches), _IN_FLIGHT):
+        yield from _received(client, some, asked)
 
 
 def _asked(client: Client, paths: Sequence[str], acl: bool) -> list[Sent]:

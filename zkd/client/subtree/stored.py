@@ -51,12 +51,7 @@ def stored_subtree(
 def znode_of(node: SnapshotNode, top: str) -> lines.Znode:
     """Return a stored znode as a znode of the subtree at `top`."""
     owner = stat.owner(node.stat)
-    kind = {
-        ephemeral.VOID: lines.PERSISTENT,
-        ephemeral.NORMAL: lines.EPHEMERAL,
-        ephemeral.CONTAINER: lines.CONTAINER,
-        ephemeral.TTL: lines.TTL,
-    }[ephemeral.kind(owner, TreeSettings())]
+    kind = ephemeral.KIND_NAMES[ephemeral.kind(owner, TreeSettings())]
     if owner & ~ephemeral.MAX_TTL_MS == ephemeral.CONTAINER_OWNER and kind == lines.EPHEMERAL:
         kind = lines.TTL  # as Apache ZooKeeper 3.5.3 wrote it
     entries = tuple(ACL(perms, Id(scheme, ident)) for perms, scheme, ident in acl.parse(node.acl))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from itertools import groupby
+from itertools import accumulate, groupby
 
 from zkd.client.session import Client
+from zkd.client.subtree.lines import joined
 from zkd.client.subtree.reading import TOLD_EVERY, Progress, subtree
 from zkd.plugins.api import SnapshotNode
 
@@ -32,7 +33,6 @@ class Usages:
     def __init__(self, top: str, depth: int) -> None:
         self.depth = depth
         self.rows: dict[str, Usage] = {}
-        self._start = 0 if top == "/" else len(top)
         self._top = top
 
     def count_served(self, client: Client, progress: Progress) -> list[str]:
@@ -76,21 +76,11 @@ class Usages:
 
     def _rows_of(self, path: str) -> Iterator[Usage]:
         """Yield the rows that count a path: the top, and its ancestors and itself to the depth."""
-        yield self._row(self._top)
-        end = self._start
-        for _ in range(self.depth):
-            if end >= len(path) or path == "/":
-                return
-            end = path.find("/", end + 1)
-            if end < 0:
-                end = len(path)
-            yield self._row(path[:end])
-
-    def _row(self, path: str) -> Usage:
-        row = self.rows.get(path)
-        if row is None:
-            row = self.rows[path] = Usage(path)
-        return row
+        names = path[len(self._top) :].lstrip("/").split("/", self.depth)[: self.depth]
+        for one in accumulate(filter(None, names), joined, initial=self._top):
+            if one not in self.rows:
+                self.rows[one] = Usage(one)
+            yield self.rows[one]
 
     def sorted(self) -> list[Usage]:
         """Return the rows, the largest first. Rows of equal size are sorted by path."""

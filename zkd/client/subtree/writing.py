@@ -7,15 +7,16 @@ another client came between, is compared again and the rest is written.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Any
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.client import requests as rq
-from zkd.client.session import Client, ZkError
+from zkd.client.session import Client, Item, ZkError
 from zkd.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
 from zkd.client.subtree.reading import LOST, TRIES, Found, read, subtree
 from zkd.jute.protocol import CreateMode, Err
@@ -62,46 +63,39 @@ def _entries(acl: Iterable[Any]) -> list[AclEntry]:
     return [(one.perms, one.id.scheme, one.id.id) for one in acl]
 
 
+@dataclass(eq=False)
 class Writer:
     """Writes znodes below `top`. With `replace` it also changes those that differ; with `plan` it
-    only says and counts what it would do."""
+    only says and counts what it would do.
 
-    def __init__(
-        self,
-        client: Client,
-        top: str,
-        *,
-        replace: bool = False,
-        plan: bool = False,
-        ephemerals: bool = False,
-        tell: Tell = lambda what, path: None,
-        keep_acls: bool = False,
-        keep_data: Container[str] = (),
-        max_request: int = rq.REQUEST_MAX,
-    ) -> None:
-        """`ephemerals`: write ephemeral znodes as persistent ones, do not skip them. `replace`
-        changes no ACL with `keep_acls`, and no data at the relative paths in `keep_data`.
-        `max_request`: jute.maxbuffer of the servers."""
-        self.max_request = max_request
+    `ephemerals`: write ephemeral znodes as persistent ones, do not skip them. `replace` changes no
+    ACL with `keep_acls`, and no data at the relative paths in `keep_data`. `max_request`:
+    jute.maxbuffer of the servers.
+    """
+
+    client: Client
+    top: str
+    _: dataclasses.KW_ONLY
+    replace: bool = False
+    plan: bool = False
+    ephemerals: bool = False
+    tell: Tell = lambda what, path: None
+    keep_acls: bool = False
+    keep_data: Container[str] = ()
+    max_request: int = rq.REQUEST_MAX
+
+    def __post_init__(self) -> None:
+        self.counts = Counts()
         self._empty: set[str] = set()
         """Znodes that this writer creates without their data, which do not fit the request."""
         self._closing: dict[str, list[ACL]] = {}
         """The ACL that a znode needs before it gets data that its present readers may not read."""
-        self.keep_acls = keep_acls
-        self.keep_data = keep_data
-        self.client = client
-        self.top = top
-        self.replace = replace
-        self.plan = plan
-        self.ephemerals = ephemerals
-        self.tell = tell
-        self.counts = Counts()
 
     def write(self, znodes: Iterable[Znode], progress: Callable[[int], None]) -> None:
         """Write znodes, each of which comes after its parent. `progress` hears how many of them are
         done. Raises ZkError."""
         done = 0
-        for batch in _batches(znodes):
+        for batch in _groups(znodes, lambda one: len(one.data or b""), BATCH_BYTES, BATCH):
             wanted = [one for one in batch if self.ephemerals or one.kind != EPHEMERAL]
             self.counts.ephemerals_skipped += len(batch) - len(wanted)
             if wanted:
@@ -193,7 +187,8 @@ class Writer:
                 changes += [(path, request) for request in self._creation(path, znode)]
             elif there[path][0]:
                 changes.append((path, rq.set_data(full(path), znode.data, -1)))
-        for some in _in_requests(changes, min(BATCH_BYTES, self.max_request - MULTI_BYTES)):
+        room = min(BATCH_BYTES, self.max_request - MULTI_BYTES)
+        for some in _groups(changes, lambda one: OPERATION_BYTES + len(one[1].record), room):
             if len(some) == 1:
                 self._call(*some[0])
                 continue
@@ -258,33 +253,18 @@ def _above(path: str) -> Iterator[str]:
         yield path
 
 
-def _batches(znodes: Iterable[Znode]) -> Iterator[list[Znode]]:
-    """Yield the groups of znodes that are compared and written together."""
-    batch: list[Znode] = []
+def _groups(
+    items: Iterable[Item], size_of: Callable[[Item], int], room: int, most: float = inf
+) -> Iterator[list[Item]]:
+    """Yield groups of at most `room` bytes and `most` items. A longer item is alone."""
+    group: list[Item] = []
     size = 0
-    for znode in znodes:
-        own = len(znode.data or b"")
-        if batch and (len(batch) == BATCH or size + own > BATCH_BYTES):
-            yield batch
-            batch, size = [], 0
-        batch.append(znode)
-        size += own
-    if batch:
-        yield batch
-
-
-def _in_requests(
-    changes: Sequence[tuple[str, rq.Request]], room: int
-) -> Iterator[list[tuple[str, rq.Request]]]:
-    """Yield the changes in groups of at most `room` bytes; what is longer is alone."""
-    group: list[tuple[str, rq.Request]] = []
-    size = 0
-    for change in changes:
-        own = OPERATION_BYTES + len(change[1].record)
-        if group and size + own > room:
+    for item in items:
+        own = size_of(item)
+        if group and (len(group) == most or size + own > room):
             yield group
             group, size = [], 0
-        group.append(change)
+        group.append(item)
         size += own
     if group:
         yield group
