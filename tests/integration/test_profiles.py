@@ -18,7 +18,7 @@ from tests.harness.certificates import Authority
 from tests.harness.waiting import until
 from zkd import cli
 from zkd import config as configuration
-from zkd.client.probe import spoken_at
+from zkd.client.server_status import spoken_at
 from zkd.container.health import fault
 from zkd.sasl import users
 from zkd.testing.members import Ensemble, Member

@@ -16,7 +16,6 @@ from collections.abc import Sequence
 from zkd.base.errors import INTERRUPTED, OperatorError
 from zkd.base.escape import printable
 from zkd.cli.serve import refusal_status, serve
-from zkd.cli.streams import discard_output, open_missing
 from zkd.cli.terminal import tell
 
 NOT_FOR_ALL = 0o002
@@ -86,3 +85,30 @@ def explain(error: OperatorError) -> str:
 
         lines.append(f"  that page: {manual() / page[1]}")
     return "\n".join(lines)
+
+
+def open_missing() -> None:
+    """Open /dev/null in the place of each standard stream that is closed (`>&- 2>&- <&-`).
+
+    A closed descriptor is given to the next file or socket that the program opens, and what is
+    meant for the terminal would then be written into it.
+    """
+    for descriptor in range(3):
+        try:
+            os.fstat(descriptor)
+        except OSError:  # the lowest free number is this one, as those below it are open
+            os.set_inheritable(os.open(os.devnull, os.O_RDWR), True)
+    if sys.stdin is None:
+        sys.stdin = os.fdopen(0, closefd=False)
+    if sys.stdout is None:
+        sys.stdout = os.fdopen(1, "w", closefd=False)
+    if sys.stderr is None:
+        sys.stderr = os.fdopen(2, "w", closefd=False)
+
+
+def discard_output() -> None:
+    """Let what is still to be written to standard output go to /dev/null: Python would try it again
+    at its end, and fail again."""
+    null = os.open(os.devnull, os.O_WRONLY)
+    os.dup2(null, 1)
+    os.close(null)

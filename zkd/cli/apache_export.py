@@ -7,7 +7,6 @@ from pathlib import Path
 import click
 
 from zkd.apache import export_job
-from zkd.apache.exporting import Exported
 from zkd.apache.folders import ID_MAX, MYID, read_number
 from zkd.base.escape import printable
 from zkd.cli import options
@@ -54,10 +53,7 @@ def export(
     source = snapshot or target.files
     with bar(as_json) as progress:
         done = export_job.export(source, into, into_log, my_id, progress)
-    _print(done, *export_job.directories(into, into_log), as_json)
-
-
-def _print(done: Exported, data_dir: Path, log_dir: Path, as_json: bool) -> None:
+    data_dir, log_dir = export_job.directories(into, into_log)
     if as_json:
         report = {
             "snapshot": str(done.snapshot),

@@ -36,9 +36,8 @@ def move(to: int, target: Target, wait: float, as_json: bool) -> None:
     began = time.monotonic()
     before = move_leader(target.files, to, wait)
     took_s = time.monotonic() - began
-    if as_json:
-        options.print_json({"leader": to, "before": before, "seconds": round(took_s, 3)})
-    elif before == to:
-        click.echo(f"server {to} is already the leader")
-    else:
-        click.echo(f"server {to} is the leader instead of {before}, after {took_s:.2f} s")
+    moved = f"server {to} is the leader instead of {before}, after {took_s:.2f} s"
+    text = f"server {to} is already the leader" if before == to else moved
+    options.print_result(
+        as_json, {"leader": to, "before": before, "seconds": round(took_s, 3)}, text
+    )

@@ -328,6 +328,10 @@ def server(
     return decorate
 
 
+def _warn(text: str) -> None:
+    click.echo(printable(f"zkd: warning: {text}"), err=True)
+
+
 def _target(values: dict[str, Any]) -> Target:
     """Take the values that `server` has declared out of a command's parameters."""
     named = [one for one in (values.pop("server", None), values.pop("servers")) if one is not None]
@@ -349,7 +353,8 @@ def _target(values: dict[str, Any]) -> Target:
     needs_profile = connection or (data is None and not any(map(os.path.lexists, named)))
     return Target(
         given=next(iter(named), None),
-        named=named_profile(profile) if needs_profile else None,
+        named=named_profile(profile, _warn) if needs_profile else None,
+        warn=_warn,
         data=data,
         log_dir=values.pop("log_dir"),
         **connection,

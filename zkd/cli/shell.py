@@ -101,7 +101,7 @@ def shell(
 
 
 def _refuse_options_behind(context: click.Context, words: Sequence[str]) -> None:
-    """The shell's own long options belong before the command: no command has such ones."""
+    """Refuse the shell's own long options after the command: no command has long options."""
     own = {name for one in context.command.params for name in one.opts if name.startswith("--")}
     for word in words[: words.index("--") if "--" in words else None]:
         if word.partition("=")[0] in own:
@@ -111,7 +111,7 @@ def _refuse_options_behind(context: click.Context, words: Sequence[str]) -> None
 
 
 def _refuse_server_as_command(words: Sequence[str]) -> None:
-    """Other commands take the server as an argument; the shell takes it after -s."""
+    """Refuse a server as the first argument: unlike other commands, the shell needs -s."""
     if not words or words[0] in names():
         return
     if _ADDRESSES.fullmatch(words[0]) or (words[0].endswith(".cfg") and config_in(words[0])):

@@ -42,6 +42,7 @@ ASK_ABOVE = 1000
 """A person is asked before more znodes than that are deleted."""
 WATCH_MODES = ("PERSISTENT", "PERSISTENT_RECURSIVE")
 _REMOVABLE = {"c": 1, "d": 2, "p": 4, "r": 5, "a": 3}
+_OF_OPTION = {"n": quotas.COUNT, "b": quotas.BYTES, "N": quotas.COUNT_HARD, "B": quotas.BYTES_HARD}
 
 
 @dataclass(frozen=True)
@@ -495,9 +496,6 @@ def remove_watches(shell: Surroundings, a: Arguments) -> None:
     """Remove this session's watches on a node; -l: locally, even without a server."""
     kind = next((number for flag, number in _REMOVABLE.items() if a.has(flag)), WatcherType.ANY)
     shell.client.remove_watches(check_path(a.words[0]), kind, a.has("l"))
-
-
-_OF_OPTION = {"n": quotas.COUNT, "b": quotas.BYTES, "N": quotas.COUNT_HARD, "B": quotas.BYTES_HARD}
 
 
 # -- quotas ----------------------------------------------------------------------------------------

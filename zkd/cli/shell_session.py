@@ -12,6 +12,7 @@ import difflib
 import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import KW_ONLY, dataclass
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
@@ -43,32 +44,27 @@ class Quit(Exception):
     """The user has asked to leave."""
 
 
+@dataclass(eq=False)
 class Shell:
-    """The state of one run. `connect` makes clients: hosts, listener -> a client not started."""
+    """The state of one run. `new_client` returns a client that is not started yet.
 
-    def __init__(
-        self,
-        hosts: str,
-        connect: Callable[[str, Callable[[Event], None]], Client],
-        *,
-        as_json: bool = False,
-        announce: bool = False,
-        connect_timeout_s: float = 30.0,
-        person: Typist | None = None,
-        tls: Tls | None = None,
-    ) -> None:
-        """`announce`: say what is connected to, as an interactive shell does. `person`: None if a
-        program gives the commands. `tls`: for asking the servers what keeps them from serving."""
-        self.hosts = hosts
-        self.as_json = as_json
-        self.announce = announce
-        self.connect_timeout_s = connect_timeout_s
-        self.person = person
+    `announce`: say what is connected to, as an interactive shell does. `person`: None if a program
+    gives the commands. `tls`: for asking the servers what keeps them from serving.
+    """
+
+    hosts: str
+    new_client: Callable[[str, Callable[[Event], None]], Client]
+    _: KW_ONLY
+    as_json: bool = False
+    announce: bool = False
+    connect_timeout_s: float = 30.0
+    person: Typist | None = None
+    tls: Tls | None = None
+
+    def __post_init__(self) -> None:
         self.print_watches = True
         self.history: list[str] = []
         self.status = 0
-        self._connect = connect
-        self._tls = tls
         self._client: Client | None = None
         self._login_refused = False
         """Whether a command has reported that the client's login has failed."""
@@ -98,7 +94,7 @@ class Shell:
         self.hosts, self._login_refused = hosts, False
         if self.announce:
             self.out(f"Connecting to {hosts}")
-        self._client = self._connect(hosts, self._on_event)
+        self._client = self.new_client(hosts, self._on_event)
         self._client.start()
 
     def close(self) -> None:
@@ -165,7 +161,7 @@ class Shell:
         command.run(self, arguments)
 
     def _too_many(self, command: Command, surplus: list[str]) -> None:
-        """zkCli ignores surplus words. A program may count on that, a person has mistyped."""
+        """Report surplus words. zkCli ignores them and programs rely on it; a person mistyped."""
         what = f"too many words, from '{printable(surplus[0])}': {command.usage_line}"
         if " data" in command.usage:
             what += "\nPut data with blanks in quotes: 'two words'"
@@ -175,7 +171,7 @@ class Shell:
 
     def _hindrance(self) -> str:
         hosts = self._client.hosts if self._client is not None else self.hosts
-        return reasons(hosts, min(self.connect_timeout_s, DIAGNOSIS_S), self._tls)
+        return reasons(hosts, min(self.connect_timeout_s, DIAGNOSIS_S), self.tls)
 
     def _wait_connected(self) -> None:
         """Wait for a connection, and print what delays it. Raises ShellError."""
@@ -184,7 +180,7 @@ class Shell:
         def tell(why: str) -> None:
             self.err(f"waiting for {self.hosts}: {why}")
 
-        if why := wait_for(self.client, within_s, self._tls, tell):
+        if why := wait_for(self.client, within_s, self.tls, tell):
             waited = f" within {within_s:g} s" if time.monotonic() - began >= within_s else ""
             raise ShellError(f"no connection to {self.hosts}{waited}: {why}")
 

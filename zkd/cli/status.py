@@ -1,16 +1,27 @@
 """`zkd status`: how servers are doing, from their four-letter words.
 
+The table has a column for each server, or a line for each server if they are many.
 Exit status 0 only if every server that was asked can be read and written.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+from typing import Any
+
 import click
 
-from zkd.cli import options
-from zkd.cli.status_table import print_table
+from zkd.base.escape import printable
+from zkd.base.units import duration, size
+from zkd.cli import options, terminal
+from zkd.client.server_status import ServerStatus
 from zkd.client.target import Target
 from zkd.diagnosis.checkup import awaited_statuses
+
+COLUMN_MIN = 14
+"""Below this width the columns of the table are hard to read."""
+TITLE_WIDTH = 22
+GAP = "  "
 
 
 @click.command()
@@ -33,3 +44,144 @@ def status(target: Target, wait: float, as_json: bool) -> None:
     else:
         print_table(statuses)
     raise SystemExit(0 if all(one.usable for one in statuses) else 1)
+
+
+def _number(value: float) -> str:
+    return f"{value:,.0f}"
+
+
+FACTS: Mapping[str, tuple[str, Callable[[Any], str]]] = {
+    "mode": ("Mode", str),
+    "ensemble_id": ("Ensemble ID", str),
+    "version": ("Version", str),
+    "uptime_ms": ("Up", duration),
+    "zxid": ("Zxid", str),
+    "node_count": ("Znodes", _number),
+    "data_bytes": ("Data", size),
+    "ephemerals": ("Ephemeral znodes", _number),
+    "sessions": ("Sessions", _number),
+    "connections": ("Connections", _number),
+    "watch_count": ("Watches", _number),
+    "outstanding": ("Requests in progress", _number),
+    "packets_received": ("Packets received", _number),
+    "packets_sent": ("Packets sent", _number),
+    "open_files": ("Open files", _number),
+    "data_dir": ("Data folder", str),
+    "data_log_dir": ("Log folder", str),
+    "missing_processes": ("Processes that did not answer", _number),
+    "compiled": ("Compiled", lambda compiled: "yes" if compiled else "no: see `zkd version`"),
+}
+
+
+def rows(statuses: list[ServerStatus]) -> list[list[str]]:
+    """The table: the name of each fact, then its value of each server."""
+    table = [["Serving", *map(_serves, statuses)]]
+    for name, (title, show) in FACTS.items():
+        if any(name in s.facts for s in statuses):
+            table.append([title, *(_shown(s.facts, name, show) for s in statuses)])
+        if name == "mode":
+            table.append(["Latency min/avg/max ms", *(_latency(s.facts) for s in statuses)])
+    if any(s.facts.get("problems") for s in statuses):
+        table.append(["Problems", *(" ".join(s.facts.get("problems", ())) for s in statuses)])
+    for process in sorted({name for s in statuses for name in s.processes}):
+        table.append([process, *(_process(s.processes.get(process, {})) for s in statuses)])
+    return table
+
+
+def _shown(facts: Mapping[str, Any], name: str, show: Callable[[Any], str]) -> str:
+    return show(facts[name]) if name in facts else ""
+
+
+def _latency(facts: Mapping[str, Any]) -> str:
+    values = [facts.get(f"latency_{which}_ms") for which in ("min", "avg", "max")]
+    return "/".join(f"{v:g}" for v in values if v is not None)
+
+
+def _process(values: Mapping[str, float]) -> str:
+    parts = []
+    if "resident_bytes" in values:
+        parts.append(size(values["resident_bytes"]))
+    if "cpu_seconds" in values:
+        parts.append(f"{values['cpu_seconds']:.1f} s CPU")
+    return ", ".join(parts)
+
+
+def _serves(status: ServerStatus) -> str:
+    if not status.serving:
+        return f"no: {status.error}"
+    return "yes" if status.usable else f"no writes: {status.error}"
+
+
+def _overview(statuses: list[ServerStatus]) -> list[list[str]]:
+    """One line for each server, with the values in which servers should not differ much."""
+    table = []
+    for one in statuses:
+        serves = "yes" if one.usable else "no writes" if one.serving else "no"
+        names = ("mode", "zxid", "node_count", "connections")
+        table.append([one.server, serves, *(str(one.facts.get(name, "")) for name in names)])
+    return table
+
+
+def print_table(statuses: list[ServerStatus]) -> None:
+    """Print what fits into the terminal; in a pipe or file the table is as wide as it has to be."""
+    from rich.console import Console
+    from rich.table import Table
+
+    from zkd.cli.tables import plain, width_of
+
+    room = terminal.columns()
+    console = Console(highlight=False)
+    table = Table("", header_style="bold")
+    for one in statuses:
+        table.add_column(plain(one.server), overflow="fold")
+    for row in rows(statuses):
+        table.add_row(*map(plain, row))
+    console.width = width_of(console, table)
+    if room is None or console.width <= room:
+        console.print(table)
+    elif lines := _narrow(statuses, room):
+        print(*lines, sep="\n")
+    else:
+        _print_overview(statuses)
+
+
+def _narrow(statuses: list[ServerStatus], room: int) -> list[str]:
+    """The table without a frame, or nothing if the terminal is too narrow for its columns.
+
+    A value that is too long for its column is shown once if all servers have it, and otherwise on
+    a line for each server.
+    """
+    servers = [printable(one.server) for one in statuses]
+    column = (room - TITLE_WIDTH) // len(servers) - len(GAP)
+    if column < max(COLUMN_MIN, *map(terminal.width, servers)):
+        return []
+    lines = []
+    for title, *values in [["", *servers], *(map(printable, row) for row in rows(statuses))]:
+        if title == "Version":
+            values = [value.partition(", built on")[0] for value in values]
+        elif any(title in one.processes for one in statuses):
+            title, values = f"{title}: RAM, CPU", [value.removesuffix(" CPU") for value in values]
+        if max(map(terminal.width, values)) <= column:
+            if len(title) > TITLE_WIDTH:
+                lines.append(title)
+                title = ""
+            cells = (GAP + value + " " * (column - terminal.width(value)) for value in values)
+            lines.append(f"{title:<{TITLE_WIDTH}}{''.join(cells)}".rstrip())
+        elif len(set(values)) == 1:
+            head = f"{title:<{TITLE_WIDTH + 1}}"
+            lines += terminal.filled([head, *values[0].split()], room, TITLE_WIDTH + len(GAP))
+        else:
+            lines.append(title)
+            pairs = zip(servers, values, strict=True)
+            lines += (terminal.wrapped(f"  {at}: {value}", room) for at, value in pairs if value)
+    return lines
+
+
+def _print_overview(statuses: list[ServerStatus]) -> None:
+    from zkd.cli.tables import show
+
+    show(("Server", "Serving", "Mode", "Zxid", "Znodes", "Connections"), _overview(statuses))
+    for one in statuses:
+        for text in filter(None, (one.error, *one.facts.get("problems", ()))):
+            terminal.say(f"{one.server}: {text}")
+    print("Details of one server: zkd status HOST:PORT")

@@ -28,7 +28,7 @@ from zkd.client.addresses import (
     joined,
     split,
 )
-from zkd.client.profile import Profile, password_in, profile_beside
+from zkd.client.profile import Profile, Warn, password_in, profile_beside, unheard
 from zkd.client.tls import NO_CHECK, Tls
 from zkd.config.holder import tls_port
 
@@ -50,7 +50,7 @@ class Access:
     property and method may raise OperatorError.
 
     `given`: the connect string or CONFIG on the command line. `named`: the profile of --profile or
-    ZKD_PROFILE.
+    ZKD_PROFILE. `warn` gets warnings about profiles and password files.
     """
 
     timeout_s: float = 5.0
@@ -61,6 +61,7 @@ class Access:
     verifies_host: bool = True
     given: str | None = None
     named: Profile | None = None
+    warn: Warn = unheard
 
     def within(self, timeout_s: float) -> Self:
         """A copy that waits at most this long. It shares what was read and typed so far."""
@@ -95,7 +96,8 @@ class Access:
             return self.named
         if (config := self.config) is None:
             return Profile()
-        return profile_beside(Path(self.server), (config.listen_port, config.secure_listen_port))
+        ports = (config.listen_port, config.secure_listen_port)
+        return profile_beside(Path(self.server), ports, self.warn)
 
     @cached_property
     def hosts(self) -> str:
@@ -197,8 +199,9 @@ class Access:
     def logins(self) -> tuple[Login, ...]:
         """Scheme and credential of each login. The first use may ask for a password."""
         if self.auth or self.profile.auth is None:
-            return tuple(credential_of(text, self.password_file) for text in self.auth)
-        return (credential_of(self.profile.auth, self.password_file or self.profile.password_file),)
+            return tuple(credential_of(text, self.password_file, self.warn) for text in self.auth)
+        file = self.password_file or self.profile.password_file
+        return (credential_of(self.profile.auth, file, self.warn),)
 
     def for_session(self, hosts: str) -> tuple[str, tuple[Login, ...]]:
         """The connect string and the logins of a session with one of these servers.
@@ -218,11 +221,10 @@ class Access:
         servers, chroot = split(hosts)
         if listed := [one for one in servers if address_of(one.lower()) in known]:
             return ",".join(listed) + chroot, self.logins
-        text = (
-            f"zkd: warning: the login in {self.profile.path} is not sent to {hosts}: the profile "
+        self.warn(
+            f"the login in {self.profile.path} is not sent to {hosts}: the profile "
             "does not name that server, and no CA of the profile verifies it"
         )
-        print(printable(text), file=sys.stderr)
         return hosts, ()
 
     def client(self, hosts: str, timeout_s: float, **options: Any) -> Client:
@@ -282,13 +284,14 @@ def longest_request(access: Access) -> int:
     return access.config.jute_maxbuffer if access.config is not None else REQUEST_MAX
 
 
-def credential_of(text: str, password_file: Path | None) -> Login:
+def credential_of(text: str, password_file: Path | None, warn: Warn = unheard) -> Login:
     """Scheme and credential of --auth, with the password from where it is."""
     scheme, colon, credential = text.partition(":")
     if not colon:
         raise OperatorError("--auth needs SCHEME:CREDENTIAL", repr(text), "digest:user:password")
     if _has_user(text) and credential and ":" not in credential:
-        password = _password(credential, password_file, ask=scheme == "sasl" or sys.stdin.isatty())
+        ask = scheme == "sasl" or sys.stdin.isatty()
+        password = password_in(password_file, warn) if password_file else _password(credential, ask)
         if password is not None:
             credential = f"{credential}:{password}"
     return scheme, credential
@@ -298,10 +301,8 @@ def _has_user(text: str) -> bool:
     return text.startswith(("digest:", "sasl:"))
 
 
-def _password(user: str, file: Path | None, *, ask: bool) -> str | None:
-    """From the file, the environment or the terminal; None if it may not be asked for."""
-    if file is not None:
-        return password_in(file)
+def _password(user: str, ask: bool) -> str | None:
+    """Return the password in the environment, or else a typed one; None without `ask`."""
     if PASSWORD in os.environ:
         return os.environ[PASSWORD]
     if not ask:

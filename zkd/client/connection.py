@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
 from zkd.client import login
@@ -48,6 +49,7 @@ Answer = Future[tuple[int, Reader]]
 """The error code of a reply, and a reader of its record."""
 
 
+@dataclass(eq=False, repr=False)  # a repr would show passwords
 class Connection:
     """A session's connection to one server at a time.
 
@@ -56,28 +58,21 @@ class Connection:
     requests that precede all others on a new connection.
     """
 
-    def __init__(
-        self,
-        servers: Sequence[tuple[str, int]],
-        timeout_s: float,
-        read_only: bool,
-        logins: Sequence[tuple[str, str]],
-        tls: Tls | None,
-        on_state: Callable[[str], None],
-        on_event: Callable[[WatcherEvent, int], None],
-        first_requests: Callable[[], list[Request]],
-    ) -> None:
-        self.logins = list(logins)
+    _servers: Sequence[tuple[str, int]]
+    _timeout_s: float
+    _read_only: bool
+    logins: list[tuple[str, str]]
+    _tls: Tls | None
+    _on_state: Callable[[str], None]
+    _on_event: Callable[[WatcherEvent, int], None]
+    _first_requests: Callable[[], list[Request]]
+
+    def __post_init__(self) -> None:
         self.state = CONNECTING
         self.trouble = ""
         self.session_id = self.last_zxid = 0
         self.settled = threading.Event()
         """Set while there is a connection, and after a login has failed."""
-        self._servers = servers
-        self._timeout_s = timeout_s
-        self._read_only = read_only
-        self._tls = tls
-        self._on_state, self._on_event, self._first_requests = on_state, on_event, first_requests
         self._password = login.NO_PASSWORD
         self._xid = 0
         self._queue: deque[tuple[Request, Answer]] = deque()

@@ -225,7 +225,6 @@ class Bench:
             progress("deleting the znodes")
             await self._open(1)
             await self._do([self._delete(path) for path in reversed(self.created)])
-            await self._close()
         return self.result
 
     async def _open(self, count: int) -> None:

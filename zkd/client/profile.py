@@ -9,8 +9,7 @@ import difflib
 import os
 import shlex
 import stat
-import sys
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
@@ -18,7 +17,6 @@ from pathlib import Path
 from typing import Final
 
 from zkd.base.errors import OperatorError
-from zkd.base.escape import printable
 from zkd.client.addresses import DEFAULT_PORT, DEFAULT_TLS_PORT, address_of, split
 from zkd.config import properties
 from zkd.system import textfiles
@@ -30,6 +28,13 @@ BYTES_MAX: Final = 64 << 10
 KEYS: Final = ("servers", "config", "ca", "cert", "hostname.verification", "auth", "password.file")
 _NOT_IN_A_MESSAGE: Final = 24
 """A longer unknown key is not shown: the file may be a key or a password."""
+
+
+Warn = Callable[[str], None]
+
+
+def unheard(warning: str) -> None:
+    """Ignore a warning, for a caller that has nobody to tell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +51,7 @@ class Profile:
     password_file: Path | None = None
 
 
-def named_profile(file: str | None) -> Profile | None:
+def named_profile(file: str | None, warn: Warn = unheard) -> Profile | None:
     """The profile that --profile (`file`) or the variable names. Raises OperatorError.
 
     An empty `file` gives an empty profile, and so switches other profiles off.
@@ -54,10 +59,10 @@ def named_profile(file: str | None) -> Profile | None:
     if file == "":
         return Profile()
     file = file or os.environ.get(VARIABLE)
-    return read_profile(Path(file)) if file else None
+    return read_profile(Path(file), warn) if file else None
 
 
-def read_profile(path: Path) -> Profile:
+def read_profile(path: Path, warn: Warn = unheard) -> Profile:
     """The profile in a file. Raises OperatorError for its first mistake."""
     entries, bad = properties.parse(_text(path))
     if bad:
@@ -93,11 +98,11 @@ def read_profile(path: Path) -> Profile:
     if profile.password_file is not None and profile.auth is None:
         mend = "add a line auth=sasl:USER or auth=digest:USER"
         raise OperatorError("password.file is set, but no user", found["password.file"].where, mend)
-    _warn_of_others(path, has_password=(profile.auth or "").count(":") > 1)
+    _warn_of_others(path, warn, has_password=(profile.auth or "").count(":") > 1)
     return profile
 
 
-def profile_beside(config: Path, ports: Collection[int]) -> Profile:
+def profile_beside(config: Path, ports: Collection[int], warn: Warn) -> Profile:
     """The profile in the directory of a CONFIG, if its `servers` has one of the server's `ports`.
 
     That condition leaves out the profile of another server, and files such as /etc/profile. A file
@@ -111,10 +116,9 @@ def profile_beside(config: Path, ports: Collection[int]) -> Profile:
         return Profile()
     owners = {path.lstat().st_uid, path.stat().st_uid}
     if owners <= {0, os.geteuid()} and not path.stat().st_mode & stat.S_IWOTH:
-        return read_profile(path)
+        return read_profile(path, warn)
     option = f"--profile {shlex.quote(str(path))}"
-    text = f"zkd: warning: another user can write {path}, so it is used only with {option}"
-    print(printable(text), file=sys.stderr)
+    warn(f"another user can write {path}, so it is used only with {option}")
     return Profile()
 
 
@@ -128,10 +132,10 @@ def _has_port(servers: str, ports: Collection[int]) -> bool:
     return False
 
 
-def password_in(file: Path) -> str:
+def password_in(file: Path, warn: Warn) -> str:
     """The first line of a password file. Raises OperatorError."""
     password = textfiles.password(file)
-    _warn_of_others(file, has_password=True)
+    _warn_of_others(file, warn, has_password=True)
     return password
 
 
@@ -149,14 +153,13 @@ def _text(path: Path) -> str:
 
 
 @cache
-def _warn_of_others(path: Path, *, has_password: bool) -> None:
+def _warn_of_others(path: Path, warn: Warn, *, has_password: bool) -> None:
     """Warn once of a file that is open to every user. The group is the operator's choice."""
     mode = path.stat().st_mode
     if stat.S_ISREG(mode) and mode & (stat.S_IROTH | stat.S_IWOTH):
         can = "change" if mode & stat.S_IWOTH else "read"
         what = f"every user may {can} {'the password in ' if has_password else 'the profile '}"
-        text = f"zkd: warning: {what}{path}; to fix it: chmod o= {shlex.quote(str(path))}"
-        print(printable(text), file=sys.stderr)
+        warn(f"{what}{path}; to fix it: chmod o= {shlex.quote(str(path))}")
 
 
 def _unknown(entry: properties.Entry, where: str) -> OperatorError:

@@ -12,7 +12,7 @@ import re
 from collections.abc import Mapping
 
 from zkd.client.session import Client, ZkError
-from zkd.client.subtree.reading import walk
+from zkd.client.subtree.reading import leave_out, walk
 from zkd.client.text import Refused
 from zkd.jute.protocol import CreateMode, Err
 from zkd.jute.records import WORLD_ALL
@@ -114,8 +114,7 @@ def _refuse_nested(client: Client, path: str) -> None:
     try:
         below = [node for node in walk(client, _below(path)) if node.endswith("/" + LIMITS)]
     except ZkError as error:
-        if error.code != Err.NO_NODE:
-            raise
+        leave_out(error, None)
         below = []
     for node in below:
         if node != limits_path(path):

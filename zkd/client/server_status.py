@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import re
 import shlex
+import socket
 import ssl
 import time
 from collections.abc import Callable, Mapping
@@ -19,7 +20,6 @@ from typing import TYPE_CHECKING, Any
 
 from zkd import __version__
 from zkd.client.addresses import address_of, split
-from zkd.client.probe import HTTP, TLS, spoken_at
 from zkd.client.tls import Tls, WrongHost
 from zkd.client.words import NOT_SERVING, REFUSED, ask, values_in
 from zkd.status.problems import Symptoms, problems
@@ -48,6 +48,8 @@ _NO_TLS = "WRONG_VERSION_NUMBER"
 _HELD = re.compile(rf"^{HOLDS}(0x[0-9a-f]+) in epoch (\d+)$", re.MULTILINE)
 _VERSION = re.compile(r"-zkd-((\d+)\.(\d+)[^\s,]*)")
 _PROCESS_METRIC = re.compile(r"zk_(.+)_zkd_process_(resident_bytes|cpu_seconds_total)")
+WITHIN_S = 1.0
+TLS, HTTP = "TLS", "HTTP"
 
 
 @dataclass(slots=True)
@@ -215,7 +217,7 @@ def _by_isro(status: ServerStatus, isro: str) -> None:
 
 
 def _guess(status: ServerStatus, tls: Tls | None, what: str) -> None:
-    """Why nothing came back, as far as another look at the port can say."""
+    """Record why a port has not answered, as far as another look at it can say."""
     speaks = spoken_at(*address_of(status.server)) if tls is None and what != _CLOSED else ""
     status.final = speaks in (TLS, HTTP)
     if speaks == TLS:
@@ -341,3 +343,51 @@ _CONF = {
     "tree_bytes": "dataDirSize",
     "log_bytes": "dataLogSize",
 }
+
+
+def spoken_at(host: str, port: int, within_s: float = WITHIN_S) -> str:
+    """Return what a port speaks that has not answered a four-letter word: TLS, HTTP, or empty if it
+    is neither or does not answer in time.
+
+    A client port logs a warning for a greeting in TLS or HTTP, so it must not get one.
+    """
+    if _may_be_a_client_port(host, port, within_s):
+        return ""
+    with suppress(OSError):
+        if _speaks_tls(host, port, within_s):
+            return TLS
+    with suppress(OSError):
+        if _speaks_http(host, port, within_s):
+            return HTTP
+    return ""
+
+
+def _may_be_a_client_port(host: str, port: int, within_s: float) -> bool:
+    """Return whether a port may be a client port. TLS and HTTP refuse a whole line at once."""
+    try:
+        with socket.create_connection((host, port), within_s) as connection:
+            connection.sendall(b"ruok\r\n\r\n")
+            return connection.recv(4) in (b"imok", b"ruok")
+    except ConnectionError:
+        return False
+    except OSError:
+        return True
+
+
+def _speaks_tls(host: str, port: int, within_s: float) -> bool:
+    """Return whether a port speaks TLS. Any certificate will do: nothing secret is sent."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    with socket.create_connection((host, port), within_s) as connection:
+        try:
+            context.wrap_socket(connection, server_hostname=host).close()
+        except ssl.SSLError as error:
+            return "ALERT" in (error.reason or "")  # it answers in TLS that it refuses
+    return True
+
+
+def _speaks_http(host: str, port: int, within_s: float) -> bool:
+    with socket.create_connection((host, port), within_s) as connection:
+        connection.sendall(f"HEAD / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        return connection.recv(5) == b"HTTP/"

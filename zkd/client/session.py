@@ -117,7 +117,7 @@ class Client:
         self._lock = threading.Lock()
         self._closed = False
         callbacks = (self._on_state, self._on_watch, self._watches_again)
-        self._connection = Connection(servers, timeout_s, read_only, auth, tls, *callbacks)
+        self._connection = Connection(servers, timeout_s, read_only, list(auth), tls, *callbacks)
 
     # -- the connection ------------------------------------------------------------------------
 

@@ -53,6 +53,13 @@ KEY_FILE_BYTES: Final = 1 << 20
 LIBRARIES: Final = ("apsw", "pyzmq", "uvloop", "tornado", "cryptography", "kazoo")
 _FAULTS: Final = (OSError, OperatorError, ZMQError, LookupError, ValueError)
 """The last two are for answers of a server that runs another release."""
+README: Final = """\
+A support bundle of zkd, written by `zkd doctor --bundle`.
+
+It has no data of znodes, no session passwords and no files with keys. Secret values are ***.
+It does have paths of znodes, session ids, and the addresses and user names of clients.
+`zkd timeline FILE...` shows the events of the bundles of several members in one order.
+"""
 
 
 class Contents:
@@ -236,15 +243,6 @@ def _listing(config: Config) -> Iterator[str]:
                 head = f"{stat.filemode(found.st_mode)} {user_name(found.st_uid)}"
                 name = printable(str(path.relative_to(folder)))
                 yield f"{head} {found.st_size:>13} {stamp(found.st_mtime)} {name}"
-
-
-README: Final = """\
-A support bundle of zkd, written by `zkd doctor --bundle`.
-
-It has no data of znodes, no session passwords and no files with keys. Secret values are ***.
-It does have paths of znodes, session ids, and the addresses and user names of clients.
-`zkd timeline FILE...` shows the events of the bundles of several members in one order.
-"""
 
 
 def write_bundle(

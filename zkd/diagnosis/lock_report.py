@@ -28,6 +28,8 @@ from zkd.storage.schema import signed, unsigned
 
 ASK_S: Final = 2.0
 """The longest wait for a server to name the clients of sessions."""
+_CONNECTION: Final = re.compile(r"^ [^/\n]*/(\S+:\d+)\[\w+\]\(.*?\bsid=0x([0-9a-f]+)", re.MULTILINE)
+"""A line of the answer to `cons`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,10 +84,6 @@ def _described(one: Contender, search: Search, owners: Mapping[int, Owner]) -> d
         "since": stamp(one.since_ms / 1000),
         "since_ms": one.since_ms,
     }
-
-
-_CONNECTION: Final = re.compile(r"^ [^/\n]*/(\S+:\d+)\[\w+\]\(.*?\bsid=0x([0-9a-f]+)", re.MULTILINE)
-"""A line of the answer to `cons`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from zkd.client.session import Client, ZkError
-from zkd.client.subtree.reading import Found, read, subtree
+from zkd.client.subtree.reading import Found, leave_out, read, subtree
 from zkd.jute.protocol import Err
 from zkd.status.leaders import DATA_MAX, beside, leader_at, may_lead
 from zkd.status.locks import Lock, Znode, lock_of, related_paths
@@ -131,15 +131,12 @@ def _children(client: Client, path: str, search: Search) -> list[Znode]:
     try:
         names, _ = client.children(path)
     except ZkError as error:
-        if error.code != Err.NO_NODE:
-            raise
+        leave_out(error, None)
         return []
     children = []
     for found in read(client, [f"{path.rstrip('/')}/{name}" for name in names], acl=False):
-        if not isinstance(found, ZkError):
+        if isinstance(found, ZkError):
+            leave_out(found, search.refused)
+        else:
             children.append(search.keep(found))
-        elif found.code == Err.NO_AUTH and found.path is not None:
-            search.refused.append(found.path)
-        elif found.code != Err.NO_NODE:
-            raise found
     return children

@@ -72,7 +72,7 @@ def end_of_journal(unit: str) -> str:
 
 
 def _last_bytes(path: Path, count: int) -> bytes:
-    """Whole lines only: the rest of a line may be the rest of a secret."""
+    """Return a file's last whole lines: the rest of a line may be the rest of a secret."""
     if path.exists() and not path.is_file():
         raise OSError(f"{path} is not a regular file")
     with path.open("rb") as file:

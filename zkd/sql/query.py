@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -10,21 +11,26 @@ import apsw.ext
 
 from zkd.base.errors import OperatorError
 from zkd.sql.conditions import compare_times
-from zkd.sql.doubts import Doubts
 from zkd.sql.limits import VALUE_BYTES
-from zkd.sql.tables import HEX, TIMES, Rows, Table, View
+from zkd.sql.tables import BLOB, HEX, INTEGER, TIME, TIMES, Column, Rows, Table, View
 from zkd.storage.schema import unsigned
 
 Row = Sequence["apsw.SQLiteValue"]
 
 READING: Final = frozenset({apsw.SQLITE_SELECT, apsw.SQLITE_READ, apsw.SQLITE_RECURSIVE})
 PRAGMAS: Final = frozenset({"table_info", "table_xinfo", "function_list"})
-"""The only ones that are allowed."""
+"""The only pragmas that are allowed."""
 UNSAFE_FUNCTIONS: Final = frozenset({"load_extension", "fts3_tokenizer"})
 STEPS: Final = 10_000
-"""After so many steps SQLite calls Python, which then handles Ctrl-C and the time limit."""
+"""After this number of steps SQLite calls Python, which then handles Ctrl-C and the time limit."""
 WHERE: Final = "QUERY"
 SEE_VIEWS: Final = "`zkd sql --views` lists the views and their columns"
+SHOWN_CHARS: Final = 40
+_NUMERIC: Final = re.compile(r"\s*[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?\s*", re.ASCII)
+"""Text that SQLite converts for a comparison with a column of integers."""
+_YEAR: Final = re.compile(r"\d{1,4}")
+_AS_TEXT: Final = {"ctime": "created", "mtime": "modified", "time_ms": "time"}
+_AS_NUMBER: Final = {text: number for number, text in _AS_TEXT.items()}
 
 
 class Query:
@@ -94,8 +100,8 @@ class Query:
         return found[0]
 
     def rows(self, sources: Mapping[str, Rows]) -> Iterator[Row]:
-        """Run it on the rows of its views. Zxids and sessions come as hexadecimal text. Raises apsw
-        errors, and what the sources raise."""
+        """Run the statement on the rows of its views. Zxids and sessions come as hexadecimal text.
+        Raises apsw errors, and what the sources raise."""
         self._sources.update(sources)
         row: Any
         for row in self._db.execute(self._text):
@@ -113,3 +119,42 @@ class Query:
 def _only_reads() -> OperatorError:
     mend = "use SELECT; `zkd shell` changes znodes"
     return OperatorError("`zkd sql` only reads, and only its own views", WHERE, mend)
+
+
+def advice(column: Column, value: object, *, equal: bool) -> str:
+    """What to write in place of this comparison; empty if it is sound. `equal`: the operator is
+    `=`, `!=` or `IN`.
+
+    SQLite sorts all numbers before all texts, and all texts before all blobs. A comparison across
+    these types is therefore true for every row or for none, without an error.
+    """
+    if column.type == TIME and isinstance(value, int | float) and not _YEAR.fullmatch(str(value)):
+        other = _AS_NUMBER.get(column.name)
+        return "it holds a time as text" + (f"; use {other} for ms since 1970" if other else "")
+    if not isinstance(value, str):
+        return ""
+    if column.type == BLOB:
+        return "it holds bytes; use the column text"
+    if column.type in (INTEGER, HEX) and not _NUMERIC.fullmatch(value):
+        if column.name in _AS_TEXT:
+            return f"it holds ms since 1970; use {_AS_TEXT[column.name]} for a time as text"
+        return "it holds numbers; write the number without quotes"
+    if equal and column.choices and value not in column.choices:
+        return f"its values are {', '.join(column.choices)}"
+    return ""
+
+
+class Doubts:
+    """Warns of unsuitable comparisons with the columns of one view, once for each column."""
+
+    def __init__(self, warn: Callable[[str], None]) -> None:
+        self._warn = warn
+        self._warned: set[str] = set()
+
+    def examine(self, column: Column, value: object, equal: bool) -> None:
+        """The column is compared with a value, or with the set of values of an `IN`."""
+        for one in value if isinstance(value, set) else (value,):
+            if column.name not in self._warned and (said := advice(column, one, equal=equal)):
+                self._warned.add(column.name)
+                shown = f"'{one[:SHOWN_CHARS]}'" if isinstance(one, str) else one
+                self._warn(f"{column.name} is compared with {shown}, but {said}")

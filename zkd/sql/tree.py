@@ -86,7 +86,7 @@ class TreeIndex:
         return heapq.merge(stored, ((*key, *node) for key, node in nodes if node is not None))
 
     def _stored(self, first: Key, last: Key, data: bool) -> Iterator[Znode]:
-        """The same of the file, without the znodes that have changed since."""
+        """Yield the file's znodes between two keys, except the znodes that have changed since."""
         columns = ("data", "data_sum") if data else ("NULL", "NULL")
         siblings = first[0] == last[0]
         query = _SELECT.format(*columns, _CHILDREN if siblings else _PARENTS)

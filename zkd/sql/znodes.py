@@ -22,7 +22,7 @@ _LONG: Final = Struct(">q")
 
 
 def view(settings: TreeSettings) -> View:
-    """The columns. `settings` say which owners are sessions."""
+    """Return the view with its columns. `settings` say which owners are sessions."""
 
     def kind(row: Znode) -> int:
         return ephemeral.kind(stats.owner(row[3]), settings)

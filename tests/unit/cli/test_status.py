@@ -15,7 +15,7 @@ from tests.harness.terminal import on_terminal
 from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.base.units import duration
-from zkd.cli.status_table import rows
+from zkd.cli.status import rows
 from zkd.client import server_status
 from zkd.client.addresses import address_of
 from zkd.client.server_status import REASON, WRITES_WAIT

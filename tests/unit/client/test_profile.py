@@ -11,6 +11,7 @@ import pytest
 
 from zkd import cli
 from zkd.base.errors import OperatorError
+from zkd.cli import options
 from zkd.client.access import Access
 from zkd.client.profile import BYTES_MAX, Profile, named_profile, read_profile
 from zkd.client.server_status import knows_info
@@ -65,12 +66,13 @@ def test_a_mistake_has_what_where_and_a_remedy(
 
 @pytest.mark.parametrize(("mode", "warnings"), [(0o640, 0), (0o644, 2)])
 def test_files_that_every_user_can_read_get_a_warning(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], mode: int, warnings: int
+    tmp_path: Path, mode: int, warnings: int
 ) -> None:
     written(tmp_path / "secret", "x\n", mode)
     path = written(tmp_path / "profile", "auth=digest:ann\npassword.file=secret", mode)
-    assert Access(named=read_profile(path)).logins
-    assert capsys.readouterr().err.count("to fix it: chmod o= ") == warnings
+    said: list[str] = []
+    assert Access(named=read_profile(path, said.append), warn=said.append).logins
+    assert "".join(said).count("to fix it: chmod o= ") == warnings
 
 
 def test_the_command_line_wins(tmp_path: Path) -> None:
@@ -81,15 +83,14 @@ def test_the_command_line_wins(tmp_path: Path) -> None:
     assert other.for_session(other.hosts) == ("b:2", (("digest", "bob"),))
 
 
-def test_a_profiles_login_goes_in_the_clear_only_to_its_servers(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
+def test_a_profiles_login_goes_in_the_clear_only_to_its_servers() -> None:
+    said: list[str] = []
     login = (("digest", "ann:x"),)
-    plain = Access(named=Profile(Path("p"), "a,b:2", auth="digest:ann:x"))
+    plain = Access(named=Profile(Path("p"), "a,b:2", auth="digest:ann:x"), warn=said.append)
     assert plain.for_session("A:2181/app") == ("A:2181/app", login)
     assert plain.for_session("c:1,b:2/app") == ("b:2/app", login)
     assert plain.for_session("a:1") == ("a:1", ())
-    assert "is not sent to a:1" in capsys.readouterr().err
+    assert "is not sent to a:1" in said[0]
     secure = Access(named=Profile(Path("p"), "a:1", ca="ca.pem", auth="digest:ann:x"))
     assert secure.for_session("c:1") == ("c:1", login)
     of_another_ca = replace(secure, ca="other.pem")
@@ -129,8 +130,10 @@ def test_a_profile_that_another_user_can_write_is_used_only_by_name(
     if os.geteuid() == 0:
         profile.chmod(0o600)
         os.chown(profile, 4321, -1)
-    assert Access(given=str(config)).logins == ()
-    assert f"--profile {profile}" in capsys.readouterr().err
+    assert options._target({"servers": str(config), "profile": None, "log_dir": None}).logins == ()
+    said = capsys.readouterr().err
+    assert said.startswith("zkd: warning: ")
+    assert f"--profile {profile}" in said
     assert Access(named=read_profile(profile)).logins
 
 

@@ -10,6 +10,7 @@ import pytest
 from tests.installs.kubelet import objects
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
+from zkd.cli import main
 from zkd.config import Config, dynamic_files, keys
 from zkd.config.servers import parse_membership
 from zkd.container import dropped, files, resources, variables
@@ -305,3 +306,11 @@ def test_variables_that_ask_for_nothing_are_only_named(start) -> None:
     environ = named | of_kubernetes | {"ALLOW_ANONYMOUS_LOGIN": "yes", "ZOO_ENABLE_AUTH": "no"}
     assert start(**environ).listen_port == 2181
     assert dropped.names(environ, mounted=False) == sorted(named)
+
+
+def test_prepare_prints_the_path_of_the_configuration(tmp_path, monkeypatch, capsys) -> None:
+    for name in ("ZOO_CONF_DIR", "ZOO_DATA_DIR", "ZOO_DATA_LOG_DIR"):
+        monkeypatch.setenv(name, str(tmp_path / name))
+        (tmp_path / name).mkdir()
+    assert main(["container", "prepare"]) == 0
+    assert capsys.readouterr().out == f"{tmp_path / 'ZOO_DATA_DIR' / 'zoo.cfg'}\n"

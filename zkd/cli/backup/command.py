@@ -21,6 +21,8 @@ from zkd.cli.progress import bar
 from zkd.local.processes import committed_of, recent_callers
 from zkd.snapshots.taking import NICENESS
 
+_TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots", "files", "size")
+
 
 @click.command()
 @with_job
@@ -106,9 +108,6 @@ def _print(job: BackupJob, done: Round, as_json: bool) -> None:
         )
     lines += (f"warning: {printable(one)}" for one in warnings_of(done))
     options.print_result(as_json, found, *lines)
-
-
-_TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots", "files", "size")
 
 
 @click.command("list")

@@ -171,7 +171,7 @@ def _block(title: str, unit: str, pairs: Pairs, width: int) -> list[Text]:
 
 
 def _row(name: str, figure: str, width: int, style: str = "") -> Text:
-    """A name that is too long loses its middle: paths differ at both ends."""
+    """Return a row of a list. A long name loses its middle: paths differ at both ends."""
     room = max(2, width - len(figure) - 1)
     text = plain(name).plain
     if cell_len(text) > room:

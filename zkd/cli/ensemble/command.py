@@ -52,16 +52,6 @@ def status(target: Target, as_json: bool) -> None:
 
 
 for command in (
-    create,
-    install,
-    restart,
-    upgrade,
-    add,
-    remove,
-    replace,
-    promote,
-    demote,
-    recover,
-    fork,
-):
+    create, install, restart, upgrade, add, remove, replace, promote, demote, recover, fork,
+):  # fmt: skip
     ensemble.add_command(command)

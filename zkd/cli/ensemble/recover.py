@@ -52,8 +52,12 @@ def recover(
     def agree(losses: Losses) -> None:
         if not as_json:
             _show(losses)
-        if not (only_plan or losses.refused):
-            _agree(yes=yes)
+        if only_plan or losses.refused or yes:
+            return
+        if not (sys.stdin.isatty() and sys.stderr.isatty()):
+            mend = "add --yes if the others are lost"
+            raise OperatorError("nothing was changed: this needs your agreement", "", mend)
+        click.confirm("Begin a new ensemble with this server alone?", abort=True, err=True)
 
     server = _named_server(target)
     # The other members are asked by TLS if this one has no other port.
@@ -117,17 +121,6 @@ def _when(held: Held) -> str:
         return ""
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(held.time_s))
     return f", written at {at}, {duration(max(0.0, time.time() - held.time_s) * 1000)} ago"
-
-
-def _agree(*, yes: bool) -> None:
-    """Raises OperatorError if nobody can be asked."""
-    if yes:
-        return
-    if not (sys.stdin.isatty() and sys.stderr.isatty()):
-        raise OperatorError(
-            "nothing was changed: this needs your agreement", "", "add --yes if the others are lost"
-        )
-    click.confirm("Begin a new ensemble with this server alone?", abort=True, err=True)
 
 
 def _tell_next(losses: Losses, config: Path, backup: Path) -> None:

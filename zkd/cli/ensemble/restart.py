@@ -109,7 +109,12 @@ def _roll(
     finally:
         rest = [one for one in left if one.id not in rolling.done]
         go_on = _go_on(name, rolling) if rest else ""
-        _tell_end(stopped, rest, go_on)
+        lines = f"{stopped.member.name}: {stopped}".splitlines() if stopped is not None else []
+        if rest:
+            lines.append(f"not restarted: {', '.join(one.name for one in rest)}")
+            lines.append(f"to go on when all serve: {go_on}")
+        for line in lines:
+            click.echo(printable(line), err=True)
     if as_json:
         result = {
             "restarted": [one.as_object() for one in rolling.restarted],
@@ -158,15 +163,3 @@ def _go_on(name: str, rolling: Rolling) -> str:
     if rolling.done:
         words += ["--done", ",".join(map(str, sorted(rolling.done)))]
     return shlex.join(words)
-
-
-def _tell_end(stopped: NotBack | None, rest: Sequence[Member], go_on: str) -> None:
-    """Print what went wrong, which servers have not restarted, and how to go on with them."""
-    lines = []
-    if stopped is not None:
-        lines += f"{stopped.member.name}: {stopped}".splitlines()
-    if rest:
-        lines.append(f"not restarted: {', '.join(one.name for one in rest)}")
-        lines.append(f"to go on when all serve: {go_on}")
-    for line in lines:
-        click.echo(printable(line), err=True)

@@ -20,7 +20,7 @@ TWO_LEADERS = (
 
 
 def row(member: Member) -> list[str]:
-    """A member's values; empty where it says nothing."""
+    """Return a member's cells; a cell is empty if the member does not report its value."""
     facts = member.status.facts
     latency = facts.get("latency_avg_ms")
     return [
@@ -42,7 +42,7 @@ def _text(value: object) -> str:
 
 
 def _silence(member: Member) -> str:
-    """In the place of the role of a member that serves nobody."""
+    """Return the text that replaces the role of a member that does not serve."""
     if member.status.other_id is not None:
         return "not asked"
     return "waits" if member.waits else "no answer"
@@ -59,7 +59,7 @@ def short_size(count: int) -> str:
 
 
 def remarks(ensemble: Ensemble) -> list[str]:
-    """What is wrong with single members, then how many of them may be lost."""
+    """Return the problems of single members, then the number of members that may be lost."""
     found = [
         f"{one.name}: {text}"
         for one in ensemble.members
@@ -98,7 +98,7 @@ def _witness(ensemble: Ensemble) -> Member | None:
 
 
 def as_object(ensemble: Ensemble) -> dict[str, Any]:
-    """For --json."""
+    """Return the object of `zkd ensemble status --json`."""
     spare = strength_of(ensemble.membership, ensemble.usable()).spare
     return {
         "version": f"{ensemble.membership.version:x}",
@@ -112,7 +112,7 @@ def as_object(ensemble: Ensemble) -> dict[str, Any]:
 
 
 def print_table(ensemble: Ensemble) -> None:
-    """Long names are folded to fit into a terminal; in a pipe or file nothing is."""
+    """Print the members and the remarks. Only a terminal gets long names folded."""
     from rich.console import Console
     from rich.table import Table
 

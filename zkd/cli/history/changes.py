@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Iterable, Sequence
-from itertools import pairwise
 from typing import Any, Final
 
 import click
@@ -175,7 +174,7 @@ def _limits(spans: Sequence[Span], since: Moment, *, found_any: bool) -> list[st
         begins = f"the history begins at {time_text(first.first_ms)}"
         remarks.append(begins if found_any else f"no such change; {begins}")
     reached = first
-    for _, span in pairwise(spans):
+    for span in spans[1:]:
         if span.first > reached.last and span.first_ms >= (since.time_ms or 0):
             times = f"{time_text(reached.last_ms)} and {time_text(span.first_ms)}"
             remarks.append(f"changes between {times} are not in this history")

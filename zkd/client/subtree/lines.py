@@ -42,7 +42,7 @@ class Znode:
     ttl_ms: int = 0
 
     def below(self, top: str) -> str:
-        """Its whole path in a subtree whose top is at this path."""
+        """Return the znode's whole path in a subtree that begins at `top`."""
         return joined(top, self.path)
 
 
@@ -59,7 +59,7 @@ def first_line(path: str, time: str, zxid: int) -> str:
 
 
 def last_line(count: int, left_out: int = 0) -> str:
-    """`left_out`: how many znodes could not be read, with all below them."""
+    """Return the last line. `left_out` is the number of subtrees that could not be read."""
     return json_line({"znodes": count} | ({"left_out": left_out} if left_out else {}))
 
 

@@ -145,7 +145,7 @@ def subtree(
             if isinstance(found, ZkError):
                 if found.path == top:
                     raise found
-                _left_out(found, refused)
+                leave_out(found, refused)
                 continue
             yield found
             if found.stat.numChildren:
@@ -186,7 +186,7 @@ def walk(
             try:
                 names = sorted(client.children(path, watch)[0])
             except ZkError as error:
-                _left_out(error, refused)
+                leave_out(error, refused)
                 continue
         children = [joined(path, name) for name in names]
         yield from children
@@ -203,12 +203,12 @@ def _listed(
     """Yield each path that could be listed, with the sorted names of its children."""
     for path, names in zip(paths, listings, strict=True):
         if isinstance(names, int):
-            _left_out(ZkError(names, path), refused)
+            leave_out(ZkError(names, path), refused)
         else:
             yield path, sorted(names)
 
 
-def _left_out(error: ZkError, refused: list[str] | None) -> None:
+def leave_out(error: ZkError, refused: list[str] | None) -> None:
     """Skip a znode that has vanished, or note one that an ACL hides. Otherwise raise the error."""
     if error.code == Err.NO_AUTH and refused is not None and error.path is not None:
         refused.append(error.path)

@@ -208,7 +208,7 @@ class Writer:
         self._empty.clear()
 
     def _call(self, path: str, request: rq.Request) -> None:
-        """A znode that cannot get its data is deleted: the next import would leave it empty."""
+        """Send one change. A znode that gets no data is deleted: imports would leave it empty."""
         try:
             self.client.call(request, path)
         except ZkError as error:
