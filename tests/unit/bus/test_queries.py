@@ -34,7 +34,7 @@ RELEASED = [
 ]
 
 
-@pytest.mark.parametrize(("query", "form"), RELEASED, ids=repr)
+@pytest.mark.parametrize(("query", "form"), RELEASED)
 def test_a_query_keeps_its_released_form(query, form):
     assert decode(encode(q.pack(query))) == form
     assert type(q.unpack(form)) is type(query)
