@@ -61,7 +61,7 @@ announce:
 	@! $(call outdated,$(VENV)/.kerberos,pyproject.toml constraints.txt) || \
 	    echo "- installs Python packages into $(VENV): 1 to 2 minutes"
 	@[ "$$ZKD_COMPILE" = 0 ] || ! $(call outdated,$(VENV)/.compiled,hatch_build.py $(COMPILED)) || \
-	    echo "- compiles the modules that serve requests: 3 to 5 minutes"
+	    echo "- compiles the modules that serve requests: about 3 minutes"
 	@[ -e $(DOWNLOADED) ] || \
 	    echo "- downloads jars and a Go module into $(dir $(DOWNLOADED)): 1 to 2 minutes"
 	@echo "- runs the tests: about 14 minutes (make quick: 2 minutes)"
