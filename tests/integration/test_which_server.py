@@ -122,6 +122,7 @@ def test_the_leader_is_moved_by_any_name_of_a_member(run_zkd, server) -> None:
         leader = ensemble.leader()
         member = ensemble.servers[leader]
         assert "choose one of 1, 2, 3" in run_zkd("leader", "move", 9, member.hosts)[1]
+        assert "only one server was asked" in run_zkd("doctor", member.hosts)[1]
         to = leader % 3 + 1
         status, text = run_zkd("leader", "move", to, "--data", member.data_dir, "--json", "-t", 30)
         assert (status, json.loads(text)["leader"]) == (0, to)
@@ -183,3 +184,51 @@ def test_status_waits_for_the_server_of_a_data_directory(
     )
     assert run_zkd("status", "--data", data)[0] == 2
     assert run_zkd("status", "--data", data, "--wait", "1m")[0] == 0
+
+
+def test_a_backup_is_read_beside_a_server_of_an_earlier_release(
+    server, config, run_zkd, tmp_path, monkeypatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert run_zkd("backup", config, "--to", "backup")[0] == 0
+    (tmp_path / "operator").write_text(f"servers={server.hosts}")
+    monkeypatch.setenv("ZKD_PROFILE", "operator")
+    monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")  # as in 0.5.0
+    for command in ("list", "verify"):
+        status, text = run_zkd("backup", command, "--to", "backup")
+        assert status == 0, text
+    status, text = run_zkd("history", "/here")
+    assert (status, "0.5.0 or earlier" in text) == (2, True), text
+
+
+def test_a_profile_with_several_local_servers_needs_a_choice(server, run_zkd, tmp_path) -> None:
+    with Server() as other:
+        (tmp_path / "operator").write_text(f"servers={server.hosts},{other.hosts}")
+        for words in (["sessions"], ["history", "/here"]):
+            status, text = run_zkd(*words, "--profile", tmp_path / "operator")
+            assert (status, "several servers of the profile" in text) == (2, True), text
+
+
+def test_doctor_takes_a_name_without_punctuation(server, run_zkd, tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "zkd-data").symlink_to(server.data_dir)
+    (tmp_path / "operator").write_text(f"servers=localhost:{server.port}")
+    for name in ("zkd-data", "localhost"):
+        status, text = run_zkd("doctor", name, "--profile", "operator")
+        assert f":{server.port}: serves, standalone" in text, (status, text)
+
+
+def test_doctor_says_that_one_tree_is_no_comparison(server, run_zkd) -> None:
+    assert "only one server was asked" in run_zkd("doctor", "digest", server.hosts)[1]
+    assert "only one server was asked" not in run_zkd("doctor", server.hosts)[1]
+
+
+def test_a_restore_without_a_source_takes_an_address(server, run_zkd) -> None:
+    status, text = run_zkd("restore", server.hosts, "--at", "now", "--path", "/here", "--plan")
+    assert (status, "would be" in text) == (0, True), text
+
+
+def test_a_server_in_the_place_of_the_path_is_explained(server, run_zkd) -> None:
+    for words in (["du"], ["diff", "1m", "now"], ["history"]):
+        status, text = run_zkd(*words, server.hosts)
+        assert (status, "give SERVER after PATH, or with -s" in text) == (2, True), text

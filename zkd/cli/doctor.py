@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+import os
+
 import click
 
 from zkd.cli import options
 from zkd.cli.diagnosis.bundle import bundle
-from zkd.cli.terminal import say
+from zkd.cli.terminal import say, tell
+from zkd.client.addresses import is_host
 from zkd.client.target import Target
 from zkd.config import Config
 from zkd.config.exposures import Exposure
 from zkd.diagnosis import checkup
 from zkd.diagnosis.tree_checks import KEPT_EVERY, Comparison, compare_trees, servers_of
+
+_ALONE = (
+    "warning: only one server was asked, so no trees were compared; give the addresses of all "
+    "members, or the CONFIG of one"
+)
 
 
 class Doctor(click.Group):
@@ -31,8 +39,9 @@ class Doctor(click.Group):
 
 def _is_argument(word: str) -> bool:
     """Whether a word is an option, an address or a file, and so no mistyped subcommand."""
-    option = word.startswith("-") and word not in ("-h", "--help")
-    return option or not set(word).isdisjoint(".:,/")
+    if word.startswith("-"):
+        return word not in ("-h", "--help")
+    return not set(word).isdisjoint(".:,/") or os.path.lexists(word) or is_host(word)
 
 
 @click.group(cls=Doctor)
@@ -73,6 +82,8 @@ def all_(target: Target, as_json: bool) -> None:
                     say(f"  warning: {text}")
         if trees is not None:
             _print_trees(trees)
+    if trees is None and statuses[0].facts.get("mode") in ("leader", "follower", "observer"):
+        tell(_ALONE)
     differ = trees is not None and trees.equal is False
     raise SystemExit(1 if exposed or differ or any(map(checkup.faults_of, statuses)) else 0)
 
@@ -95,7 +106,10 @@ def digest(target: Target, advance: bool, as_json: bool) -> None:
     Exit status 0: all trees are equal; 1: they differ;
     2: unknown, because a server did not answer or there is no common zxid.
     """
-    trees = compare_trees(target, servers_of(target), advance=advance)
+    names = servers_of(target)
+    trees = compare_trees(target, names, advance=advance)
+    if len(names) == 1:
+        tell(_ALONE)
     if as_json:
         options.print_json(trees.as_object())
     else:

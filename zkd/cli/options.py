@@ -14,7 +14,7 @@ from copy import copy
 from dataclasses import asdict
 from functools import wraps
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import click
 
@@ -121,6 +121,13 @@ class _ZnodePath(_Type):
     def read(self, text: str) -> str | None:
         found = text.rstrip("/") or text[:1]
         return found if is_valid(found) else None
+
+    def fail(
+        self, message: str, param: click.Parameter | None = None, ctx: click.Context | None = None
+    ) -> NoReturn:
+        if isinstance(param, click.Argument) and param.name == "path":
+            message += "; give SERVER after PATH, or with -s"
+        super().fail(message, param, ctx)
 
 
 class _SessionId(_Type):

@@ -145,8 +145,10 @@ def restore(
             given, target = None, dataclasses.replace(target, given=str(given))
         _undo(target.files_to_alter, given, renewal, as_json)
         return
-    if given is not None and not (target.given or target.data) and is_configuration(given):
-        given, target = None, dataclasses.replace(target, given=str(given))
+    if given is not None and not (target.given or target.data):
+        is_address = bool(moments or from_backup) and ":" in str(given) and not given.exists()
+        if is_address or is_configuration(given):
+            given, target = None, dataclasses.replace(target, given=str(given))
     source = RestoreSource(given, from_backup, next(iter(moments), None), timeline)
     if given is None and not from_backup and not moments:
         raise click.UsageError("name the SNAPSHOT or backup, or a moment of the server's history")

@@ -176,6 +176,8 @@ class Target(Access):
         that also has to work if the configuration cannot be loaded."""
         file, directories = self.source_if_any
         if self._profile.servers and not (file or directories or _has_data_here()):
+            if self._sockets_in_profile():
+                _directories_at(self.sockets)  # raises why the servers here lead to no files
             raise OperatorError(
                 "this command needs the files of a server, but the profile has only addresses",
                 str(self._profile.path),
@@ -223,7 +225,8 @@ class Target(Access):
             is_here = _has_data_here() and holder.holds(
                 sockets, configuration.load(None, {}).data_dir
             )
-            return None, {} if is_here else _directories_at(sockets)
+            with suppress(OperatorError):  # `source` reports it, if the command needs a server
+                return None, {} if is_here else _directories_at(sockets)
         if service is not None:
             raise OperatorError(
                 f"the profile does not name the server of {service}",
