@@ -55,4 +55,4 @@ def test_a_server_alone_is_a_table_of_one(run_zkd: RunZkd, zookeeper: Server) ->
 
 def test_a_command_that_is_mistyped_is_no_address(run_zkd: RunZkd) -> None:
     status, text = run_zkd("ensemble", "stauts")
-    assert (status, "'status'" in text) == (2, True)
+    assert (status, "Did you mean 'ensemble status'?" in text) == (2, True)
