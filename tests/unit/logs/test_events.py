@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
 
+from zkd import cli
 from zkd.cli.diagnosis.timeline import as_markdown
 from zkd.diagnosis.events import merged
 from zkd.logs import event_file
@@ -118,3 +120,10 @@ def test_names_of_clients_stay_text() -> None:
 def test_a_start_names_the_ports_that_are_open(ports: dict[str, object], text: str) -> None:
     [start] = parse_events(b"".join(lines_of((0, "server.ready", ports))))
     assert start.text == text
+
+
+def test_until_now_includes_the_events_of_a_server_whose_clock_is_ahead(tmp_path, capsys) -> None:
+    ahead_ms = int((time.time() + 7200) * 1000)
+    (tmp_path / FILE_NAME).write_bytes(b"".join(lines_of((ahead_ms, next(iter(KINDS)), {}))))
+    assert cli.main(["timeline", str(tmp_path), "--until", "now"]) == 0
+    assert "server 1" in capsys.readouterr().out

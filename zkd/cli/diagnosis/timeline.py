@@ -50,7 +50,8 @@ def timeline(
     """
     if markdown and as_json:
         raise click.UsageError("give --markdown or --json, not both")
-    since_ms, until_ms = _ms(since), _ms(until)
+    since_ms = _ms(since)
+    until_ms = None if until is None or until.time_ms is None else _ms(until)  # now: the newest
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
         raise click.UsageError("--since is later than --until")
     found = events_of(target, sources, since_ms or 0, until_ms)
