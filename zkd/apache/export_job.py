@@ -75,7 +75,7 @@ def _not_a_folder(what: str, target: Path) -> OperatorError:
 
 
 def require_directories(target: Path, target_log: Path | None) -> None:
-    """Raises OperatorError for arguments that look like those of `zkd subtree export`."""
+    """Raises OperatorError for arguments that were meant for `zkd subtree export`."""
     if target_log is not None and not target_log.is_dir():
         if target_log.is_file() or target_log.suffix in (".json", ".jsonl"):
             mend = f"give a configuration with --server; for a subtree: {_subtree_command(target)}"

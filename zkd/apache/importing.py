@@ -1,7 +1,7 @@
 """Making a stopped server's files from the folders of an Apache ZooKeeper server: `zkd import`.
 
 The source is read twice, into a model and into the new files. These become valid only after both
-agree in every znode and session, in the same step as those of a restore (storage/restore.py).
+agree in every znode and session, in the same step as restored files (storage/restore.py).
 """
 
 from __future__ import annotations

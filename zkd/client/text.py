@@ -1,6 +1,6 @@
 """Paths, ACLs, stats and error codes as text and as JSON. Pure.
 
-The forms are those of Apache ZooKeeper's zkCli, so that scripts and habits carry over.
+The forms follow Apache ZooKeeper's zkCli, so that scripts and habits carry over.
 """
 
 from __future__ import annotations

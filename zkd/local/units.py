@@ -38,7 +38,7 @@ HIDDEN = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """One server as systemd knows it. All paths are those of the machine that runs it."""
+    """One server as systemd knows it. All paths refer to the machine that runs it."""
 
     config: Path
     program: Path
