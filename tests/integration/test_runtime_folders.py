@@ -50,6 +50,11 @@ def stranger() -> int:
 # -- sockets ---------------------------------------------------------------------------------------
 
 
+def remove(folder: Path) -> None:
+    """Remove a directory, again if the server has put a file into it meanwhile."""
+    until(lambda: shutil.rmtree(folder) is None)
+
+
 @pytest.mark.parametrize("name", ["run", "long" * 40])
 def test_a_server_survives_the_loss_of_its_sockets(tmp_path: Path, name: str) -> None:
     """As when a user logs out: logind removes his runtime folder. Also in a path that is too long
@@ -59,7 +64,7 @@ def test_a_server_survives_the_loss_of_its_sockets(tmp_path: Path, name: str) ->
         client = server.client()
         client.create("/a", b"0")
         for i, process in enumerate(("storage", "peer", "frontend 1")):
-            shutil.rmtree(folder)
+            remove(folder)
             server.kill(process)
             client.retry(client.set, "/a", b"%d" % i)
             until(lambda: "Mode: standalone" in four_letters(server.port, "srvr", 2.0))
@@ -76,8 +81,7 @@ def test_sockets_move_when_their_place_cannot_be_made_again(tmp_path: Path) -> N
     login = tmp_path / "login"
     with testing.server({"runtime.dir": login / "run"}) as server:
         client = server.client()
-        shutil.rmtree(login)
-        login.write_text("")
+        until(lambda: shutil.rmtree(login) or login.write_text("") == 0)
         server.kill("peer")
         client.retry(client.ensure_path, "/a")
         found = of_a_running_server(server.data_dir, tmp_path / "none")
@@ -92,7 +96,7 @@ def test_a_member_makes_the_socket_of_its_admin_process_again() -> None:
     with Ensemble(1, standaloneEnabled="false") as ensemble:
         (server,) = ensemble.servers.values()
         (socket,) = (server.folder / "run").glob("*.trusted")
-        shutil.rmtree(server.folder / "run")
+        remove(server.folder / "run")
         until(socket.exists)
 
 

@@ -72,8 +72,10 @@ def make_runtime_dir(candidates: Iterable[Path], data_dir: Path) -> Path:
     refusals = []
     for folder in candidates:
         try:
+            # This server's own processes may listen in a new directory at once.
+            was_there = os.path.lexists(folder)
             prepare_runtime_dir(folder)
-            if holder.is_in_use(folder) and not holder.holds(folder, data_dir):
+            if was_there and holder.is_in_use(folder) and not holder.holds(folder, data_dir):
                 raise InUse(folder)
             _try_socket(folder)
         except OperatorError as refusal:

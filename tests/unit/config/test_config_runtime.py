@@ -167,3 +167,21 @@ def test_somebody_elses_is_refused(tmp_path: Path) -> None:
         prepare_runtime_dir(file)
     with pytest.raises(OperatorError, match="cannot be created"):
         prepare_runtime_dir(file / "below")
+
+
+def test_a_directory_that_is_made_again_is_kept_if_a_process_listens_there_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The server's own processes listen again as soon as they see the directory."""
+    wanted, listeners = tmp_path / "run", []
+    mkdir = Path.mkdir
+
+    def mkdir_and_listen(path: Path, *arguments, **options) -> None:
+        mkdir(path, *arguments, **options)
+        if path == wanted:
+            listeners.append(listen(wanted, "peer", 1))
+
+    monkeypatch.setattr(Path, "mkdir", mkdir_and_listen)
+    found = make_runtime_dir([wanted, tmp_path / "other"], tmp_path)
+    listeners.pop().close()
+    assert found == wanted
