@@ -110,8 +110,8 @@ def test_writes_are_refused_while_the_disk_is_full_and_nothing_else(disk: Path) 
             assert writer.until(acknowledged=True) < 15, "it goes on by itself"
             assert states == [], "the witness has not noticed anything"
             check_all(server, writer.done)
-        assert idle.client_id[0] == idle.get(asleep)[1].owner_session_id
-        assert writer.client.client_id[0] == first
+        assert until(lambda: idle.client_id)[0] == idle.get(asleep)[1].owner_session_id
+        assert until(lambda: writer.client.client_id)[0] == first
         assert "session.expired" not in server.log.read_text()
         server.restart()
         check_all(server, writer.done)

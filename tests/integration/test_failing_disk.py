@@ -48,7 +48,7 @@ class Witness:
     def lives(self) -> None:
         """The session is the first one, and its ephemeral is there."""
         assert KazooState.LOST not in self.states
-        assert self.client.client_id[0] == self.session
+        assert until(lambda: self.client.client_id)[0] == self.session
         assert self.client.retry(self.client.get, self.path)[1].owner_session_id == self.session
 
 

@@ -90,7 +90,7 @@ def test_what_is_removed_is_written_again(act: Callable[[Path], None]) -> None:
                 done.append(client.create("/n-", b"meanwhile", sequence=True))
             except KazooException:  # the connection ended before the answer
                 client.retry(client.exists, "/")
-        assert client.client_id[0] == session
+        assert until(lambda: client.client_id)[0] == session
         (lost,) = lines(server, "storage.files_lost")
         assert str(server.data_dir) in lost
         assert not lines(server, "process.died", "process.failed", "process.refused")

@@ -76,7 +76,7 @@ def test_a_process_that_dies_is_restarted_alone(server: testing.Server, name: st
         }
         client.retry(client.ensure_path, "/after")
         assert client.retry(client.get, "/before")[0] == b"1"
-        assert client.client_id[0] == session
+        assert until(lambda: client.client_id)[0] == session
 
 
 def test_sigterm_stops_everything_within_two_seconds(server: testing.Server) -> None:

@@ -61,7 +61,7 @@ def test_stop_and_start_keep_port_data_and_sessions() -> None:
         client.create("/kept", b"1", ephemeral=True)
         server.restart()
         assert client.retry(client.get, "/kept")[0] == b"1"
-        assert client.client_id[0] == session
+        assert until(lambda: client.client_id)[0] == session
 
 
 def test_a_killed_supervisor_takes_all_with_it_and_can_be_started_again() -> None:

@@ -173,7 +173,7 @@ def test_a_directory_that_is_made_again_is_kept_if_a_process_listens_there_at_on
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The server's own processes listen again as soon as they see the directory."""
-    wanted, listeners = tmp_path / "run", []
+    wanted, listeners = tmp_path / "wanted", []
     mkdir = Path.mkdir
 
     def mkdir_and_listen(path: Path, *arguments, **options) -> None:
