@@ -167,8 +167,7 @@ def still(server: Server, *names: str) -> Iterator[None]:
         yield
     finally:
         held_ports.remove(server.port)
-        for pid in pids:
-            os.kill(pid, signal.SIGCONT)
+        signal_all(pids, signal.SIGCONT)  # the test may have killed one
 
 
 def title(pid: int) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
 import socket
@@ -316,8 +317,9 @@ def test_strange_requests_harm_nobody(alone: tuple[Server, int]) -> None:
                  b"POST /commands/shed HTTP/1.1\r\nContent-Length: 99999999999\r\n\r\n",
                  b"GET /commands/%ff%00 HTTP/1.1\r\n\r\n"):  # fmt: skip
         with socket.create_connection(("127.0.0.1", port), 10) as one:
-            one.sendall(data)
-            one.shutdown(socket.SHUT_WR)
+            with contextlib.suppress(OSError):  # the server has reset the connection already
+                one.sendall(data)
+                one.shutdown(socket.SHUT_WR)
             while True:
                 try:
                     if not one.recv(65536):
@@ -370,11 +372,12 @@ def test_https_alone_or_beside_http(tmp_path: Path) -> None:
     named.load_cert_chain(authority.issue("client"))
     with server(ON | stores | {"admin.portUnification": "true"}) as one:
         port = port_of(one)
-        assert ask_all(port, "/readyz").status == 200
+        assert admin.ask(port, "/commands").status == 200  # once, because it is counted
         answer = ask_all(port, "/readyz", tls=trusting)
         assert answer.status == 200
         assert "max-age" in answer.headers["strict-transport-security"]
         assert ask_all(port, "/commands/monitor", tls=trusting).json["insecure_admin_count"] == 1
+        assert ask_all(port, "/readyz").status == 200
     more = {
         "admin.forceHttps": "true",
         "admin.needClientAuth": "true",

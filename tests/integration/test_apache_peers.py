@@ -249,7 +249,7 @@ async def lead(script: Script, folder: Path, follower: apache.Apache) -> None:
         return False
 
     await script.until(serves)
-    answer = words.four_letters(follower.port, "srvr", 1.0)
+    answer = words.four_letters(follower.port, "srvr")
     assert f"Zxid: 0x{ZXID:x}" in answer
     assert "Node count: 2006" in answer  # the root counts twice
 

@@ -242,9 +242,8 @@ def test_the_server_takes_snapshots_by_a_schedule() -> None:
         client = one.client()
         client.create("/a")
         until(lambda: names(one))
-        before = names(one)
-        client.create("/b")
-        until(lambda: names(one) - before)
+        zxid = client.create("/b", include_data=True)[1].czxid
+        until(lambda: f"snapshot.{zxid:x}" in names(one))
         until(lambda: "snapshot.taken" in one.log.read_text())
-        newest = one.data_dir / "snapshots" / (names(one) - before).pop()
+        newest = one.data_dir / "snapshots" / f"snapshot.{zxid:x}"
         assert {node.path for node in ApacheFormat().read(newest).nodes()} >= {"/a", "/b"}

@@ -127,6 +127,7 @@ def test_each_write_is_told_once_by_several_front_ends() -> None:
         until(lambda: len(paths(server, ENDED)) == 3)
         silent.drop()
         assert paths(server, ENDED) == ["/n0", "/n1", "/quiet"]
+        until(lambda: len(paths(server, "create")) >= 5)
         assert paths(server, "create") == ["/n0", "/n1", "/n2", "/n3", "/quiet"]
 
 

@@ -43,17 +43,19 @@ class Listener:
             answer = connection.getresponse()
             assert answer.status == 200
             assert answer.headers["Content-Type"] == "text/event-stream"
-            name = data = ""
+            name, data, ident = "", "", self.last
             while line := answer.readline().decode():
                 field, _, value = line.rstrip("\n").partition(": ")
                 if field == "event":
                     name = value
                 elif field == "id":
-                    self.last = value
+                    ident = value
                 elif field == "data":
                     data = value
-                elif not line.strip() and data:
-                    yield name, json.loads(data)
+                elif not line.strip():
+                    self.last = ident  # an event that was cut off has not been read
+                    if data:
+                        yield name, json.loads(data)
                     name = data = ""
         finally:
             connection.close()

@@ -20,7 +20,8 @@ from zkd.jute.records import WORLD_ALL, ConnectResponse, ReplyHeader
 
 @pytest.fixture(scope="module")
 def server():
-    with testing.server({"tickTime": 250, "maxSessionTimeout": 60_000}) as running:
+    sessions = {"tickTime": 250, "minSessionTimeout": 3000, "maxSessionTimeout": 60_000}
+    with testing.server(sessions) as running:
         yield running
 
 

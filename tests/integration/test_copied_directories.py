@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.ports import free_port
+from tests.harness.process_tree import still
 from tests.harness.trees import zxid_on_disk
 from tests.harness.waiting import until
 from zkd import cli, testing
@@ -39,7 +40,8 @@ def _original() -> Iterator[Server]:
 def _copy(original: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The zoo.cfg of a copy, with the original's port. `copytree` would fail at a socket."""
     monkeypatch.setattr(own_port, "STARTS_WITHIN_S", 0.0)
-    shutil.copytree(original.data_dir, tmp_path / "copy")
+    with still(original):  # a temporary file must not vanish during the copy
+        shutil.copytree(original.data_dir, tmp_path / "copy")
     return config_file(tmp_path / "copy.cfg", tmp_path / "copy", original.port)
 
 

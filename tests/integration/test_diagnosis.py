@@ -7,7 +7,6 @@ import json
 import os
 import pty
 import select
-import signal
 import stat
 import subprocess
 import sys
@@ -24,6 +23,7 @@ from kazoo.security import make_digest_acl
 
 from tests.harness.admin import ON, port_of
 from tests.harness.console_api import Api
+from tests.harness.process_tree import still
 from tests.harness.servers import Zkd
 from tests.harness.small_disk import fill, mounted
 from tests.harness.terminal import on_terminal
@@ -153,12 +153,9 @@ def test_status_top_doctor_and_the_console_report_the_same_problems(run_zkd: Run
 def test_a_bundle_of_a_server_that_half_answers(
     server: Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
-    file, storage = tmp_path / "half.tar.gz", server.pids()["storage"]
-    os.kill(storage, signal.SIGSTOP)
-    try:
+    file = tmp_path / "half.tar.gz"
+    with still(server, "storage"):
         status, text = run_zkd("doctor", "--bundle", file, "--data", server.data_dir, "-t", "1")
-    finally:
-        os.kill(storage, signal.SIGCONT)
     assert (status, "missing: the figures of the storage process" in text) == (0, True)
     files = unpacked(file)
     assert "storage process" in files["README.txt"]

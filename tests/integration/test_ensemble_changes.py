@@ -19,7 +19,7 @@ from tests.harness.ports import free_port
 from tests.harness.servers import Server, Zkd
 from tests.harness.variants import slow
 from tests.harness.waiting import until
-from tests.harness.words import mode
+from tests.harness.words import mode, role
 from tests.integration.conftest import RunZkd
 
 SETTINGS = {
@@ -307,6 +307,8 @@ def test_a_new_machine_gets_the_number_of_a_lost_one(
         assert (status, "still runs" in text) == (1, True), text
         found.servers.pop(lost).kill()
         found.leader()
+        for server in found.servers.values():
+            role(server.port)  # a follower serves a moment after its leader
         status, text = zkd(*replace, "--write", file, "--plan")
         assert (status, file.exists()) == (0, False), text
         assert f"server {lost} leaves: {old}" in text

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from tests.harness.ensemble import Ensemble
 from tests.harness.servers import Zkd
+from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from tests.integration.test_ensemble_changes import members
 from zkd.testing import Server
@@ -39,9 +40,17 @@ def test_one_address_is_enough_where_only_srvr_is_allowed(tmp_path: Path, run_zk
     """The members are read in a session then. Their lines have the client ports."""
     with members(Zkd, tmp_path) as found:
         found.start(1, 2, 3, **{"4lw.commands.whitelist": "srvr"})
-        status, text = run_zkd("ensemble", found.servers[2].hosts, "--json")
-        assert status == 0, text
-        shown = json.loads(text)
+
+        def in_step() -> dict | None:
+            """A follower may not have applied the end of the command's own session yet."""
+            status, text = run_zkd("ensemble", found.servers[2].hosts, "--json")
+            shown = json.loads(text)
+            if any(one["lag"] for one in shown["members"]):
+                return None
+            assert status == 0, text
+            return shown
+
+        shown = until(in_step)
         assert [one["id"] for one in shown["members"]] == [1, 2, 3]
         assert [one["disk_bytes"] for one in shown["members"]] == [None] * 3
         assert [one["lag"] for one in shown["members"]] == [0] * 3

@@ -46,10 +46,10 @@ def test_a_full_disk_takes_one_member_out_until_there_is_room(
     writer = Writer(client, pause_s=0)
     writer.more()
     ballast = fill(ensemble.servers[victim].data_dir)
-    until(lambda: ensemble.modes().get(victim) == "")
+    hosts, full = ensemble.servers[victim].hosts, f"{NOT_SERVING}: the disk is full"
+    until(lambda: inquire(hosts, 5.0).error == full, why=lambda: inquire(hosts, 5.0))
+    assert ensemble.modes().get(victim, "") == ""
     assert ensemble.leader() != victim
-    said = inquire(ensemble.servers[victim].hosts, 5.0)
-    assert said.error == f"{NOT_SERVING}: the disk is full"
     out_since = lives(ensemble, victim)
     writer.more(100)
     assert lives(ensemble, victim) == out_since, "it comes and goes"

@@ -114,6 +114,7 @@ def test_it_is_restored_by_any_member_while_clients_go_on(ensemble: Ensemble) ->
         seen = threading.Event()
         client.get(f"{TOP}/empty", watch=lambda event, seen=seen: seen.set())
         assert restore(ensemble.servers[sid], taken).status == 200
+        client.sync("/")
         assert client.get_children("/later") == ["mine"]
         done = restore(ensemble.servers[sid], taken, "?delete_ephemerals=true")
         assert (done.status, done.json["error"]) == (200, None)
@@ -146,6 +147,7 @@ def test_the_way_back_has_what_another_member_acknowledged_last(
     taken = snapshot(server)
     client.create("/acknowledged")
     done = restore(server, taken)
+    client.sync("/")
     assert client.exists("/acknowledged") is None
     assert "/acknowledged" in paths(Path(done.json["before"]))
 
@@ -219,6 +221,7 @@ def test_clients_that_go_on_creating_are_told_of(ensemble: Ensemble) -> None:
     one = ensemble.servers[1]
     client = ensemble.client(2)
     client.create("/busy")
+    ensemble.client(1).sync("/")  # a snapshot has what its member has applied
     taken = snapshot(one)
     with creating(client, "/busy"):
         answer = until(lambda: not_done(restore(one, taken)))

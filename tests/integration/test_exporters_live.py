@@ -138,13 +138,14 @@ def test_a_collector_gets_sums_gauges_and_histograms(exported: Exported) -> None
     client.create("/o", b"x")
     creates = exported.scraped.samples()["op_count_create"]
 
-    def told() -> bool:
+    def told() -> dict[str, object] | None:
+        """The gauges of a process that has answered late are missing from a report."""
         metrics = exported.collector.newest()
         points = metrics["op_count_create"].sum.data_points  # type: ignore[attr-defined]
-        return bool(points and points[0].as_int >= creates)
+        whole = "znode_count" in metrics and points and points[0].as_int >= creates
+        return metrics if whole else None
 
-    until(told)
-    metrics = exported.collector.newest()
+    metrics = until(told)
     assert metrics["znode_count"].gauge.data_points[0].as_int > 5  # type: ignore[attr-defined]
     histogram = metrics["zkd_request_seconds"].histogram  # type: ignore[attr-defined]
     by_op = {point.attributes[0].value.string_value: point for point in histogram.data_points}

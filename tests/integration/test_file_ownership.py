@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -13,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.ports import free_port
+from tests.harness.process_tree import hold, processes
 from tests.harness.waiting import until
 from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.cli import main
@@ -78,6 +80,9 @@ def test_each_command_that_root_types(folder: Path) -> None:
         stack.callback(server.terminate)
         log = folder / "logs" / "zkd.log"
         until(lambda: log.exists() and "server.ready" in log.read_text())
+        admin = processes(server.pid)["admin"]  # it makes its files after the server is ready
+        stack.callback(os.kill, admin, signal.SIGCONT)
+        hold(admin)
         assert main(["snapshot", str(config)]) == 0
         assert of_root(folder) == []
     assert of_root(folder) == []

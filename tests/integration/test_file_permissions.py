@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.harness import wire
+from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from zkd import cli
 from zkd.cli.snapshot import snapshot
@@ -75,8 +76,9 @@ def test_a_running_server_warns_of_what_would_keep_it_from_its_next_start(
     """The log, `zkd status` and `zkd doctor` name the command that mends it."""
     with running() as server:
         server.folder.chmod(0o755)
-        subprocess.run(["chmod", "-R", "a+rX", str(server.data_dir)], check=True)
-        server.kill("storage")  # so that it looks at once, and not within ten seconds
+        with still(server):  # no file vanishes, and this life of storage does not warn too
+            subprocess.run(["chmod", "-R", "a+rX", str(server.data_dir)], check=True)
+            server.kill("storage")  # so that it looks at once, and not within ten seconds
         server.client().create("/a")
         mend = f"chmod -R o= {server.data_dir}"
         until(lambda: mend in server.log.read_text())
@@ -89,7 +91,7 @@ def test_a_running_server_warns_of_what_would_keep_it_from_its_next_start(
         doctor = ["doctor", "files", "--data", str(server.data_dir)]
         assert cli.main(doctor) == 1
         assert f"to fix it: {mend}\n" in capfd.readouterr().out
-        assert os.system(mend) == 0
+        until(lambda: os.system(mend) == 0)  # it fails if a temporary file vanishes meanwhile
         assert cli.main(doctor) == 0
 
 
@@ -139,6 +141,7 @@ def test_a_folder_that_every_user_may_write_to_is_warned_of() -> None:
         server.folder.chmod(0o755)
         server.data_dir.chmod(0o777)
         server.start()
+        until(lambda: "files.exposed" in server.log.read_text())
         (warning,) = (x for x in server.log.read_text().splitlines() if "files.exposed" in x)
         assert f"chmod o-w {server.data_dir}" in warning
         assert "next_start=possible" in warning

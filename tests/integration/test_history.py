@@ -227,6 +227,7 @@ def test_a_history_that_begins_later_has_a_tree_and_stays_within_its_size(run_zk
         with zkd.testing.server(settings | more) as server:
             oldest = until(lambda: names(first, "*-tree-*.zst"))[0]
             client = server.client()
+            until(Scraped(server, port).up)
             assert Scraped(server, port).samples()["zkd_history_shortfall_seconds"] == 0
             client.delete("/old")
             deleted = client.last_zxid

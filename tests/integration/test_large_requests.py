@@ -10,10 +10,10 @@ import pytest
 from click.testing import CliRunner
 
 from tests.harness import wire
-from tests.harness.admin import ON, port_of
+from tests.harness.admin import ON
 from tests.harness.waiting import until
 from tests.integration.test_audit import AUDIT, zkd_lines
-from tests.integration.test_change_stream import STREAM, Listener
+from tests.integration.test_change_stream import STREAM, Listener, began
 from zkd.cli.check import check
 from zkd.diagnosis.transactions import newest
 from zkd.jute.protocol import Err
@@ -42,7 +42,7 @@ def _server() -> Iterator[Server]:
 def test_what_follows_the_log_sees_large_transactions(server: Server) -> None:
     """The audit log, the change stream, `zkd check` and the list of transactions."""
     client = wire.Client(server.port, 30)
-    events = Listener(port_of(server), "/changes?path=/large&after=0").events()
+    events = Listener(began(server), "/changes?path=/large&after=0").events()
     data = b"a" * SIZE
     assert client.call(wire.CREATE, wire.create("/large", data, wire.OPEN, 0))[0] == 0
     assert client.call(wire.SET_DATA, wire.set_data("/large", data, -1))[0] == 0

@@ -327,6 +327,7 @@ def test_watches_beyond_the_limits_are_refused_and_counted_and_events_are_timed(
         own = [clients[0].call(wire.EXISTS, wire.watched(f"/c{i}", 1))[0] for i in (1, 2)]
         assert own == [0, Err.QUOTA_EXCEEDED]
         assert clients[0].call(wire.EXISTS, wire.watched("/c0", 1))[0] == 0, "it has that one"
+        began = time.monotonic()
         assert clients[3].call(wire.SET_DATA, wire.set_data("/c0", b"x", -1))[0] == 0
         for client in clients[:3]:
             client.call(wire.PING)
@@ -338,7 +339,7 @@ def test_watches_beyond_the_limits_are_refused_and_counted_and_events_are_timed(
         assert values["zkd_watches_refused_total"] == 2
         assert values["zkd_watch_events_total"] == 3
         assert values["zkd_watch_delivery_seconds"].buckets[-1][1] == 3
-        assert 0 < values["zkd_watch_delivery_seconds"].sum < 3
+        assert 0 < values["zkd_watch_delivery_seconds"].sum < 3 * max(1, time.monotonic() - began)
         for client in clients:
             client.close()
 

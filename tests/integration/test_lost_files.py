@@ -7,22 +7,30 @@ missing, no session ends, and the log has one error that names the files.
 from __future__ import annotations
 
 import shutil
-import signal
-from collections.abc import Callable
-from contextlib import closing
-from os import kill
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
 from kazoo.exceptions import KazooException
 
 from tests.harness.ensemble import RETRY
+from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from zkd import cli, testing
 from zkd.storage.reader import open_tree
 from zkd.testing.throwaway import Server
 
 WRITES = 30
+
+
+@contextmanager
+def unnoticed(server: Server) -> Iterator[None]:
+    """Storage stands still meanwhile, so it never sees half of a change. The admin process has made
+    its files before: it needs storage for that."""
+    until(lambda: all((server.data_dir / name).exists() for name in ("timeline.jsonl", "history")))
+    with still(server, "storage"):
+        yield
 
 
 def remove(*patterns: str) -> Callable[[Path], None]:
@@ -39,10 +47,6 @@ def move(folder: Path) -> None:
 
 
 def remove_all(folder: Path) -> None:
-    """Remove the whole folder, once the admin process has made its own files there: one that
-    appears meanwhile would let the removal fail."""
-    until(lambda: all((folder / name).exists() for name in ("timeline.jsonl", "history")))
-
     def is_gone() -> bool:
         shutil.rmtree(folder)  # `until` tries again after an OSError
         return True
@@ -84,7 +88,8 @@ def test_what_is_removed_is_written_again(act: Callable[[Path], None]) -> None:
         session = client.client_id[0]
         client.create("/mine", ephemeral=True)
         done = [client.create("/n-", b"before", sequence=True) for _ in range(WRITES)]
-        act(server.data_dir)
+        with unnoticed(server):
+            act(server.data_dir)
         while len(done) < 2 * WRITES or not lines(server, "server.begins_anew"):
             try:
                 done.append(client.create("/n-", b"meanwhile", sequence=True))
@@ -106,7 +111,8 @@ def test_lock_and_mark_are_made_again_while_the_server_goes_on() -> None:
     with testing.server() as server:
         client = server.client(connection_retry=RETRY, command_retry=RETRY)
         pids = server.pids()
-        remove("transactions.mark", "zkd.lock")(server.data_dir)
+        with still(server, "storage"):
+            remove("transactions.mark", "zkd.lock")(server.data_dir)
         (line,) = until(lambda: lines(server, "storage.files_made_again"))
         assert "transactions.mark" in line
         assert "zkd.lock" in line
@@ -117,7 +123,8 @@ def test_lock_and_mark_are_made_again_while_the_server_goes_on() -> None:
 def test_a_server_that_is_stopped_at_once_writes_them_too() -> None:
     with testing.server() as server:
         server.client().create("/a", b"kept")
-        remove_all(server.data_dir)
+        with unnoticed(server):
+            remove_all(server.data_dir)
         server.stop()
         assert lines(server, "storage.files_saved")
         server.start()
@@ -128,8 +135,9 @@ def test_it_waits_until_the_files_can_be_written() -> None:
     with testing.server() as server:
         client = server.client(connection_retry=RETRY, command_retry=RETRY)
         client.create("/a", b"kept")
-        remove_all(server.data_dir)
-        server.data_dir.touch()  # something is in the way
+        with unnoticed(server):
+            remove_all(server.data_dir)
+            server.data_dir.touch()  # something is in the way
         until(lambda: lines(server, "storage.files_not_saved"))
         assert client.get("/a")[0] == b"kept"
         server.data_dir.unlink()
@@ -143,13 +151,13 @@ def test_no_empty_tree_takes_the_place_of_a_lost_one() -> None:
     with testing.server() as server:
         client = server.client(connection_retry=RETRY, command_retry=RETRY)
         client.create("/a", b"kept")
-        storage = server.pids()["storage"]
-        kill(storage, signal.SIGSTOP)
-        move(server.data_dir)
-        kill(storage, signal.SIGKILL)
+        with still(server, "storage"):
+            move(server.data_dir)
+            server.kill("storage")
         refused = until(lambda: lines(server, "process.refused"))
         assert "the data of this server was removed while it was running" in refused[0]
-        shutil.rmtree(server.data_dir, ignore_errors=True)
-        server.data_dir.with_name("data.old").rename(server.data_dir)
+        old = server.data_dir.with_name("data.old")
+        # Each start of storage may make the directory again, and the renaming then fails.
+        until(lambda: shutil.rmtree(server.data_dir, True) or old.rename(server.data_dir))
         until(lambda: len(lines(server, "incarnation.opened")) == 2)
         client.retry(client.set, "/a", b"and changed")
