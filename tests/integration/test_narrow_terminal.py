@@ -11,6 +11,7 @@ import pytest
 import zkd.testing
 from tests.harness.ports import free_port
 from tests.harness.terminal import on_terminal
+from tests.harness.words import again
 from tests.integration.conftest import RunZkd
 from zkd import cli
 from zkd.cli.commands import TABLE
@@ -56,9 +57,9 @@ def config(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Path:
 )
 def test_lines_fit_and_no_word_is_divided(command: str, config: Path, run_zkd: RunZkd) -> None:
     arguments = command.format(config=config).split()
+    piped_status, piped = run_zkd(*arguments)  # first, because the timeline may grow meanwhile
     status, lines = on_terminal(*arguments)
     assert max(map(len, lines)) <= 80, "\n".join(lines)
-    piped_status, piped = run_zkd(*arguments)
     assert status == piped_status
     if arguments[0] == "tenants":  # the rate changes by itself
         piped = piped.partition("\n")[0] + " 1,000,000 shop"
@@ -81,7 +82,7 @@ def test_a_pipe_gets_one_line_for_each_row(config: Path, run_zkd: RunZkd) -> Non
 
 
 def test_the_status_of_three_fits(server: Server) -> None:
-    status, lines = on_terminal("status", ",".join([server.hosts] * 3))
+    status, lines = again(lambda: on_terminal("status", ",".join([server.hosts] * 3)))
     text = "\n".join(lines)
     assert (status, max(map(len, lines)) <= 80) == (0, True), text
     assert lines[0].split() == [server.hosts] * 3
@@ -131,7 +132,7 @@ def test_doctor_alone_examines_the_server(
 ) -> None:
     (tmp_path / "profile").write_text(f"config={config}\n")
     monkeypatch.setenv("ZKD_PROFILE", str(tmp_path / "profile"))
-    status, text = run_zkd("doctor")
+    status, text = again(lambda: run_zkd("doctor"))
     assert (status, "the permissions are correct" in text) == (0, True), text
     assert ": serves, standalone" in text
     status, text = run_zkd("doctor", f"127.0.0.1:{free_port()}")

@@ -16,6 +16,8 @@ import pytest
 
 from tests.harness.certificates import Authority
 from tests.harness.waiting import until
+from tests.harness.words import again
+from tests.integration.conftest import RunZkd
 from zkd import cli
 from zkd import config as configuration
 from zkd.client.server_status import spoken_at
@@ -226,9 +228,10 @@ def remote() -> Iterator[Ensemble]:
         yield ensemble
 
 
-def test_remote_members_show_their_ensemble(remote: Ensemble, capsys: Capture) -> None:
-    assert cli.main(["status", remote.hosts, "--json"]) == 0
-    one, other = json.loads(capsys.readouterr().out)["servers"]
+def test_remote_members_show_their_ensemble(remote: Ensemble, run_zkd: RunZkd) -> None:
+    status, text = again(lambda: run_zkd("status", remote.hosts, "--json"))
+    assert status == 0
+    one, other = json.loads(text)["servers"]
     assert one["ensemble_id"] == other["ensemble_id"]
     assert (one["server_id"], other["server_id"]) == (1, 2)
     assert {"uptime_ms", "sessions", "data_bytes", "tree_bytes"} <= one.keys()

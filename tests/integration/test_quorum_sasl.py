@@ -114,6 +114,7 @@ def test_with_apache_zookeeper(secrets: tuple[Path, dict[str, str]]) -> None:
         client = ensemble.client()
         client.create("/a", b"1")
         ensemble.kill(2)
+        until(lambda: "leader" in (ensemble.mode(1), ensemble.mode(3)))  # or 2 may win again
         ensemble.start(2, ZKD)
         ensemble.serves(1, 2, 3)
         assert ensemble.role(2) == "follower"

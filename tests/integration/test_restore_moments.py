@@ -77,7 +77,7 @@ def test_random_zxids_under_load_equal_the_model(rounds: int, tmp_path: Path, ru
             old = [zxid for at, zxid in seen if at < time.monotonic() - 40]
             known = [one for one in list(load.done) if max(old, default=0) < one <= seen[-1][1]]
             restored_equals_model(server, load, dice.choice(known), tmp_path / f"{number}", run_zkd)
-        assert files(server, SegmentFile)
+        until(lambda: files(server, SegmentFile))
         assert rounds == 3 or files(server, SnapshotFile)
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.ensemble import Ensemble
+from tests.harness.process_tree import descendants, wait_gone
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd import testing
@@ -141,7 +142,9 @@ def test_only_the_data_can_be_written_and_the_user_has_no_name(place: Path, stra
             try:
                 told = until(lambda: four_letters(port, "envi", 2.0))
             finally:
+                children = descendants(server.pid)
                 server.send_signal(end)
+        wait_gone(children)  # storage holds the lock of the data directory until it has ended
         values = dict(line.split("=", 1) for line in told.splitlines() if "=" in line)
         assert (values["user.name"], values["user.home"]) == ("?", "?")
         assert Path(values["java.io.tmpdir"]).parent == data

@@ -66,7 +66,8 @@ def test_a_killed_clients_ephemerals_go_within_its_timeout_and_a_tick(
 def gone_ms(server: testing.Server, timeout_ms: int) -> float:
     """How long ephemerals outlive their killed client; for ever, if a stall of the server has ended
     the connections."""
-    client, owner = wire.Client(server.port), wire.Client(server.port, timeout_ms=timeout_ms)
+    client = until(lambda: wire.Client(server.port))  # a stall may not be over yet
+    owner = until(lambda: wire.Client(server.port, timeout_ms=timeout_ms))
     assert owner.session.timeout_ms == timeout_ms
     parents = [f"/{owner.session.session:x}-{i}" for i in range(5)]
     try:

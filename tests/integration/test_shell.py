@@ -373,6 +373,7 @@ def test_watches_are_set_again_after_a_reconnection(target: Target, root: str) -
         line.cut()
         until(lambda: [e.state for e in events[-2:]] == ["Disconnected", "SyncConnected"])
         assert client.session_id == session
+        client.exists(root)  # answered after the request that sets the watches again
         with connected(target.hosts) as (other, _):
             other.create(f"{root}/new", None, WORLD_ALL, 0)
             other.set(root, b"x")

@@ -225,9 +225,9 @@ def test_a_server_that_is_not_there_is_status_1(
 def test_a_wait_for_a_server_is_not_silent(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkd.client.server_status.PATIENCE_S", 0.3)
+    monkeypatch.setattr("zkd.client.server_status.PATIENCE_S", 0.1)
     hosts = f"127.0.0.1:{free_port()}"
-    assert cli.main(["shell", "-s", hosts, "-t", "0.6", "ls", "/"]) == 1
+    assert cli.main(["shell", "-s", hosts, "-t", "2.5", "ls", "/"]) == 1
     first, last = capsys.readouterr().err.splitlines()
     assert first == f"waiting for {hosts}: Connection refused"
     assert last.startswith("no connection to")

@@ -136,14 +136,19 @@ def test_sigquit_logs_what_every_process_is_doing(server: testing.Server) -> Non
     since = len(server.log.read_text())
     os.kill(pids["supervisor"], signal.SIGQUIT)
 
+    def answers() -> list[str]:
+        """Without the supervisor's line for a process that is late; its answer follows."""
+        lines = [line for line in logged(server, since) if " process.stack " in line]
+        return [line for line in lines if "not known: the process is in state" not in line]
+
     def told() -> set[str]:
-        found = [line for line in logged(server, since) if " process.stack " in line]
+        found = answers()
         return {name for name, pid in pids.items() for line in found if f" pid={pid} " in line}
 
     until(lambda: told() == set(pids))
-    stacks = [line.partition(" stack=")[2] for line in logged(server, since)]
+    until(lambda: any("admin/process.py:" in line for line in answers()))  # each thread has a line
+    stacks = [line.partition(" stack=")[2] for line in answers()]
     assert all(".py:" in stack or COMPILED in stack for stack in stacks if stack)
-    assert any("admin/process.py:" in stack for stack in stacks)
     assert server.pids() == pids
 
 

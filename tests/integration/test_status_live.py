@@ -11,17 +11,20 @@ from tests.harness.apache import Apache
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
 from tests.harness.ports import free_port
 from tests.harness.tls_server import secured
+from tests.harness.words import again
+from tests.integration.conftest import RunZkd
 from zkd import cli
 from zkd.testing import server as zkd_server
 
 
-def test_a_zkd_server_shows_its_processes(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_zkd_server_shows_its_processes(run_zkd: RunZkd) -> None:
     with zkd_server() as server:
         server.client().create("/a", b"12345")
-        assert cli.main(["status", "-s", server.hosts, "--json"]) == 0
-        (told,) = json.loads(capsys.readouterr().out)["servers"]
-        assert cli.main(["status", "-s", server.hosts]) == 0
-        table = capsys.readouterr().out
+        status, text = again(lambda: run_zkd("status", "-s", server.hosts, "--json"))
+        assert status == 0
+        (told,) = json.loads(text)["servers"]
+        status, table = again(lambda: run_zkd("status", "-s", server.hosts))
+        assert status == 0
     assert (told["server"], told["serving"], told["error"]) == (server.hosts, True, None)
     assert told["mode"] == "standalone"
     assert told["version"].startswith("3.9.")

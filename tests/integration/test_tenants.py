@@ -36,6 +36,7 @@ TENANTS = {
 @pytest.fixture(scope="module", name="server")
 def _server() -> Iterator[Zkd]:
     with running(Zkd, TENANTS) as server:
+        until(lambda: "tenant.counted" in server.log.read_text())  # no size is limited before
         yield server
         assert server.complaints() == []
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 from kazoo.exceptions import NoAuthError
@@ -42,6 +42,18 @@ def grows(scraped: Scraped, name: str, before: dict[str, float], by: float = 1) 
     until(lambda: scraped.samples().get(name, 0) >= before.get(name, 0) + by)
 
 
+def sampled(scraped: Scraped, name: str, read: Callable[[], object]) -> dict[str, float]:
+    """Repeat a read until a scrape has `name`; that scrape. A front-end looks at only the first
+    requests of a tick, and counts later reads for the last path that it has seen."""
+
+    def look() -> dict[str, float]:
+        read()
+        samples = scraped.samples()
+        return samples if name in samples else {}
+
+    return until(look)
+
+
 def test_latency_by_operation_is_a_histogram(scraped: Scraped) -> None:
     client = scraped.server.client()
     before = scraped.samples()
@@ -67,13 +79,15 @@ def test_the_busiest_paths_sessions_and_users(scraped: Scraped) -> None:
     client = scraped.server.client()
     client.create("/busy")
     client.create("/busy/node")
+    reads = 'zkd_top_path_reads{path="/busy/node"}'
+    before = sampled(scraped, reads, lambda: client.get("/busy/node"))
     for _ in range(30):
         client.set("/busy/node", b"x")
         client.get("/busy/node", watch=lambda event: None)
     samples = scraped.samples()
     session = hex(client.client_id[0])
     assert samples['zkd_top_path_writes{path="/busy/node"}'] >= 20
-    assert samples['zkd_top_path_reads{path="/busy/node"}'] == 30
+    assert samples[reads] == before[reads] + 30
     assert samples['zkd_top_path_watches{path="/busy/node"}'] == 1
     assert samples[f'zkd_top_session_requests{{session="{session}"}}'] >= 60
     assert samples['zkd_top_user_requests{user="127.0.0.1"}'] >= 60
@@ -97,10 +111,10 @@ def test_the_busiest_paths_are_logged(scraped: Scraped) -> None:
 def test_bytes_by_namespace(scraped: Scraped) -> None:
     client = scraped.server.client()
     client.create("/tenant", b"x" * 1000)
-    client.get("/tenant")
-    samples = scraped.samples()
+    reads = 'read_per_namespace_sum{key="tenant"}'
+    samples = sampled(scraped, reads, lambda: client.get("/tenant"))
     assert samples['write_per_namespace_sum{key="tenant"}'] == 1007
-    assert samples['read_per_namespace_sum{key="tenant"}'] == 1000 + 7 + 68
+    assert samples[reads] == 1000 + 7 + 68
 
 
 def test_ephemerals_come_and_go_and_watch_events_are_timed(scraped: Scraped) -> None:
@@ -139,7 +153,7 @@ def test_stalls_restarts_and_queues(scraped: Scraped) -> None:
     raw.call(wire.CREATE, wire.create("/queue", b"", wire.OPEN, 0))
     with still(scraped.server, "storage"):
         raw.send(wire.request(9, wire.SET_DATA, wire.set_data("/queue", b"x", -1)))
-        until(lambda: scraped.samples()['zkd_queued_txns{process="peer"}'] > 0)
+        until(lambda: scraped.samples().get('zkd_queued_txns{process="peer"}', 0) > 0)
     raw.receive()
     raw.drop()
     grows(scraped, "zkd_loop_stall_seconds_count", before)
