@@ -1,6 +1,6 @@
 """The `zkd` command: which subcommand runs, and what its errors look like.
 
-`zkd serve` is dispatched here, before click, rich or kazoo are imported: all that the supervisor
+`zkd serve` is dispatched here, before click or rich is imported: all that the supervisor
 loads is shared by the processes it forks, and a test waits for each millisecond of it. Exit status:
 0 if the command is done, 1 if it ran and its answer is no, 2 if it could not run.
 """

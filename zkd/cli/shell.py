@@ -157,8 +157,7 @@ def _one_shot(run: Shell, words: tuple[str, ...]) -> int:
 
 
 def _lines(run: Shell, yes: bool) -> int:
-    run.connect(run.hosts)
-    run.out("Welcome to ZooKeeper!")
+    run.connect(run.hosts, "Welcome to ZooKeeper!")
     if sys.stdin.isatty():
         from zkd.cli.shell_prompt import interact
 

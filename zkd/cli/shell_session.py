@@ -78,7 +78,8 @@ class Shell:
         return self._client
 
     def out(self, text: str) -> None:
-        print(harmless(text) if sys.stdout.isatty() else text)
+        """Print a line by one write, so that an event of the other thread cannot divide it."""
+        sys.stdout.write(f"{harmless(text) if sys.stdout.isatty() else text}\n")
 
     def err(self, text: str) -> None:
         print(harmless(text), file=sys.stderr)
@@ -88,13 +89,15 @@ class Shell:
 
     # -- the connection ------------------------------------------------------------------------
 
-    def connect(self, hosts: str) -> None:
+    def connect(self, hosts: str, greeting: str = "") -> None:
         """Leave the present session and begin to connect to these hosts. Raises OperatorError."""
         self.close()
         self.hosts, self._login_refused = hosts, False
         if self.announce:
             self.out(f"Connecting to {hosts}")
         self._client = self.new_client(hosts, self._on_event)
+        if greeting:  # before the first event can be printed
+            self.out(greeting)
         self._client.start()
 
     def close(self) -> None:
@@ -110,7 +113,7 @@ class Shell:
         if self.print_watches and (self.announce or event.type != "None"):
             if event.path is not None:
                 event = event._replace(path=self.name(event.path))
-            print(f"\nWATCHER::\n\n{event}", flush=True)
+            print(f"\nWATCHER::\n\n{event}\n", end="", flush=True)
 
     # -- lines and commands --------------------------------------------------------------------
 

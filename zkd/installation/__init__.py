@@ -1,7 +1,7 @@
 """How this zkd was installed: its version, whether it is compiled, and how to have it compiled.
 
 The modules that serve requests are compiled when zkd is installed, if that is possible there
-(hatch_build.py). Where it was not, zkd runs as plain Python, and a file beside this module has the
+(hatch_build.py). Where it was not, zkd runs as plain Python, and zkd/not_compiled.txt has the
 reason.
 """
 
