@@ -282,7 +282,7 @@ def show_plan(past: PastTree, request: Request, as_json: bool) -> None:
 
 
 def restore_live(past: PastTree, request: Request, as_json: bool) -> None:
-    """Print the way back, restore, and print what was done. Raises OperatorError."""
+    """Print the rollback command, restore, and print the result. Raises OperatorError."""
     with live.prepared(past, request) as job:
         if not as_json:
             if job.way_back is not None:

@@ -362,9 +362,9 @@ class Client:
         """Pass an event to the listener; with `wait`, return after the listener has."""
         event = Event(state, _EVENT_NAMES.get(kind, str(kind)), path, zxid)
         with suppress(RuntimeError):  # the client is closed
-            told = self._events.submit(self._listener, event)
+            delivery = self._events.submit(self._listener, event)
             if wait:
-                told.exception()
+                delivery.exception()
 
     def _watches_again(self) -> list[Request]:
         """Return the requests that set this session's watches on a new connection."""
