@@ -18,10 +18,12 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 
 import click
 
+from tests.bench import warmth
 from tests.bench.generator import KEYS, Case, Result, Timing, build, parse_case, run
 
 QUICK = ("get@64x1", "get@8x100", "set@64x1", "set@8x100", "create@8x100", "mixed@64x1")
@@ -36,6 +38,8 @@ class Contender:
     pids: str = ""
     options: tuple[str, ...] = ()
     """Further ones for zkbench."""
+    deferred_s: float = 0.0
+    """The time after the first write at which the server starts work that it has deferred."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,19 +95,11 @@ def compare(
     timing: Timing,
     rounds: int,
     *,
-    settle_s: float = 0.0,
     say: Callable[[str], None] = lambda line: None,
 ) -> list[Row]:
-    """Run every case `rounds` times on every contender, in turn.
-
-    Before a case is measured each contender runs it for `settle_s` unmeasured seconds: a server
-    with a compiler of its own is slow for a while.
-    """
+    """Run every case `rounds` times on every contender, in turn."""
     rows = []
     for case in cases:
-        if settle_s > 0:
-            for c in contenders:
-                run(c.servers, case, Timing(seconds=0.2, warmup=settle_s), options=c.options)
         row = Row(case, {c.name: [] for c in contenders})
         for _ in range(rounds):
             for c in contenders:
@@ -183,6 +179,10 @@ def footer(timing: Timing, rounds: int, began: float) -> str:
     )
 
 
+def _window(contender: Contender, case: Case) -> float:
+    return run(contender.servers, case, Timing(1.0, 0.1)).ops_per_s
+
+
 def _named(pairs: Sequence[str]) -> dict[str, str]:
     return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
 
@@ -195,7 +195,6 @@ def _named(pairs: Sequence[str]) -> dict[str, str]:
 @click.option("--seconds", default=2.0, show_default=True)
 @click.option("--warmup", default=0.5, show_default=True)
 @click.option("--rounds", default=3, show_default=True)
-@click.option("--settle", default=2.0, show_default=True, help="Unmeasured, before each case.")
 @click.option("--json", "json_file", type=click.Path(path_type=Path), help="Every run, as JSON.")
 def main(
     servers: tuple[str, ...],
@@ -205,7 +204,6 @@ def main(
     seconds: float,
     warmup: float,
     rounds: int,
-    settle: float,
     json_file: Path | None,
 ) -> None:
     build()
@@ -215,9 +213,12 @@ def main(
         raise click.UsageError("a comparison needs two servers with different names")
     began, timing = time.time(), Timing(seconds, warmup)
     wanted = [parse_case(text, keys=keys) for text in cases or QUICK]
-    rows = compare(
-        contenders, wanted, timing, rounds, settle_s=settle, say=lambda s: click.echo(s, err=True)
-    )
+    rows = []
+    for case in wanted:
+        for c in contenders:
+            warm = warmth.warm_up(partial(_window, c, case), warmth.CASE)
+            click.echo(f"{case!s:26} {c.name:14} warm-up: {warm}", err=True)
+        rows += compare(contenders, [case], timing, rounds, say=partial(click.echo, err=True))
     for other in contenders[1:]:
         click.echo(table(rows, contenders[0].name, other.name) + "\n")
     click.echo(footer(timing, rounds, began))

@@ -46,11 +46,6 @@ class Case:
         text = f"{self.workload} {self.conns}x{self.depth}, {self.size} B"
         return text if self.keys == KEYS else f"{text}, {self.keys} znodes"
 
-    @property
-    def reads(self) -> bool:
-        """Whether nothing is written in it."""
-        return self.workload in ("get", "exists", "children")
-
 
 @dataclass(frozen=True, slots=True)
 class Timing:
@@ -67,6 +62,9 @@ class Result:
     `bad` counts wrong answers: a rate with bad above 0 is not a result. `generator_share` is the
     generator's own use of one core: near 1 it was the limit. The server's numbers are 0 where no
     pids were given.
+
+    The `load` is the run with its unmeasured start, but without set-up and clean-up.
+    `deferred_cpu_s` is the CPU time that the server used after the load.
     """
 
     ops: int
@@ -83,6 +81,10 @@ class Result:
     server_cpu_s_per_100k: float = 0.0
     server_rss_kb: int = 0
     server_pss_kb: int = 0
+    load_s: float = 0.0
+    load_ops: int = 0
+    load_cpu_s: float = 0.0
+    deferred_cpu_s: float = 0.0
     complaints: str = ""
 
     @classmethod

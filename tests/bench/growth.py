@@ -154,7 +154,8 @@ def measure(sizes: Sequence[int], timing: Timing, rounds: int) -> tuple[list[Row
     with ExitStack() as stack:
         running = [stack.enter_context(_running(keys)) for keys in sizes]
         contenders = [contender for contender, _ in running]
-        rows = compare(contenders, cases, timing, rounds, settle_s=timing.seconds)
+        compare(contenders, cases, timing, 1)  # fills the caches
+        rows = compare(contenders, cases, timing, rounds)
         grown = []
         for keys, (contender, start_s) in zip(sizes, running, strict=True):
             everything = Case("get", 8, 100, SIZE, keys)

@@ -107,7 +107,7 @@ static struct window run_script(uint64_t *answered)
 	struct phase p = { .make = make_step, .check = check_step, .event = event_step,
 		.depth = load_script() };
 	struct conn *all = conns_new(opt.conns, p.depth);
-	remove_tree(opt.root);
+	remove_tree(opt.root, false);
 	open_all(all, opt.conns);
 	for (playing = script; !playing->repeated; playing++) {
 		use(all, playing == script ? 1 : opt.conns);
@@ -120,7 +120,7 @@ static struct window run_script(uint64_t *answered)
 	typeof(lat) kept = lat;
 	close_all(all, opt.conns);
 	conns_free(all, opt.conns);
-	remove_tree(opt.root);
+	remove_tree(opt.root, false);
 	lat = kept;
 	*answered = lat.total;
 	return w;

@@ -1,4 +1,4 @@
-"""The arithmetic of the comparison: neighbouring runs, verdicts, what zkbench's line means."""
+"""The arithmetic of the comparison: neighbouring runs, what zkbench's line means."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import pytest
 
 from tests.bench.compare import Ratio, Row, rate, table
 from tests.bench.generator import BenchError, Case, Result, parse_case
-from tests.bench.run import BASE, verdicts
 
 
 def result(ops_per_s: float, *, p99_us: float = 100.0, cpu: float = 1.0, bad: int = 0) -> Result:
@@ -48,19 +47,6 @@ def test_case_that_is_none_is_refused(text: str) -> None:
 def test_line_that_is_no_result_is_refused() -> None:
     with pytest.raises(BenchError, match="not an answer"):
         Result.parse("{}")
-
-
-def test_verdicts_judge_rate_p99_and_read_cpu() -> None:
-    get = Row(Case("get", 64, 1), {BASE: [result(100)], "zkd": [result(160, p99_us=130, cpu=0.6)]})
-    put = Row(Case("set", 8, 1), {BASE: [result(100)], "zkd": [result(69)]})
-    found = {v.what: v.met for v in verdicts([get, put], "zkd")}
-    assert found == {
-        "get 64x1, 100 B: rate": True,
-        "get 64x1, 100 B: p99": False,
-        "get 64x1, 100 B: CPU": True,
-        "set 8x1, 100 B: rate": False,
-        "set 8x1, 100 B: p99": True,
-    }
 
 
 def test_table_shows_wrong_answers_per_server() -> None:

@@ -52,6 +52,8 @@ enum { ERR_OK = 0, ERR_NONODE = -101, ERR_NODEEXISTS = -110 };
 enum { XID_EVENT = -1, EVENT_CHANGED = 3, STATE_CONNECTED = 3 };
 enum { STAT_BYTES = 68, PASSWORD_BYTES = 16, PATH_MAX_BYTES = 1024, SERVERS_MAX = 16 };
 enum { PER_GROUP = 1000, LISTED_CHILDREN = 10, MULTI_SETS = 5, DRAIN_SECONDS = 30 };
+enum { MULTI_MAX_BYTES = 900000, CREATE_OVERHEAD_BYTES = 64 };   /* within jute.maxbuffer */
+enum { QUIET_SAMPLE_MS = 40, QUIET_PERCENT = 10 };
 #define FRAME_MAX (256u << 20)
 #define NS 1000000000ull
 
@@ -65,7 +67,7 @@ static const char *const BAD_NAMES[BAD_KINDS] = { "order", "error", "zxid", "dat
 static struct {
 	const char *servers, *workload, *root, *pids, *label, *tls, *script;
 	int conns, depth, size, keys, batch, timeout_ms, opening;
-	double seconds, warmup, reads;
+	double seconds, warmup, reads, quiet, deferred;
 	uint64_t seed;
 	bool json, no_setup;
 } opt = {
@@ -192,13 +194,18 @@ static bool read_proc(int pid, struct proc *p)
 	fclose(f);
 	text[n] = 0;
 	char *rest = strrchr(text, ')');   /* the name before it may hold anything */
-	long times[4];
-	if (!rest || sscanf(rest + 1, " %*c %d %*d %*d %*d %*d %*u %*u %*u %*u %*u %ld %ld %ld %ld",
-			&p->parent, &times[0], &times[1], &times[2], &times[3]) != 5)
+	long times[2];
+	if (!rest || sscanf(rest + 1, " %*c %d %*d %*d %*d %*d %*u %*u %*u %*u %*u %*u %*u %ld %ld",
+			&p->parent, &times[0], &times[1]) != 3)
 		return false;
 	p->pid = pid;
 	p->ours = false;
-	p->cpu_s = (double)(times[0] + times[1] + times[2] + times[3]) / (double)sysconf(_SC_CLK_TCK);
+	clockid_t clock;
+	struct timespec own;   /* finer than the ticks of the file */
+	if (clock_getcpuclockid(pid, &clock) || clock_gettime(clock, &own))
+		return false;
+	p->cpu_s = (double)own.tv_sec + (double)own.tv_nsec / 1e9 +
+		(double)(times[0] + times[1]) / (double)sysconf(_SC_CLK_TCK);
 	return true;
 }
 
@@ -259,6 +266,42 @@ static struct usage server_usage(bool memory)
 	}
 	free(all);
 	return u;
+}
+
+/* Wait until the server is idle, for at most --quiet seconds, and return its CPU time. */
+static double await_quiet(void)
+{
+	double used = server_usage(false).cpu_s;
+	for (uint64_t limit = now_ns() + (uint64_t)(opt.quiet * 1e9); now_ns() < limit;) {
+		double before = used;
+		usleep(QUIET_SAMPLE_MS * 1000);
+		used = server_usage(false).cpu_s;
+		if ((used - before) * 1000 < QUIET_SAMPLE_MS * QUIET_PERCENT / 100.0)
+			break;
+	}
+	return used;
+}
+
+/* The whole load, from the first request of the warm-up to the last reply, and the CPU time that
+ * the server used afterwards until it was idle. Set-up and clean-up are not part of it. */
+static struct { uint64_t began, ops; double seconds, cpu_s, trailing_cpu_s; bool on; } load;
+
+static void load_begin(void)
+{
+	load.cpu_s = -await_quiet();
+	load.began = now_ns();
+	load.on = true;
+}
+
+static void load_end(void)
+{
+	load.on = false;
+	load.seconds = (double)(now_ns() - load.began) / 1e9;
+	double used = server_usage(false).cpu_s;
+	load.cpu_s += used;
+	if (opt.deferred > load.seconds)
+		usleep((useconds_t)((opt.deferred - load.seconds) * 1e6));
+	load.trailing_cpu_s = await_quiet() - used;
 }
 
 static double own_cpu_s(void)
@@ -792,6 +835,7 @@ static uint64_t read_at;         /* when the bytes now being handled were read *
 
 static void count_op(uint64_t sent)
 {
+	load.ops += load.on;
 	if (read_at >= phase->from && (!phase->until || read_at < phase->until))
 		record(read_at - sent);
 }
@@ -1036,6 +1080,7 @@ static void on_terminate(int number)
 static struct window run_timed(struct phase *p)
 {
 	struct window w = { 0 };
+	load_begin();
 	uint64_t start = now_ns();
 	p->from = start + (uint64_t)(opt.warmup * 1e9);
 	p->until = p->from + (uint64_t)(opt.seconds * 1e9);
@@ -1057,8 +1102,9 @@ static struct window run_timed(struct phase *p)
 	w.after = server_usage(false);
 	w.own_cpu_s = own_cpu_s() - own;
 	w.server_cpu_s = w.after.cpu_s - before.cpu_s;
-	w.after = server_usage(true);
 	drain();
+	load_end();
+	w.after = server_usage(true);
 	return w;
 }
 
@@ -1161,7 +1207,10 @@ static bool make_batch(struct conn *c)
 	size_t start;
 	struct pend *p = begin(c, OP_MULTI, &start);
 	p->key = cursor;
+	size_t each = (size_t)opt.size + strlen(key_path(0)) + CREATE_OVERHEAD_BYTES;
 	for (; cursor < cursor_end && p->count < (uint32_t)opt.batch; cursor++) {
+		if (p->count && (p->count + 1) * each > MULTI_MAX_BYTES)
+			break;
 		if (!keys[cursor].missing)
 			continue;
 		put_multi_header(c, OP_CREATE, false);
@@ -1289,8 +1338,20 @@ static void path_add(const char *parent, const uint8_t *name, int32_t n)
 	paths.at[paths.n++] = p;
 }
 
+/* Whether `path` is on the same level as `sample`, a key or a created node, which have no children.
+ * `tail` is the length of the numbered part of `sample`. */
+static bool leaf_like(const char *path, const char *sample, size_t tail)
+{
+	size_t n = strlen(sample);
+	return strlen(path) == n && !memcmp(path, sample, n - tail) && path[n - tail + 5] == '/';
+}
+
 static bool make_list(struct conn *c)
 {
+	while (paths.next < paths.n &&
+			(leaf_like(paths.at[paths.next], key_path(0), strlen("00000/000")) ||
+			leaf_like(paths.at[paths.next], own_path(c, 0), strlen("00000/n000000000"))))
+		paths.next++;
 	if (paths.next == paths.n)
 		return false;
 	struct pend *p = ask_read(c, OP_CHILDREN, paths.at[paths.next], false);
@@ -1354,10 +1415,9 @@ static void check_removal(struct conn *c, struct pend *p, int32_t err, struct bo
 	batched += p->count;
 }
 
-static uint64_t removal_began;
-
-/* Remove a subtree, its top included, over one session: deletes are in the listing's reverse. */
-static uint64_t remove_tree(const char *top)
+/* Remove a subtree, its top included, over one session: deletes are in the listing's reverse.
+ * With `measured`, the deletes are the load. */
+static uint64_t remove_tree(const char *top, bool measured)
 {
 	struct phase list = { .make = make_list, .check = check_list, .depth = 64 };
 	struct phase removal = { .make = make_removal, .check = check_removal, .depth = 8 };
@@ -1370,8 +1430,11 @@ static uint64_t remove_tree(const char *top)
 		run_to_end(&list);
 	memset(&lat, 0, sizeof lat);
 	batched = 0;
-	removal_began = now_ns();
+	if (measured)
+		load_begin();
 	run_to_end(&removal);
+	if (measured)
+		load_end();
 	close_all(one, 1);
 	conns_free(one, 1);
 	return batched;
@@ -1632,6 +1695,7 @@ static struct window run_connect(struct phase *p)
 
 static void report(const struct window *w, uint64_t ops)
 {
+	await_quiet();   /* after the clean-up */
 	double rate = w->seconds > 0 ? (double)ops / w->seconds : 0;
 	double per = ops && *opt.pids ? w->server_cpu_s * 1e5 / (double)ops : 0;
 	double share = w->seconds > 0 ? w->own_cpu_s / w->seconds : 0;
@@ -1650,6 +1714,8 @@ static void report(const struct window *w, uint64_t ops)
 				w->after.processes, w->server_cpu_s,
 				w->seconds > 0 ? w->server_cpu_s / w->seconds : 0, per,
 				(unsigned long long)w->after.rss_kb, (unsigned long long)w->after.pss_kb);
+		printf(", \"load_s\": %.4f, \"load_ops\": %llu, \"load_cpu_s\": %.4f, \"deferred_cpu_s\": %.4f",
+			load.seconds, (unsigned long long)load.ops, load.cpu_s, load.trailing_cpu_s);
 		printf(", \"bad\": %llu, \"bad_kinds\": {", (unsigned long long)bad_total());
 		for (int i = 0, first = 1; i < BAD_KINDS; i++)
 			if (bad[i]) {
@@ -1686,6 +1752,8 @@ static const char USAGE[] =
 	"  --script FILE  script: the requests and their expected replies, as script.h describes\n"
 	"  --root PATH    where the nodes live (/zkbench)\n"
 	"  --pids P,...   the server's processes, for CPU and memory; descendants are included\n"
+	"  --quiet S      before and after the load, wait up to S seconds for --pids to be idle (0)\n"
+	"  --deferred S   the server may start deferred work S seconds after the load began (0)\n"
 	"  --timeout MS   session timeout asked for (30000)\n"
 	"  --opening N    sessions being opened at a time (40)\n"
 	"  --no-setup     the nodes are there already: do not look; populate: they are not there\n"
@@ -1704,7 +1772,8 @@ static void parse(int argc, char **argv)
 		{ "batch", 1, 0, 'b' }, { "root", 1, 0, 'p' }, { "pids", 1, 0, 'P' },
 		{ "timeout", 1, 0, 'T' }, { "opening", 1, 0, 'o' }, { "no-setup", 0, 0, 'n' },
 		{ "seed", 1, 0, 'S' }, { "label", 1, 0, 'l' }, { "json", 0, 0, 'j' },
-		{ "tls", 1, 0, 'x' }, { "script", 1, 0, 'f' },
+		{ "tls", 1, 0, 'x' }, { "script", 1, 0, 'f' }, { "quiet", 1, 0, 'q' },
+		{ "deferred", 1, 0, 'D' },
 		{ "help", 0, 0, 'h' }, { 0, 0, 0, 0 },
 	};
 	for (int o; (o = getopt_long(argc, argv, "", longs, NULL)) != -1;) {
@@ -1729,13 +1798,16 @@ static void parse(int argc, char **argv)
 		case 'j': opt.json = true; break;
 		case 'x': opt.tls = optarg; break;
 		case 'f': opt.script = optarg; break;
+		case 'q': opt.quiet = atof(optarg); break;
+		case 'D': opt.deferred = atof(optarg); break;
 		case 'h': fputs(USAGE, stdout); exit(0);
 		default: fputs(USAGE, stderr); exit(2);
 		}
 	}
 	if (optind != argc || opt.conns < 1 || opt.depth < 1 || opt.size < 0 || opt.size > 1000000 ||
 			opt.keys <= MULTI_SETS || opt.keys > 99999 * PER_GROUP || opt.batch < 1 ||
-			opt.opening < 1 || opt.seconds <= 0 || opt.warmup < 0 || strlen(opt.root) > 256) {
+			opt.opening < 1 || opt.seconds <= 0 || opt.warmup < 0 || opt.quiet < 0 ||
+			strlen(opt.root) > 256) {
 		fputs(USAGE, stderr);
 		exit(2);
 	}
@@ -1798,8 +1870,8 @@ static int run_bulk(bool populate)
 	} else {
 		before = server_usage(false);
 		double own = own_cpu_s();
-		ops = remove_tree(opt.root);
-		w.seconds = (double)(now_ns() - removal_began) / 1e9;
+		ops = load.ops = remove_tree(opt.root, true);
+		w.seconds = load.seconds;
 		w.own_cpu_s = own_cpu_s() - own;
 		w.after = server_usage(true);
 	}
@@ -1814,10 +1886,11 @@ int main(int argc, char **argv)
 	parse(argc, argv);
 	signal(SIGPIPE, SIG_IGN);
 	signal(SIGTERM, on_terminate);
-	random_state = opt.seed * 0x9E3779B97F4A7C15ull | 1;
+	random_state = 0x9E3779B97F4A7C15ull;   /* the values do not depend on --seed */
 	pattern = malloc((size_t)opt.size + PATTERN_SHIFTS);
 	for (int i = 0; i < opt.size + PATTERN_SHIFTS; i++)
 		pattern[i] = (uint8_t)random_u64();
+	random_state = opt.seed * 0x9E3779B97F4A7C15ull | 1;
 	keys = calloc((size_t)opt.keys, sizeof *keys);
 	epoll_fd = epoll_create1(EPOLL_CLOEXEC);
 	if (epoll_fd < 0 || !keys || !pattern)
@@ -1863,7 +1936,7 @@ int main(int argc, char **argv)
 		typeof(lat) kept = lat;
 		char top[PATH_MAX_BYTES];
 		snprintf(top, sizeof top, "%s/new", opt.root);
-		remove_tree(top);
+		remove_tree(top, false);
 		lat = kept;
 	}
 	report(&w, ops);
