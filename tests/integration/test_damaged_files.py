@@ -26,13 +26,13 @@ from tests.harness import process_tree
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli, testing
-from zkd.storage.log import LogReader
+from zkd.storage.log import PAGE_BYTES, LogReader
 from zkd.storage.reader import TreeReader
 from zkd.testing.throwaway import Server, ServerFailed
 
 FIRST, SECOND = 30, 40
 SETTINGS = {"flush.interval": "1h", "tickTime": "500", "minSessionTimeout": "10000"}
-FRAME = 24 + 4096
+FRAME = 24 + PAGE_BYTES
 
 
 @dataclass

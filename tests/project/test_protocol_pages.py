@@ -20,7 +20,7 @@ import pytest
 from tests.harness.multis import encode_multi
 from zkd.jute import codec, election, quorum, records, txn
 from zkd.jute.messages import decode_multi
-from zkd.storage.files import read_mark
+from zkd.storage.mark import read_mark
 from zkd.zab.sessions import password_of
 
 ROOT = Path(__file__).parents[2]

@@ -54,6 +54,11 @@ LEAST_ROOM: Final = 1 << 14
 """So much of the buffer has to be free to read another stream into it."""
 
 
+def _length(data: memoryview, at: int) -> int:
+    """The length that precedes a message."""
+    return data[at] | data[at + 1] << 8 | data[at + 2] << 16 | data[at + 3] << 24
+
+
 class _Stream:
     """The receiving end of one sender's `StreamOutbox`."""
 
@@ -97,6 +102,8 @@ class Inbox:
         """Streams that are not watched."""
         self._ready: deque[Any] = deque()
         self._buffer = memoryview(bytearray(READ_BYTES))
+        self.unread = False
+        """The last `recv` may have left a part of what had arrived."""
         self._used = 0
         """How much of it holds messages that are ready."""
         if listener is not None:
@@ -125,6 +132,7 @@ class Inbox:
         somebody has only connected meanwhile."""
         ready = self._ready
         while not ready:
+            self.unread = False
             events = self._epoll.poll(timeout_s)
             if not events:
                 return EMPTY
@@ -148,6 +156,7 @@ class Inbox:
     def _take(self, stream: _Stream) -> bool:
         """Read what has come, and cut it into messages. True if there may be more."""
         if stream.long is not None:
+            self.unread = True
             return self._take_long(stream, stream.long)
         if not self._ready:
             self._used = 0
@@ -166,15 +175,15 @@ class Inbox:
             return False
         self._used += size
         more = size == room
+        self.unread |= more
         if stream.rest:
             data = memoryview(stream.rest + data[:size])
             size = len(data)
             stream.rest = b""
-        append = self._ready.append
         pos = 0
         while size - pos >= LENGTH_BYTES:
             start = pos + LENGTH_BYTES
-            length = int.from_bytes(data[pos:start], "little")
+            length = _length(data, pos)
             if length == UNHEARD:
                 self._epoll.modify(stream.sock.fileno(), 0)  # but for its end
                 self._unheard.append(stream)
@@ -187,7 +196,7 @@ class Inbox:
                 return more
             pos = start + length
             if length:
-                append(data[start:pos])
+                self._ready.append(data[start:pos])
         if pos < size:
             stream.rest = bytes(data[pos:size])
         return more
@@ -373,7 +382,8 @@ class StreamOutbox(Outbox):
         """Queue several encoded messages, for which the receiver is woken once."""
         parts: list[bytes] = []
         for frame in frames:
-            parts += (len(frame).to_bytes(LENGTH_BYTES, "little"), frame)
+            parts.append(len(frame).to_bytes(LENGTH_BYTES, "little"))
+            parts.append(frame)
         self._write(b"".join(parts))
         if self._bell is not None:
             self._ring()

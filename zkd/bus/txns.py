@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from zkd.bus.messages import TXNS, encode
+
 ZXID: Final = 0
 LIFE: Final = 1
 """Of the front-end that sent the request, 0 for a request of no client of this server."""
@@ -20,9 +22,9 @@ RESULTS: Final = 7
 """None, but for a multi. If it was done, the type of each operation's result, whose path and stat
 are in EFFECTS; otherwise the error code of each operation, which is never positive."""
 
-LARGE_BYTES: Final = 1 << 14
-"""Transactions whose bodies have this many bytes together are sent to each receiver without what it
-does not need: every copy of a large value takes longer than looking at its transaction."""
+LARGE_BYTES: Final = 4096
+"""Transactions whose bodies have this many bytes on average are sent to each receiver without what
+it does not need: every copy of a large value takes longer than looking at its transaction."""
 APART_BYTES: Final = 512
 """Data of fewer bytes are sent twice, in the body and in the effect."""
 RECORD: Final = 32
@@ -31,46 +33,71 @@ DATA: Final = 3
 """The place of the data in those effects that have some (zkd/tree/effects.py)."""
 
 
+def body_bytes(batch: list[tuple[Any, ...]]) -> int:
+    """The bytes of all bodies."""
+    size = 0
+    for txn in batch:
+        body: bytes = txn[BODY]
+        size += len(body)
+    return size
+
+
 def are_large(batch: list[tuple[Any, ...]]) -> bool:
     """Whether transactions are to be sent without what their receiver does not need."""
-    return sum([len(txn[BODY]) for txn in batch]) >= LARGE_BYTES
+    return body_bytes(batch) >= LARGE_BYTES * len(batch)
+
+
+def for_storage(incarnation: int, seq: int, batch: list[tuple[Any, ...]]) -> bytes:
+    """The encoded TXNS for storage. Unless the batch is large, front-ends get the same."""
+    if are_large(batch):
+        return encode((TXNS, incarnation, seq, without_data(batch), True))
+    return encode((TXNS, incarnation, seq, batch))
+
+
+def of_message(message: tuple[Any, ...]) -> list[tuple[Any, ...]]:
+    """The batch that `for_storage` was given."""
+    batch: list[tuple[Any, ...]] = message[3]
+    return batch if len(message) == 4 else with_data(batch)
 
 
 def without_bodies(batch: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
     """Transactions with empty bodies, for front-ends, which do not read them."""
-    return [(*txn[:BODY], b"", *txn[EFFECTS:]) for txn in batch]
+    return [txn[:BODY] + (b"", txn[EFFECTS], txn[RESULTS]) for txn in batch]
 
 
 def without_data(batch: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
-    """Transactions for storage. Data that an effect has in common with the body are only there; in
-    their place the effect has where they begin and end."""
-    return [
-        (*txn[:EFFECTS], [_pointing(txn[BODY], effect) for effect in txn[EFFECTS]], *txn[RESULTS:])
-        for txn in batch
-    ]
+    """Transactions for storage. Data that the first effect has in common with the body are only
+    there; in their place the effect has where they begin and end."""
+    return [_pointing(txn) for txn in batch]
 
 
-def _pointing(body: bytes, effect: tuple[Any, ...]) -> tuple[Any, ...]:
-    data = effect[DATA] if len(effect) > DATA else None
+def _pointing(txn: tuple[Any, ...]) -> tuple[Any, ...]:
+    data = _first_data(txn)
     if not isinstance(data, bytes) or len(data) < APART_BYTES:
-        return effect
+        return txn
+    body: bytes = txn[BODY]
     path_bytes = int.from_bytes(body[RECORD : RECORD + 4], "big")
     begin = RECORD + 4 + path_bytes + 4
-    if not body.startswith(data, begin):
-        return effect
-    return (*effect[:DATA], (begin, begin + len(data)), *effect[DATA + 1 :])
+    return _with(txn, (begin, begin + len(data))) if body.startswith(data, begin) else txn
 
 
 def with_data(batch: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
     """What `without_data` was given."""
-    return [
-        (*txn[:EFFECTS], [_whole(txn[BODY], effect) for effect in txn[EFFECTS]], *txn[RESULTS:])
-        for txn in batch
-    ]
+    return [_whole(txn) for txn in batch]
 
 
-def _whole(body: bytes, effect: tuple[Any, ...]) -> tuple[Any, ...]:
-    if len(effect) <= DATA or not isinstance(effect[DATA], tuple):
-        return effect
-    begin, end = effect[DATA]
-    return (*effect[:DATA], body[begin:end], *effect[DATA + 1 :])
+def _whole(txn: tuple[Any, ...]) -> tuple[Any, ...]:
+    place = _first_data(txn)
+    return _with(txn, txn[BODY][place[0] : place[1]]) if isinstance(place, tuple) else txn
+
+
+def _first_data(txn: tuple[Any, ...]) -> Any:
+    effects: list[tuple[Any, ...]] = txn[EFFECTS]
+    return effects[0][DATA] if effects and len(effects[0]) > DATA else None
+
+
+def _with(txn: tuple[Any, ...], data: Any) -> tuple[Any, ...]:
+    """The transaction with something else as the data of its first effect."""
+    effects: list[tuple[Any, ...]] = txn[EFFECTS].copy()
+    effects[0] = effects[0][:DATA] + (data,) + effects[0][DATA + 1 :]
+    return txn[:EFFECTS] + (effects, txn[RESULTS])

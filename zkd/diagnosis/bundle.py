@@ -50,7 +50,7 @@ WORDS: Final = ("srvr", "conf", "cons", "dirs", "dump", "hash", "isro", "lead", 
 LINES_MAX: Final = 10_000
 """The most lines in the answer to one word, and in the list of files."""
 KEY_FILE_BYTES: Final = 1 << 20
-LIBRARIES: Final = ("apsw", "pyzmq", "uvloop", "tornado", "cryptography", "kazoo")
+LIBRARIES: Final = ("apsw", "pyzmq", "uvloop", "tornado", "cryptography", "kazoo", "zlib-ng")
 _FAULTS: Final = (OSError, OperatorError, ZMQError, LookupError, ValueError)
 """The last two are for answers of a server that runs another release."""
 README: Final = """\

@@ -113,7 +113,11 @@ class Reader:
 
     def boolean(self) -> bool:
         """One byte; everything but 0 is true, as in Java."""
-        return self.raw(1) != b"\0"
+        pos = self.pos
+        if pos >= self.end:
+            raise Malformed(f"expected a boolean at offset {pos}, found 0 bytes")
+        self.pos = pos + 1
+        return self.buf[pos] != 0
 
     def buffer(self) -> bytes | None:
         """Bytes with their length in front; null is None."""
@@ -134,6 +138,14 @@ class Reader:
             raise Malformed(f"unreasonable length {size} at {self.pos - 4}")
         self.pos = end
         return True
+
+    def part(self) -> Reader:
+        """A reader of the next buffer, without a copy of it; null is empty."""
+        begin = self.pos + 4
+        self.skip()
+        part = Reader(self.buf, begin, self.limit)
+        part.end = self.pos
+        return part
 
     def string(self) -> str | None:
         """A string; bytes that are not UTF-8 become replacement characters, as in Java."""

@@ -88,8 +88,14 @@ def name(kind: int) -> str:
 
 def encode(kind: int, zxid: int, data: bytes | None = None, authinfo: Authinfo = None) -> bytes:
     """One packet's bytes."""
+    return encode_all([(kind, zxid, data, authinfo)])
+
+
+def encode_all(packets: Iterable[Packet]) -> bytes:
+    """The bytes of several packets."""
     out = BytesWriter()
-    _write(out, kind, zxid, data, NULL if authinfo is None else _encoded_ids(authinfo))
+    for kind, zxid, data, authinfo in packets:
+        _write(out, kind, zxid, data, NULL if authinfo is None else _encoded_ids(authinfo))
     return out.getvalue()
 
 

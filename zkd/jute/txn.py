@@ -16,7 +16,7 @@ from struct import Struct
 from typing import Final
 
 from zkd.jute import records as rec
-from zkd.jute.codec import NO_LIMIT, Malformed, Reader
+from zkd.jute.codec import NO_LIMIT, Malformed, Reader, long_at
 from zkd.jute.protocol import Op
 
 HEADER: Final = Struct(">qiqqi")
@@ -114,6 +114,11 @@ def decode_record(kind: int, reader: Reader) -> rec.Record:
     return rec.CreateTxn(old.path, old.data, old.acl, old.ephemeral, -1)
 
 
+def time_of(body: bytes) -> int:
+    """When the leader has prepared a transaction, in ms since 1970; 0 if it has no header."""
+    return long_at(body, 20) if len(body) >= HEADER_BYTES else 0
+
+
 def has_paths(body: bytes) -> bool:
     """Does this closeSession carry its paths?"""
     rest = len(body) - HEADER_BYTES
@@ -126,5 +131,7 @@ def read_digest(reader: Reader) -> int | None:
     """The digest behind a record, None if there is none or one of another version."""
     if reader.remaining() < DIGEST_BYTES:
         return None
-    version, digest = DIGEST.unpack(reader.raw(DIGEST_BYTES))
-    return int(digest) if version == DIGEST_VERSION else None
+    version, digest = reader.int_(), reader.long()
+    if version != DIGEST_VERSION:
+        return None
+    return digest if digest >= 0 else digest + (1 << 64)

@@ -31,7 +31,7 @@ _HIGH: Final = (1 << 63) - 1
 
 
 class Counter:
-    """`value` only grows: `counter.value += n` (40 ns) or `counter.add(n)` (80 ns)."""
+    """`value` only grows: `counter.value += n` or `counter.add(n)`."""
 
     __slots__ = ("value",)
 

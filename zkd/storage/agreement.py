@@ -10,8 +10,9 @@ them in the order mark, meta, T, end: then a server that goes on meanwhile canno
 
 from __future__ import annotations
 
-from zkd.storage.files import MARK_NAME, Claims
+from zkd.storage.files import MARK_NAME
 from zkd.storage.log import LogMeta
+from zkd.storage.mark import Claims
 
 GO_ON = "`zkd check --accept-log-end` continues from the end of the log"
 MEND_TREE = (

@@ -11,16 +11,22 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
+from librt.strings import read_i32_be
+
 from zkd.bus.txns import BODY, EFFECTS, ZXID
 from zkd.jute import txn as jute
 from zkd.jute.codec import Malformed
+from zkd.jute.protocol import Op
+from zkd.tree import stat
 from zkd.tree.effects import ACL, CHANGED, CLOSED, CREATED, DELETED, QUOTA, SESSION, STAT, Effect
 
 ENTRY_BYTES: Final = 400
 """Memory of one entry beside its path and data: tuple, stat, dict slot, object headers."""
-NO_OWNER: Final = bytes(8)
-ERROR_TYPE: Final = b"\xff\xff\xff\xff"
 CLOSE_TYPE: Final = b"\xff\xff\xff\xf5"
+
+
+def _length(value: bytes | None) -> int:
+    return 0 if value is None else len(value)
 
 
 class Changes:
@@ -54,29 +60,30 @@ class Changes:
         """Take in Txns (or (zxid, .., body at 5, effects at 6) tuples) in order."""
         txn = None
         for txn in txns:
-            body = txn[BODY]
-            if body[28:32] != ERROR_TYPE:
+            body: bytes = txn[BODY]
+            if len(body) < jute.HEADER_BYTES or read_i32_be(body, 28) != Op.ERROR:
                 self._digest_body = body
                 self.effects(txn[EFFECTS])
             self.txns += 1
         if txn is not None:
             self.zxid = txn[ZXID]
 
-    def effects(self, effects: Iterable[Effect]) -> None:
+    def effects(self, effects: list[Effect]) -> None:
         """Take in the effects of one transaction."""
         nodes = self.nodes
         for effect in effects:
             kind: int = effect[0]
             if kind == CREATED:
-                path = effect[1]
+                path: str = effect[1]
                 nodes[path] = effect
-                data, acl = effect[3], effect[4]
+                data: bytes | None = effect[3]
+                acl: bytes | None = effect[4]
                 self.bytes += ENTRY_BYTES + len(path) + (len(data) if data else 0)
                 if acl is not None:
                     self.bytes += len(acl)
-                owner = effect[2][44:52]
-                if owner != NO_OWNER:
-                    self.owners[(int.from_bytes(owner, "big", signed=True), path)] = True
+                owner = stat.owner(effect[2])
+                if owner:
+                    self.owners[(owner, path)] = True
             elif kind == STAT:
                 path = effect[1]
                 old = nodes.get(path)
@@ -107,8 +114,8 @@ class Changes:
                 self.bytes += 100
 
     def _data(self, effect: Effect) -> None:
-        path = effect[1]
-        data = effect[3]
+        path: str = effect[1]
+        data: bytes | None = effect[3]
         size = len(data) if data else 0
         old = self.nodes.get(path)
         if old is None:
@@ -123,7 +130,7 @@ class Changes:
         elif before != DELETED:
             self.nodes[path] = effect
         if before in (CREATED, CHANGED, QUOTA):
-            size -= len(old[3]) if old[3] else 0
+            size -= _length(old[3])
         self.bytes += size
 
     def _acl(self, effect: Effect) -> None:

@@ -20,8 +20,9 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.storage.agreement import GO_ON, MEND_LOG, MEND_OLD_TREE, MEND_TREE, missing, tree_fault
 from zkd.storage.errors import LogCorrupt, RowDamaged
-from zkd.storage.files import TREES, Claims, find_log, find_mark, read_mark
+from zkd.storage.files import TREES, find_log, find_mark
 from zkd.storage.log import LogMeta, LogReader, follows
+from zkd.storage.mark import Claims, read_mark
 from zkd.storage.reader import TreeReader, tree_path
 from zkd.tree import ephemeral, stat
 from zkd.tree.digest import MASK, node_digest

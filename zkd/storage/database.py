@@ -33,10 +33,11 @@ WAL_KEPT_BYTES = 128 << 20
 """A WAL that has grown beyond this, because somebody read an old state for long while much was
 written, is cut back when it begins again."""
 PAGE_BYTES = 4096
-FRAME_BYTES = PAGE_BYTES + 24
-"""A page in a WAL, behind its header, which begins with the number of the page."""
+"""The page size of a tree."""
+FRAME_HEADER_BYTES = 24
+"""What precedes a page in a WAL. It begins with the number of the page."""
 WAL_HEADER_BYTES = 32
-FRAMES_AT_ONCE = 256
+FRAMES_AT_ONCE = 32
 """The number of frames of a WAL that are read at once."""
 IN_USE_BYTE = 128
 """The byte of a `-shm` on which every connection holds a shared lock (UNIX_SHM_DMS in SQLite)."""
@@ -209,15 +210,16 @@ def extend_wal(path: Path, size: int, *, sync: bool = True) -> None:
         os.close(fd)
 
 
-def pages_in_wal(path: Path, first: int, end: int) -> set[int]:
+def pages_in_wal(path: Path, page_bytes: int, first: int, end: int) -> set[int]:
     """The pages that the frames from `first` up to `end` (0 is the first one of the WAL) hold; the
     first page of a database is 1."""
     pages: set[int] = set()
+    frame_bytes = FRAME_HEADER_BYTES + page_bytes
     with open_descriptor(wal_path(path), os.O_RDONLY | os.O_CLOEXEC) as fd:
         for at in range(first, end, FRAMES_AT_ONCE):
-            size = min(FRAMES_AT_ONCE, end - at) * FRAME_BYTES
-            frames = os.pread(fd, size, WAL_HEADER_BYTES + at * FRAME_BYTES)
-            for begin in range(0, len(frames), FRAME_BYTES):
+            size = min(FRAMES_AT_ONCE, end - at) * frame_bytes
+            frames = os.pread(fd, size, WAL_HEADER_BYTES + at * frame_bytes)
+            for begin in range(0, len(frames), frame_bytes):
                 pages.add(int.from_bytes(frames[begin : begin + 4], "big"))
     return pages
 

@@ -21,12 +21,13 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import apsw
 
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
+from zkd.bus.txns import BODY, EFFECTS, body_bytes
 from zkd.storage import database, shared_wal, stored_settings
 from zkd.storage.aside import FOUND, Folders, put_aside
 from zkd.storage.errors import (
@@ -38,19 +39,11 @@ from zkd.storage.errors import (
     LogFull,
     TreeDamaged,
 )
-from zkd.storage.files import (
-    LOG_NAME,
-    SMALL,
-    TREES,
-    Claims,
-    DiskReserve,
-    Lock,
-    find_log,
-    with_beside,
-)
+from zkd.storage.files import LOG_NAME, SMALL, TREES, DiskReserve, Lock, find_log, with_beside
 from zkd.storage.generation import remove_tree
 from zkd.storage.log import MAX_ZXID
 from zkd.storage.logkeeper import LogKeeper
+from zkd.storage.mark import Claims
 from zkd.storage.pending import Pending
 from zkd.storage.presence import Presence, keep_young
 from zkd.storage.reader import tree_path
@@ -81,13 +74,11 @@ ROOM_BYTES = 1 << 20
 """Least room beside the reserve with which a server goes on whose disk was full."""
 NEEDED_BYTES_MAX = 2 << 30
 """A log of more bytes is purged also of rows that the history has not got yet."""
-FOLD = 64
+FOLD: Final = 64
 """Transactions folded between two looks at the clock; fewer if they have many effects."""
-FOLD_EFFECTS = 256
+FOLD_EFFECTS: Final = 256
 
 Txn = tuple[Any, ...]
-BODY, EFFECTS = 5, 6
-"""Where its body and its effects are in a Txn."""
 
 
 class Engine:
@@ -182,8 +173,8 @@ class Engine:
         self.halted = False
         self.replayed = 0
         self._claims = Claims()
-        self._unfolded: deque[Sequence[Txn]] = deque()
-        self._uncommitted: deque[Txn] = deque()
+        self._unfolded: deque[list[Txn]] = deque()
+        self._uncommitted: deque[list[Txn]] = deque()
         for path in (self.log_dir / LOG_NAME, *self.data_dir.glob(TREES)):
             with explained(path, ""):
                 shared_wal.recover(path)
@@ -289,7 +280,7 @@ class Engine:
         self.tree.retry()
         return number
 
-    def append(self, txns: Sequence[Txn]) -> int:
+    def append(self, txns: list[Txn]) -> int:
         """Commit a batch of Txns, consecutive and not empty; the durable zxid.
 
         LogFull: nothing of it is in the log, and nothing is accepted until `open_incarnation`.
@@ -310,23 +301,23 @@ class Engine:
         except OSError as e:
             raise self._judge(e) from e
         failpoints.hit("log.after-mark")
-        self.keeper.rows += len(txns)
+        self.keeper.appended(len(txns), body_bytes(txns))
         if self.settings.commit_on_append:
             self._unfolded.append(txns)
             self.committed = zxid
         else:
-            self._uncommitted.extend(txns)
+            self._uncommitted.append(txns)
         return zxid
 
     def commit(self, zxid: int) -> None:
         """In an ensemble: everything up to `zxid`, which is durable here, is committed."""
         assert zxid <= self.durable, (hex(zxid), hex(self.durable))
         waiting = self._uncommitted
-        ready = []
-        while waiting and waiting[0][0] <= zxid:
-            ready.append(waiting.popleft())
-        if ready:
+        while waiting and waiting[0][0][0] <= zxid:
+            ready, rest = _split(waiting.popleft(), zxid)
             self._unfolded.append(ready)
+            if rest:
+                waiting.appendleft(rest)
         if zxid > self.committed:
             self.committed = zxid
 
@@ -337,8 +328,8 @@ class Engine:
             return False
         self._guarded(lambda: self.log.truncate(zxid))
         failpoints.hit("log.truncated")
-        while self._uncommitted and self._uncommitted[-1][0] > zxid:
-            self._uncommitted.pop()
+        kept = [_split(txns, zxid)[0] for txns in self._uncommitted]
+        self._uncommitted = deque(txns for txns in kept if txns)
         self.durable = self.log.end
         self._pending.upto = min(self._pending.upto, self.durable)
         self.keeper.recount()
@@ -536,6 +527,11 @@ class Engine:
                 return False
             raise judged from e
 
+    def fold_recent(self) -> None:
+        """Fold a little of what is committed at once, while it is in the processor's cache."""
+        if not self._pending.open:
+            self._fold(0.0)
+
     def _purgeable(self) -> int:
         """The last zxid that the log may lose. The history cannot hold a large or full log."""
         if self.full or self.keeper.used_bytes > NEEDED_BYTES_MAX:
@@ -592,12 +588,21 @@ class Engine:
         self.mark.close()
 
 
-def _portion(txns: Sequence[Txn]) -> int:
+def _split(txns: list[Txn], zxid: int) -> tuple[list[Txn], list[Txn]]:
+    """The transactions up to a zxid, and those above it."""
+    count = len(txns)
+    while count and txns[count - 1][0] > zxid:
+        count -= 1
+    return (txns, []) if count == len(txns) else (txns[:count], txns[count:])
+
+
+def _portion(txns: list[Txn]) -> int:
     """How many of the first transactions are folded at once."""
     effects = count = 0
     for txn in txns[:FOLD]:
         count += 1
-        effects += len(txn[EFFECTS])
+        some: list[Any] = txn[EFFECTS]
+        effects += len(some)
         if effects >= FOLD_EFFECTS:
             break
     return count

@@ -1,4 +1,4 @@
-"""The names of a server's files, and the small files beside the databases: lock, mark, reserve.
+"""The names of a server's files, and the small files beside the databases: lock and reserve.
 
 No name of a live file matches what scheduled jobs remove from the directories of Apache ZooKeeper
 (`log.*`, `snapshot.*`, `*log*`, `version-2/*`, `*.tmp`, `*.bak`); test_file_names.py has the list.
@@ -6,27 +6,16 @@ Files that an earlier version has named otherwise are renamed in renaming.py.
 
 `zkd.lock` is held by flock as long as the process lives: one writer for one directory. The
 directory itself is locked too, where its file system allows it, because the file can be removed.
-
-`transactions.mark` says what this server has claimed to be durable. It is written after every
-commit, and never synced by itself: it is there after kill -9, and after a power loss it may be
-older, but it never says more than was durable. Two slots are written in turn, each with its own
-checksum, so one torn write leaves the other. `cut` counts the transactions that make the log end
-earlier on purpose (TRUNC, the next generation): a mark of an older cut says nothing about the
-present log.
 """
 
 from __future__ import annotations
 
 import contextlib
-import errno
 import fcntl
 import os
 import re
-import struct
 import time
 import weakref
-import zlib
-from dataclasses import dataclass
 from pathlib import Path
 
 from zkd.base.errors import OperatorError
@@ -67,10 +56,6 @@ PENDING_RESTORES = "restore-*.pending"
 """In dataDir: snapshots that the next start makes its files of, as a running server was asked."""
 LOCK_RETRIES = 5
 LOCK_RETRY_S = 0.01
-SLOT = 4096
-MAGIC = b"zkdm"
-_MARK = struct.Struct(">4s4xq16sqqqqqqq")
-_CRC = struct.Struct(">I")
 
 
 def tree_path(folder: Path, generation: int) -> Path:
@@ -186,96 +171,6 @@ def _forget_locks() -> None:
 
 
 os.register_at_fork(after_in_child=_forget_locks)
-
-
-@dataclass
-class Claims:
-    """What a mark says. `tree_synced` is the zxid that tree-`generation`.db had on disk."""
-
-    log_id: bytes = bytes(16)
-    cut: int = 0
-    incarnation: int = 0
-    accepted_epoch: int = 0
-    current_epoch: int = 0
-    zxid: int = 0
-    generation: int = 0
-    tree_synced: int = 0
-
-
-class Mark:
-    """The mark file, open for writing; `claims` is what it said when it was opened, or None."""
-
-    def __init__(self, folder: Path) -> None:
-        self.path = folder / MARK_NAME
-        self.claims, self._seq = read_mark(self.path)
-        self._fd = self._open()
-
-    def _open(self) -> int:
-        fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-        if os.fstat(fd).st_size < 2 * SLOT:
-            os.pwrite(fd, bytes(2 * SLOT), 0)
-            os.fsync(fd)
-        return fd
-
-    def renew(self, claims: Claims) -> None:
-        """Make the file again, which was removed, durably."""
-        fd = self._open()
-        os.close(self._fd)
-        self._fd = fd
-        self.write(claims)
-        self.sync()
-
-    def write(self, claims: Claims) -> None:
-        """Put a claim into the older slot. No fsync: see above."""
-        self._seq = seq = self._seq + 1
-        body = _MARK.pack(
-            MAGIC,
-            seq,
-            claims.log_id,
-            claims.cut,
-            claims.incarnation,
-            claims.accepted_epoch,
-            claims.current_epoch,
-            claims.zxid,
-            claims.generation,
-            claims.tree_synced,
-        )
-        try:
-            os.pwrite(self._fd, body + _CRC.pack(zlib.crc32(body)), (seq & 1) * SLOT)
-        except OSError as e:
-            if e.errno not in (errno.ENOSPC, errno.EDQUOT):
-                raise  # a file system that needs room to overwrite: the mark stays older
-
-    def sync(self) -> None:
-        """Make the mark durable (after the log was made shorter on purpose)."""
-        os.fdatasync(self._fd)
-
-    def close(self) -> None:
-        """Close the file."""
-        if self._fd >= 0:
-            os.close(self._fd)
-            self._fd = -1
-
-
-def read_mark(path: Path) -> tuple[Claims | None, int]:
-    """The newer valid slot of a mark file and its sequence number; (None, 0) without one."""
-    try:
-        content = path.read_bytes()
-    except FileNotFoundError:
-        return None, 0
-    best: Claims | None = None
-    best_seq = 0
-    for at in (0, SLOT):
-        slot = content[at : at + _MARK.size + _CRC.size]
-        if len(slot) < _MARK.size + _CRC.size or slot[:4] != MAGIC:
-            continue
-        body = slot[: _MARK.size]
-        if _CRC.unpack(slot[_MARK.size :])[0] != zlib.crc32(body):
-            continue
-        _, seq, *fields = _MARK.unpack(body)
-        if seq > best_seq:
-            best, best_seq = Claims(*fields), seq
-    return best, best_seq
 
 
 class DiskReserve:

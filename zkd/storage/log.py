@@ -7,7 +7,7 @@ Rows are consecutive: z + 1 follows z, or any row of a later epoch. A batch is o
 transaction, so it is there as a whole or not at all. A meta value changes in the same transaction
 as the rows that it belongs to.
 
-`cut` grows with every transaction that makes the log end earlier (see files.py).
+`cut` grows with every transaction that makes the log end earlier (see mark.py).
 """
 
 from __future__ import annotations
@@ -15,17 +15,16 @@ from __future__ import annotations
 import json
 import os
 import secrets
-import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import apsw
 
 from zkd.base import failpoints
+from zkd.base.checksums import crc32
 from zkd.base.errors import OperatorError
 from zkd.storage import database, formats
 from zkd.storage.errors import LogCorrupt
@@ -34,12 +33,15 @@ from zkd.storage.paced_sync import PIECE_BYTES, Patience, write_back
 from zkd.storage.schema import PUT_META, put_meta, read_meta, require
 from zkd.storage.sums import chained
 
+PAGE_BYTES: Final = 8192
+"""The page size of a new log. SQLite makes two system calls for each page that it commits; larger
+pages than these slow down small commits."""
 READ_SLICE = 256
 READ_SLICE_BYTES = 8 << 20
 """A slice with this many bytes ends before it has READ_SLICE rows."""
-ROWS_AT_ONCE = 64
-INSERTS = [
-    "INSERT INTO txn VALUES" + ", ".join(["(?, ?, ?)"] * rows) for rows in range(ROWS_AT_ONCE + 1)
+ROWS_AT_ONCE: Final = 64
+INSERTS: Final = [
+    "INSERT INTO txn VALUES" + ",".join(["(?,?,?)"] * rows) for rows in range(ROWS_AT_ONCE + 1)
 ]
 """By the number of rows: a statement of many costs less than one for each."""
 SELECT = "SELECT zxid, body, crc FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid LIMIT ?"
@@ -53,6 +55,8 @@ JOINED = (
     " WHERE zxid > ? AND zxid <= ?"
 )
 """SQLite does not promise the order of the rows here; the chain of checksums shows it."""
+JOINED_ROW_BYTES = 4096
+"""Rows of this size or more are not joined by SQLite."""
 JOINED_ROWS_FIRST = 64
 JOINED_BYTES = 96 << 10
 JOINED_BYTES_MAX = 4 << 20
@@ -64,6 +68,8 @@ SIZES_READ = 32
 OLDEST = "SELECT total(n) FROM (SELECT length(body) AS n FROM txn ORDER BY zxid LIMIT ?)"
 PURGE_BYTES = 1 << 20
 """How many bytes of large rows are removed at once: each of their pages has to be read."""
+PURGE_SAMPLE = 4
+"""This many rows give the first estimate of how many rows that is."""
 MAX_ZXID = 0x7FFF_FFFF_FFFF_FFFF
 ALL_ZXIDS = -(1 << 63)
 
@@ -120,11 +126,10 @@ def count_between(after: int, last: int) -> int:
     return last & 0xFFFF_FFFF if after < last else 0
 
 
-def insertion(rows: list[tuple[int, bytes, int]]) -> Iterator[tuple[str, tuple[Any, ...]]]:
-    """The statements that insert these rows, with their values."""
-    for at in range(0, len(rows), ROWS_AT_ONCE):
-        some = rows[at : at + ROWS_AT_ONCE]
-        yield INSERTS[len(some)], tuple(chain.from_iterable(some))
+def insertion(values: list[Any]) -> list[tuple[str, Sequence[Any]]]:
+    """The statements that insert the rows from `chained`, with their values."""
+    parts = [values[at : at + 3 * ROWS_AT_ONCE] for at in range(0, len(values), 3 * ROWS_AT_ONCE)]
+    return [(INSERTS[len(part) // 3], part) for part in parts]
 
 
 class LogWriter:
@@ -140,8 +145,13 @@ class LogWriter:
         self._synchronous = "FULL" if force_sync else "OFF"
         database.settle_wal(path)
         self.db = database.open_writer(
-            path, synchronous=self._synchronous, cache_bytes=cache_bytes, vfs=vfs, page_size=4096
+            path,
+            synchronous=self._synchronous,
+            cache_bytes=cache_bytes,
+            vfs=vfs,
+            page_size=PAGE_BYTES,
         )
+        self.page_bytes: int = self.db.pragma("page_size")
         self.wal_frames = 0
         self.db.set_wal_hook(self._wal_hook)
         self._execute = self.db.execute
@@ -178,22 +188,11 @@ class LogWriter:
         Nothing, or all."""
         values = chained(rows, place, self.end, self._crc)
         failpoints.hit("log.before-insert")
-        if len(values) <= ROWS_AT_ONCE and not failpoints.armed():
-            for statement in insertion(values):
-                self._execute(*statement)
+        if len(rows) <= ROWS_AT_ONCE and not failpoints.armed():
+            self._execute(INSERTS[len(rows)], values)
         else:
-            self._insert(values)
-        self.end, _, self._crc = values[-1]
-
-    def _insert(self, values: list[tuple[int, bytes, int]]) -> None:
-        self._execute("BEGIN IMMEDIATE")
-        try:
-            for statement in insertion(values):
-                self._execute(*statement)
-            failpoints.hit("log.before-commit")
-            self._execute("COMMIT")
-        finally:
-            self._roll_back()
+            self._update(insertion(values), "log.before-commit")
+        self.end, self._crc = values[-3], values[-1]
 
     def _roll_back(self) -> None:
         if self.db.in_transaction:
@@ -201,7 +200,7 @@ class LogWriter:
 
     # -- meta ----------------------------------------------------------------------------------
 
-    def _update(self, statements: Iterable[tuple[str, tuple[Any, ...]]], point: str) -> None:
+    def _update(self, statements: Iterable[tuple[str, Sequence[Any]]], point: str) -> None:
         """Some statements in one transaction."""
         self._execute("BEGIN IMMEDIATE")
         try:
@@ -309,16 +308,19 @@ class LogWriter:
         self._update([("DELETE FROM txn", ()), *puts, *insertion(inserts)], "log.truncate")
         for key, value in values.items():
             setattr(self.meta, key, value)
-        self.end, _, self._crc = inserts[-1] if inserts else (zxid, b"", 0)
+        self.end, _, self._crc = inserts[-3:] or (zxid, b"", 0)
 
-    def purge(self, upto: int, limit: int) -> int:
-        """Remove at most `limit` of the oldest rows, fewer large ones, none above `upto`; how many
-        went.
+    def purge(self, upto: int, limit: int, most_bytes: int = PURGE_BYTES) -> int:
+        """Remove at most `limit` of the oldest rows and about `most_bytes`, none above `upto`; how
+        many went.
 
         Without an fsync of its own: it may be undone by a power loss, the next append's makes it
         last."""
-        while limit > 1 and (size := self._oldest_bytes(limit)) > PURGE_BYTES:
-            limit = max(1, int(limit * PURGE_BYTES / size))
+        limit = min(
+            limit, 1 + int(most_bytes * PURGE_SAMPLE / (1 + self._oldest_bytes(PURGE_SAMPLE)))
+        )
+        while limit > 1 and (size := self._oldest_bytes(limit)) > most_bytes:
+            limit = max(1, int(limit * most_bytes / size))
         last: Any = self._execute(NTH, (upto, limit - 1)).fetchone()
         if last is None:  # there are fewer
             last = self._execute(CRC_UP_TO, (upto,)).fetchone()
@@ -370,7 +372,9 @@ class LogWriter:
 
     def used_bytes(self) -> int:
         """Bytes of the log's file that hold something."""
-        return 4096 * int(self.db.pragma("page_count") - self.db.pragma("freelist_count"))
+        return self.page_bytes * int(
+            self.db.pragma("page_count") - self.db.pragma("freelist_count")
+        )
 
     def verify(self, after: int) -> Iterator[tuple[int, bytes]]:
         """The rows above `after`, each checked; LogCorrupt at the first that does not fit."""
@@ -381,7 +385,7 @@ class LogWriter:
         thread."""
         if self._main < 0:
             self._main = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
-        pieces = sorted({(page - 1) * database.PAGE_BYTES // PIECE_BYTES for page in pages})
+        pieces = sorted({(page - 1) * self.page_bytes // PIECE_BYTES for page in pages})
         with database.never_repeated(self.path):
             for piece in pieces:
                 write_back(self._main, piece * PIECE_BYTES, (piece + 1) * PIECE_BYTES, patience)
@@ -395,7 +399,9 @@ class LogWriter:
             self._main = -1
 
 
-def _slice(db: apsw.Connection, sql: str, values: tuple[int, ...]) -> tuple[list[Any], bool]:
+def _slice(
+    db: apsw.Connection, sql: str, values: tuple[int, ...], slice_bytes: int = READ_SLICE_BYTES
+) -> tuple[list[Any], bool]:
     """The first rows (zxid, body, ...) of a query, and whether there may be more."""
     rows: list[Any] = []
     size = 0
@@ -403,20 +409,25 @@ def _slice(db: apsw.Connection, sql: str, values: tuple[int, ...]) -> tuple[list
         for row in cursor:
             rows.append(row)
             size += len(row[1])
-            if size >= READ_SLICE_BYTES:
+            if size >= slice_bytes:
                 return rows, True
     return rows, len(rows) == READ_SLICE
 
 
 def _checked(
-    db: apsw.Connection, path: Path, after: int, upto: int, crc: int
+    db: apsw.Connection,
+    path: Path,
+    after: int,
+    upto: int,
+    crc: int,
+    slice_bytes: int = READ_SLICE_BYTES,
 ) -> Iterator[tuple[int, bytes]]:
     """Rows in (after, upto] in slices, the chain going on from `crc`."""
     good = after
     while True:
-        rows, more = _slice(db, SELECT, (good, upto))
+        rows, more = _slice(db, SELECT, (good, upto), slice_bytes)
         for zxid, body, stored in rows:
-            crc = zlib.crc32(body, crc)
+            crc = crc32(body, crc)
             in_body = int.from_bytes(body[12:20], "big", signed=True)
             if crc != stored or in_body != zxid:
                 raise LogCorrupt(
@@ -501,6 +512,8 @@ class LogReader:
 
         SQLite joins the rows, and the chain is checked for many at once: no object is made for a
         row, which would take three times as long."""
+        if self.row_bytes(after, upto) >= JOINED_ROW_BYTES:
+            return self._joined_here(after, upto, size)
         pieces: list[bytes] = []
         lengths: list[int] = []
         begin, rows = after, JOINED_ROWS_FIRST
@@ -517,14 +530,30 @@ class LogReader:
             after, rows = last, max(1, JOINED_BYTES * len(some) // len(piece))
         return begin, b"".join(pieces), lengths
 
+    def _chain_at(self, zxid: int) -> tuple[int, int]:
+        """The zxid and the checksum of the last row up to a zxid, or those before the first row."""
+        row: Any = self.db.execute(CRC_UP_TO, (zxid,)).fetchone()
+        if row is None:
+            meta = self.meta()
+            return meta.purged_to, meta.chain_base
+        return row[0], row[1]
+
+    def _joined_here(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
+        """`joined` for large rows, of which SQLite would read each several times."""
+        bodies: list[bytes] = []
+        with self.db:
+            before, crc = self._chain_at(after)
+            for _, body in _checked(self.db, self.path, before, upto, crc, JOINED_BYTES):
+                bodies.append(body)
+                size -= len(body)
+                if size <= 0:
+                    break
+        return before, b"".join(bodies), [len(body) for body in bodies]
+
     def _joined(self, after: int, upto: int, rows: int) -> tuple[int, int, bytes, list[int]]:
         """At most this many rows of `joined`, within a read transaction: the zxid before them, the
         last one, the bodies and their lengths."""
-        row: Any = self.db.execute(CRC_UP_TO, (after,)).fetchone()
-        if row is None:
-            meta = self.meta()
-            row = (meta.purged_to, meta.chain_base)
-        before: int = row[0]
+        before, crc = self._chain_at(after)
         first: Any = self.db.execute(NEXT, (before, upto)).fetchone()
         if first is None:
             return before, before, b"", []
@@ -541,8 +570,8 @@ class LogReader:
             finally:
                 self.db.limit(apsw.SQLITE_LIMIT_LENGTH, longest)
         last: Any = self.db.execute(CRC_UP_TO, (end,)).fetchone()
-        if zlib.crc32(found[0], row[1]) != last[1]:
-            bodies = [body for _, body in _checked(self.db, self.path, before, end, row[1])]
+        if crc32(found[0], crc) != last[1]:
+            bodies = [body for _, body in _checked(self.db, self.path, before, end, crc)]
             return before, last[0], b"".join(bodies), list(map(len, bodies))
         return before, last[0], found[0], json.loads(found[1])
 

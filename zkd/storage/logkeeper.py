@@ -1,9 +1,9 @@
 """Maintenance of the log: checkpointing its WAL and purging old rows.
 
 A WAL begins again at its start when all of it is in the main file. A thread copies it there beside
-the appends, STEP_FRAMES at a time, and brings each step to the disk piece by piece: an append's
+the appends, STEP_BYTES at a time, and brings each step to the disk piece by piece: an append's
 fsync never waits for more than one step, and seldom for more than a piece. When the WAL is full,
-what the appends have added meanwhile, at most TAIL_FRAMES, is copied between two appends, so that
+what the appends have added meanwhile, at most TAIL_BYTES, is copied between two appends, so that
 the next one finds the WAL empty. That costs writes milliseconds, so a log that is much written to
 gets a larger WAL, step by step, and needs it less often.
 
@@ -20,8 +20,7 @@ import apsw
 
 from zkd.base import failpoints
 from zkd.storage import database
-from zkd.storage.database import FRAME_BYTES
-from zkd.storage.log import ALL_ZXIDS, LogWriter
+from zkd.storage.log import ALL_ZXIDS, PURGE_BYTES, LogWriter
 from zkd.storage.settings import StorageSettings
 from zkd.storage.stagger import wait_for_slot
 
@@ -31,10 +30,10 @@ next append's fsync has to wait for that."""
 PURGE_SLACK = 64
 """In quiet moments the log is purged when it is longer than allowed by 1/PURGE_SLACK. Otherwise it
 may get twice as long."""
-STEP_FRAMES = 1024
-"""How many frames the thread copies at a time, if there are not more already."""
-TAIL_FRAMES = 256
-"""How many frames the log's own connection may checkpoint inside a slice."""
+STEP_BYTES = 4 << 20
+"""How much of the WAL the thread copies at a time, if there is not more already."""
+TAIL_BYTES = 1 << 20
+"""How much of the WAL the log's own connection may checkpoint inside a slice."""
 WAL_START_BYTES = 4 << 20
 """The WAL of a server that has just been started."""
 WAL_STEP_BYTES = 1 << 20
@@ -52,24 +51,34 @@ class LogKeeper:
         self.log = log
         self.settings = settings
         self.rows = log.count(ALL_ZXIDS)
-        """Rows in the log; the engine adds what it appends."""
+        """Rows in the log."""
+        self._new_rows = self._new_bytes = 0
         self.checkpoints = 0
         """How often the WAL became free to begin again."""
         self.used_bytes = 0
         """The size of the log's content when its WAL last began again."""
         self._allowed = settings.log_retain
         self._purging = False
-        self._at = self._next = settings.log_wal_bytes // FRAME_BYTES
+        self._frame_bytes = database.FRAME_HEADER_BYTES + log.page_bytes
+        self._step, self._tail = STEP_BYTES // log.page_bytes, TAIL_BYTES // log.page_bytes
+        """STEP_BYTES and TAIL_BYTES in frames."""
+        self._at = self._next = settings.log_wal_bytes // self._frame_bytes
         """The WAL begins again when it has this many frames: in general, and the next time."""
         self._copied = 0
         """How many frames of the WAL are in the main file too."""
-        self._step_at = STEP_FRAMES
+        self._step_at = self._step
         """The thread begins again when the WAL has this many frames."""
         self._wal_bytes = database.wal_path(log.path).stat().st_size
         self._retry_at = 0.0
         self._job: Future[int] | None = None
         self._connection: apsw.Connection | None = None
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="log")
+
+    def appended(self, rows: int, size: int) -> None:
+        """This many rows with this many bytes were appended."""
+        self.rows += rows
+        self._new_rows += rows
+        self._new_bytes += size
 
     def recount(self) -> None:
         """Rows were removed by somebody else."""
@@ -88,7 +97,7 @@ class LogKeeper:
     def checkpoint(self) -> None:
         """Begin a checkpoint, or end one."""
         frames = self.log.wal_frames
-        room = self._wal_bytes - frames * FRAME_BYTES
+        room = self._wal_bytes - frames * self._frame_bytes
         if room < WAL_STEP_BYTES // 2 and self._wal_bytes < self.settings.log_wal_bytes:
             self._wal_bytes += WAL_STEP_BYTES
             database.extend_wal(self.log.path, self._wal_bytes, sync=False)
@@ -97,18 +106,18 @@ class LogKeeper:
                 return
             job, self._job = self._job, None
             before, self._copied = self._copied, job.result()
-            if self._copied < frames >= self._next and frames - self._copied <= TAIL_FRAMES:
+            if self._copied < frames >= self._next and frames - self._copied <= self._tail:
                 total, done = database.checkpoint(self.log.db)
                 if total == done:
                     self._copied = frames
             if self._copied >= frames:  # more than now: the WAL has begun again already
                 self.log.wal_frames = self._copied = 0
                 self.checkpoints += 1
-                self._next, self._step_at = self._at, STEP_FRAMES
+                self._next, self._step_at = self._at, self._step
                 self._weigh()
                 return
             if self._copied > before:
-                self._step_at = self._copied + STEP_FRAMES
+                self._step_at = self._copied + self._step
             else:  # somebody reads an old state
                 self._next = self._step_at = frames + self._at // 8
         wanted = frames >= min(self._next, self._step_at)
@@ -141,7 +150,7 @@ class LogKeeper:
             )
         before = self._copied
         _, copied = database.checkpoint(self._connection)
-        pages = database.pages_in_wal(self.log.path, before, copied)
+        pages = database.pages_in_wal(self.log.path, self.log.page_bytes, before, copied)
         self.log.sync_main(pages, self._patience)  # SQLite does it only if nothing was appended
         return copied
 
@@ -156,7 +165,10 @@ class LogKeeper:
 
     def purge(self, upto: int, *, quiet: bool) -> None:
         """One slice of old rows, none above `upto`. More of them are no reason to hurry: what is
-        not `quiet` comes often, and what is quiet should stay so."""
+        not `quiet` comes often, and what is quiet should stay so. But a slice may take twice what
+        was appended since the last call, or a busy log would grow without bound."""
+        new_rows, new_bytes = self._new_rows, self._new_bytes
+        self._new_rows = self._new_bytes = 0
         if not self.settings.purge or upto <= self.log.meta.purged_to:
             return
         surplus = self.rows - self._allowed
@@ -165,7 +177,9 @@ class LogKeeper:
             if quiet:
                 self._purging = False
             return
-        gone = self.log.purge(upto, min(PURGE_ROWS, surplus))
+        rows = max(PURGE_ROWS, 2 * new_rows)
+        size = max(PURGE_BYTES, 2 * new_bytes)
+        gone = self.log.purge(upto, min(rows, surplus), size)
         self.rows -= gone
         self._purging = gone > 0
 

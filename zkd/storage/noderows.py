@@ -1,34 +1,34 @@
 """The rows of `node` in one flush: the fewest statements that bring them up to date.
 
-`count` and `size` are what the tree's meta says of its nodes (schema.py), kept up to date. To know
-how much data a row had costs a look-up, which nodes made since the last flush are spared: they are
-inserted, and only if a path was there before (and was deleted in between) is it looked up.
+`count` and `size` are what the tree's meta says of its nodes (schema.py), kept up to date. The size
+of a row's former data costs a look-up. Nodes made since the last flush are inserted without one,
+unless their path was there before and was deleted in between.
 """
 
 from __future__ import annotations
 
-import zlib
-from itertools import chain
 from typing import Any, Final
 
 import apsw
 
+from zkd.base.checksums import adler32
 from zkd.storage.counters import TopCounters
 from zkd.storage.schema import PUT_NODE
 from zkd.storage.sums import stat_sum, sum_of
 from zkd.tree.effects import ACL, CREATED, DELETED, STAT, Effect
 
-adler32: Final = zlib.adler32
 OLD: Final = (
-    "WITH k(p, n) AS (VALUES {}) SELECT iif(stat IS NULL, -1, ifnull(length(data), 0))"
-    " FROM k LEFT JOIN node ON parent = p AND name = n"
+    "WITH k(p, n, count, size) AS (VALUES {})"
+    " SELECT total(count), total(size - ifnull(length(data), 0))"
+    " FROM k CROSS JOIN node ON parent = p AND name = n"
 )
-"""Bytes of data of each of these nodes, in their order; -1: there is no such node."""
-ROWS_AT_ONCE: Final = 16
-"""This many new nodes are inserted by one statement, which takes three quarters of the time."""
-PUT_SOME: Final = PUT_NODE + (", " + PUT_NODE[PUT_NODE.rindex("(") :]) * (ROWS_AT_ONCE - 1)
+"""Adds up two numbers that are given for each of these nodes, if it has a row; the second one less
+the bytes of its data."""
+ROWS_AT_ONCE: Final = 32
+"""The most new nodes that one statement inserts; that takes three quarters of the time."""
+MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]
 PUT: Final = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
-DELETE: Final = "DELETE FROM node WHERE parent = ? AND name = ?"
+DELETE: Final = "WITH k(p, n) AS (VALUES {}) DELETE FROM node WHERE (parent, name) IN k"
 SET_DATA: Final = (
     "UPDATE node SET data = ?, data_sum = ?, stat = ?, stat_sum = ? WHERE parent = ? AND name = ?"
 )
@@ -59,12 +59,13 @@ class NodeRows:
         fresh: list[Effect] = []
         rest: list[Effect] = []
         for entry in chunk:
-            kind, path = entry[0], entry[1]
+            kind: int = entry[0]
+            path: str = entry[1]
             if kind == DELETED:
                 counters.drop(path)
                 rest.append(entry)
                 continue
-            raw = entry[2]
+            raw: bytes = entry[2]
             if raw[36:40] > floor:
                 counters.note(path, raw[36:40])
             if kind == STAT:
@@ -90,20 +91,18 @@ class NodeRows:
 
     def _insert(self, fresh: list[Effect]) -> list[Effect]:
         """Write new nodes; those whose path has a row already are left, and returned."""
-        rows = [_row(entry) for entry in fresh]
         left: list[Effect] = []
-        for at in range(0, len(rows), ROWS_AT_ONCE):
-            some = rows[at : at + ROWS_AT_ONCE]
-            if len(some) == ROWS_AT_ONCE:
-                try:
-                    self.db.execute(PUT_SOME, tuple(chain.from_iterable(some)))
-                    continue
-                except apsw.ConstraintError:  # none of them was written
-                    pass
-            left += [fresh[at + place] for place in self._insert_each(some)]
-        for sign, entries in ((1, fresh), (-1, left)):
-            self.count += sign * len(entries)
-            self.size += sign * sum([len(e[1]) + len(e[3] or b"") for e in entries])
+        for at in range(0, len(fresh), ROWS_AT_ONCE):
+            some = fresh[at : at + ROWS_AT_ONCE]
+            values: list[Any] = []
+            for entry in some:
+                values.extend(_row(entry))
+            try:
+                self.db.execute(PUT_NODE + MORE_VALUES * (len(some) - 1), values)
+            except apsw.ConstraintError:  # none of them was written
+                left += [some[place] for place in self._insert_each([_row(one) for one in some])]
+        self.count += len(fresh) - len(left)
+        self.size += _size(fresh) - _size(left)
         return left
 
     def _insert_each(self, rows: Values) -> list[int]:
@@ -125,48 +124,55 @@ class NodeRows:
         """Write changes for which it must be known how many bytes of data there were."""
         puts: Values = []
         data_sets: Values = []
-        deletes: Values = []
-        count, size = self.count, self.size
-        keys: list[str] = []
+        deletes: list[str] = []
+        if_there: list[str | int] = []
         for entry in entries:
-            parent, _, name = entry[1].rpartition("/")
-            keys += (parent, name)
-        sizes: Any = self.db.execute(OLD.format(", ".join(["(?, ?)"] * len(entries))), keys)
-        for entry, parent, name, (old,) in zip(entries, keys[::2], keys[1::2], sizes, strict=True):
-            kind, path = entry[0], entry[1]
+            kind: int = entry[0]
+            path: str = entry[1]
+            slash = path.rfind("/")
+            parent, name = path[:slash], path[slash + 1 :]
+            count, size = -1, -len(path)
             if kind == DELETED:
-                if old >= 0:
-                    deletes.append((parent, name))
-                    count -= 1
-                    size -= len(path) + old
-                continue
-            data = entry[3]
-            if kind == CREATED:
+                deletes += (parent, name)
+            elif kind == CREATED:
                 puts.append(_row(entry))
-                if old < 0:
-                    count += 1
-                    size += len(path)
-            elif old >= 0:
-                raw = entry[2]
-                summed = adler32(raw, adler32(path.encode()))
-                data_sum = None if data is None else adler32(data)
-                data_sets.append((data, data_sum, raw, summed, parent, name))
+                self.count += 1
+                self.size += _size([entry])
             else:
-                continue
-            if old > 0:
-                size -= old
-            if data is not None:
-                size += len(data)
-        self.count, self.size = count, size
-        many = self.db.executemany
-        for sql, values in ((PUT, puts), (SET_DATA, data_sets), (DELETE, deletes)):
-            if values:
-                many(sql, values)
+                raw, data = entry[2], entry[3]
+                data_sets.append((data, sum_of(data), raw, stat_sum(path, raw), parent, name))
+                count, size = 0, 0 if data is None else len(data)
+            if_there += (parent, name, count, size)
+        found: Any = self.db.execute(_with_rows(OLD, 4, len(entries)), if_there).fetchone()
+        self.count += int(found[0])
+        self.size += int(found[1])
+        if puts:
+            self.db.executemany(PUT, puts)
+        if data_sets:
+            self.db.executemany(SET_DATA, data_sets)
+        if deletes and found[0]:
+            self.db.execute(_with_rows(DELETE, 2, len(deletes) // 2), deletes)
+
+
+def _with_rows(statement: str, columns: int, rows: int) -> str:
+    """A statement with parameters for its VALUES."""
+    return statement.format(",".join([f"({','.join('?' * columns)})"] * rows))
+
+
+def _size(created: list[Effect]) -> int:
+    """The characters of the paths and the bytes of the data."""
+    size = 0
+    for entry in created:
+        path: str = entry[1]
+        data: bytes | None = entry[3]
+        size += len(path) + (0 if data is None else len(data))
+    return size
 
 
 def _row(entry: Effect) -> tuple[Any, ...]:
     """The values of PUT_NODE for a CREATED effect; the sums are written out, for speed."""
-    _, path, raw, data, acl = entry
+    path: str = entry[1]
+    raw, data, acl = entry[2], entry[3], entry[4]
     parent, _, name = path.rpartition("/")
     summed = adler32(raw, adler32(path.encode()))
     data_sum = None if data is None else adler32(data)

@@ -40,11 +40,11 @@ from zkd.storage.files import (
     SAVED,
     TREE_FILE,
     UNPACKED,
-    Mark,
 )
 from zkd.storage.log import LogWriter
 from zkd.storage.logkeeper import WAL_START_BYTES
 from zkd.storage.lost_log import replace_lost_log
+from zkd.storage.mark import Mark
 from zkd.storage.migration import Migration, migrated
 from zkd.storage.reader import TreeReader, main_zxid, tree_path
 from zkd.storage.renaming import take_new_names

@@ -28,15 +28,9 @@ from zkd.storage import identity
 from zkd.storage.apache_format import zxid_of
 from zkd.storage.aside import REPLACED, UNDONE, Folders, Move
 from zkd.storage.database import leaving_no_trace
-from zkd.storage.files import (
-    END_SESSIONS_NAME,
-    IDENTITY_NAME,
-    TREES,
-    find_log,
-    find_mark,
-    read_mark,
-)
+from zkd.storage.files import END_SESSIONS_NAME, IDENTITY_NAME, TREES, find_log, find_mark
 from zkd.storage.log import LogReader
+from zkd.storage.mark import read_mark
 from zkd.storage.reader import TreeReader, open_tree
 from zkd.storage.schema import PUT_SESSION, session_row
 from zkd.storage.settings import StorageSettings

@@ -55,13 +55,12 @@ from zkd.storage.files import (
     SNAPSHOTS_NAME,
     TREE_FILE,
     Lock,
-    Mark,
     find_log,
-    read_mark,
     with_beside,
 )
 from zkd.storage.generation import GenerationWriter, remove_tree
 from zkd.storage.log import LogReader, LogWriter
+from zkd.storage.mark import Mark, read_mark
 from zkd.storage.reader import TreeReader, tree_path
 from zkd.storage.recovery import EffectsOf, Opened, explained, replay
 from zkd.storage.renaming import take_new_names

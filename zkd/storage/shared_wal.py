@@ -19,8 +19,8 @@ from zkd.system.files import open_descriptor
 
 INDEX_HEADER_BYTES = 96
 """The two copies of the header, at the start of a `-shm`."""
-FRAMES = Struct("=16xI")
-"""`mxFrame` in that header, in the byte order of the machine."""
+FRAMES = Struct("=14xHI")
+"""`szPage` and `mxFrame` in that header, in the byte order of the machine."""
 PIECE_BYTES = 1 << 20
 
 
@@ -29,8 +29,11 @@ def recover(path: Path) -> None:
     if not database.has_connections(path) or not database.wal_path(path).exists():
         return
     with open_descriptor(f"{path}-shm", os.O_RDWR | os.O_CLOEXEC) as index:
-        (frames,) = FRAMES.unpack(os.pread(index, FRAMES.size, 0).ljust(FRAMES.size, b"\0"))
-        _write_again(path, database.WAL_HEADER_BYTES + frames * database.FRAME_BYTES)
+        page_bytes, frames = FRAMES.unpack(
+            os.pread(index, FRAMES.size, 0).ljust(FRAMES.size, b"\0")
+        )
+        frame_bytes = database.FRAME_HEADER_BYTES + page_bytes
+        _write_again(path, database.WAL_HEADER_BYTES + frames * frame_bytes)
         database.settle_wal(path)
         os.pwrite(index, bytes(INDEX_HEADER_BYTES), 0)
 

@@ -13,12 +13,10 @@ finds every change of fewer than eight neighbouring bits; SQLite's pages have no
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-adler32: Final = zlib.adler32
-crc32: Final = zlib.crc32
+from zkd.base.checksums import adler32, crc32
 
 SEALED: Final = (
     *("format", "id", "generation", "zxid", "digest", "node_count", "data_bytes"),
@@ -26,19 +24,20 @@ SEALED: Final = (
 )
 
 
-def chained(
-    rows: Sequence[tuple[Any, ...]], place: int, end: int, crc: int
-) -> list[tuple[int, bytes, int]]:
-    """Rows of the log with their checksums, behind one that ends at `end` with the checksum `crc`.
-    `rows` have their zxid at index 0, their body at `place`."""
-    values = []
+def chained(rows: Sequence[tuple[Any, ...]], place: int, end: int, crc: int) -> list[Any]:
+    """The zxid, body and checksum of each row of the log, in one list. The rows follow one that
+    ends at `end` with the checksum `crc`; each has its zxid first, its body at `place`."""
+    values: list[Any] = []
+    chain: Any = crc
     for row in rows:
         zxid: int = row[0]
         body: bytes = row[place]
         assert zxid == end + 1 or zxid >> 32 > end >> 32, (hex(end), hex(zxid))
-        crc = crc32(body, crc)
+        chain = crc32(body, chain)
         end = zxid
-        values.append((zxid, body, crc))
+        values.append(row[0])
+        values.append(body)
+        values.append(chain)
     return values
 
 
@@ -64,9 +63,9 @@ def intact(path: str, values: tuple[object, ...]) -> bool:
     data, stat, acl, data_sum, stat_sum, acl_sum = values
     try:
         return (
-            stat_sum == adler32(stat, adler32(path.encode()))  # type: ignore[arg-type]
-            and data_sum == (None if data is None else adler32(data))  # type: ignore[arg-type]
-            and acl_sum == (None if acl is None else adler32(acl))  # type: ignore[arg-type]
+            stat_sum == adler32(stat, adler32(path.encode()))
+            and data_sum == (None if data is None else adler32(data))
+            and acl_sum == (None if acl is None else adler32(acl))
         )
     except TypeError:
         return False

@@ -53,7 +53,8 @@ from zkd.tree import ephemeral
 from zkd.tree.effects import Effect
 from zkd.tree.paths import CONFIG as CONFIG_PATH
 
-CHUNK = 24
+FRAME_BYTES = database.FRAME_HEADER_BYTES + database.PAGE_BYTES
+CHUNK = 32
 """Nodes written at once."""
 TRASH = 1000
 """Entries freed between two looks at the clock."""
@@ -126,6 +127,9 @@ class TreeWriter:
         self._since = 0.0
         self._since_unix = 0.0
         """The same moment by the wall clock, which is read once so that a jump delays no flush."""
+        self._planned_by: StorageSettings | None = None
+        self._after_s = 0.0
+        """What `_flush_after_s` has said for the oldest transaction, by those settings."""
         self._old: Changes | None = None
         self._began = 0.0
         self.counters = TopCounters(values.get("counters"))
@@ -155,6 +159,7 @@ class TreeWriter:
         if not new.txns:
             self._since = time.monotonic()
             self._since_unix = time.time()
+            self._planned_by = None
         new.fold(txns)
         if new.txns:
             self.taken = new.zxid
@@ -215,8 +220,10 @@ class TreeWriter:
         if not new.txns or now < self._retry_at or self.fuzzy:
             return False
         settings = self.settings
+        if self._planned_by is not settings:
+            self._planned_by, self._after_s = settings, self._flush_after_s()
         return (
-            now - self._since >= self._flush_after_s()
+            now - self._since >= self._after_s
             or len(new.nodes) >= settings.flush_count
             or new.bytes >= settings.flush_bytes
         )
@@ -412,7 +419,7 @@ class TreeWriter:
         self.flushes += 1
         self.flush_s = time.monotonic() - self._began
         self.version += 1
-        zxid, end = self.zxid, self.wal_frames * database.FRAME_BYTES
+        zxid, end = self.zxid, self.wal_frames * FRAME_BYTES
         begin = self._synced_bytes if self._synced_bytes < end else 0
         self._synced_bytes = end
         self._run(lambda: self._sync(zxid, begin, end), self._synced)

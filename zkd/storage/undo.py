@@ -33,15 +33,9 @@ from zkd.storage.aside import (
     take_back,
 )
 from zkd.storage.database import is_full, leaving_no_trace
-from zkd.storage.files import (
-    END_SESSIONS_NAME,
-    IDENTITY_NAME,
-    MARK_NAME,
-    DiskReserve,
-    find_log,
-    read_mark,
-)
+from zkd.storage.files import END_SESSIONS_NAME, IDENTITY_NAME, MARK_NAME, DiskReserve, find_log
 from zkd.storage.log import LogReader, LogWriter
+from zkd.storage.mark import read_mark
 from zkd.storage.recovery import EffectsOf
 from zkd.storage.renaming import take_new_names
 from zkd.storage.renewal import NEW_IDENTITY, Renewal, identity_moves, order_end_of_sessions

@@ -112,6 +112,11 @@ def read(reader: Reader) -> list[AclEntry]:
     return reader.vector(_entry) or []
 
 
+def is_open_at(data: bytes, at: int) -> bool:
+    """Whether the encoded list at this place is WORLD_ALL."""
+    return data[at : at + len(WORLD_ALL)] == WORLD_ALL
+
+
 def skip(reader: Reader) -> None:
     """Pass over a list without decoding it. Raises Malformed where `read` does."""
     for _ in range(reader.int_()):

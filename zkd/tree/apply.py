@@ -9,88 +9,115 @@ Source: `DataTree.processTxn` of Apache ZooKeeper; docs/development/storage-form
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final
 
-from zkd.jute.codec import Malformed, Reader
+from librt.strings import read_i32_be, read_i64_be
+
+from zkd.jute.codec import Malformed, Reader, int_at
 from zkd.jute.protocol import Err, Op
-from zkd.jute.txn import HEADER, HEADER_BYTES, has_paths, read_digest
+from zkd.jute.txn import HEADER_BYTES, has_paths, read_digest
 from zkd.tree import acl as acls
 from zkd.tree.effects import Effect, settled
 from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, ttl_owner
 from zkd.tree.mutable import MutableTree
 from zkd.tree.paths import ROOT
-from zkd.tree.stat import num_children
+from zkd.tree.stat import CVERSION, num_children
 
 _WORLD_SIZE: Final = len(acls.WORLD_ALL)
-_cversion: Final = Struct(">36xi28x").unpack
 
 
-class Applied(NamedTuple):
-    """A transaction that was applied. `digest` is the one it carries."""
+class Applied:
+    """A transaction that was applied: its header, and what has come of it."""
 
-    session: int
-    cxid: int
-    zxid: int
-    time_ms: int
-    type: int
-    err: int
-    effects: list[Effect]
-    results: list[int] | None
-    """Of a multi: RESULTS in zkd/bus/txns.py."""
-    digest: int | None
+    __slots__ = (
+        "cxid", "digest", "effects", "err", "results", "session", "time_ms", "type", "zxid",
+    )  # fmt: skip
 
-
-class _Txn(NamedTuple):
-    session: int
-    zxid: int
-    time_ms: int
+    def __init__(self, body: bytes) -> None:
+        """Read the header. Raises Malformed."""
+        if len(body) < HEADER_BYTES:
+            raise Malformed(f"a transaction of {len(body)} bytes has no header")
+        self.session: int = read_i64_be(body, 0)
+        self.cxid: int = read_i32_be(body, 8)
+        self.zxid: int = read_i64_be(body, 12)
+        self.time_ms: int = read_i64_be(body, 20)
+        self.type: int = read_i32_be(body, 28)
+        self.err = 0
+        self.effects: list[Effect] = []
+        self.results: list[int] | None = None
+        """Of a multi: RESULTS in zkd/bus/txns.py."""
+        self.digest: int | None = None
+        """The digest that the transaction carries."""
 
 
 def process(state: MutableTree, body: bytes) -> Applied:
     """Apply one transaction. Raises Malformed, and then has changed nothing."""
-    if len(body) < HEADER_BYTES:
-        raise Malformed(f"a transaction of {len(body)} bytes has no header")
-    session, cxid, zxid, time_ms, kind = HEADER.unpack_from(body)
-    txn = _Txn(session, zxid, time_ms)
+    txn = Applied(body)
+    kind = txn.type
     reader = Reader(body, HEADER_BYTES)
-    effects: list[Effect] = []
-    err = 0
-    results: list[int] | None = None
+    if kind == Op.ERROR:
+        txn.err = reader.int_()
+        return txn
     if kind == Op.MULTI:
-        results = _multi(state, reader, txn, effects)
-    elif kind == Op.ERROR:
-        err = reader.int_()
+        txn.results = _multi(state, reader, txn)
     elif kind == Op.CREATE_SESSION:
-        state.create_session(session, reader.int_(), effects)
+        state.create_session(txn.session, reader.int_(), txn.effects)
     elif kind == Op.CLOSE_SESSION:
         paths = reader.vector(Reader.string) if has_paths(body) else None
-        state.close_session(session, [one for one in paths or () if one], zxid, effects)
-    elif kind in _APPLIERS and kind != Op.CHECK:
-        _APPLIERS[kind](state, reader, txn, effects)
-    else:
+        state.close_session(txn.session, [one for one in paths or () if one], txn.zxid, txn.effects)
+    elif kind == Op.RECONFIG:
+        _set_data(state, reader, txn)
+    elif kind == Op.SET_ACL:
+        _set_acl(state, reader, txn)
+    elif kind == Op.CHECK:
         raise Malformed(f"unknown transaction type {kind}")
-    digest = None if kind == Op.ERROR else read_digest(reader)
-    return Applied(session, cxid, zxid, time_ms, kind, err, settled(effects), results, digest)
+    else:
+        _operation(state, kind, reader, txn)
+    txn.digest = read_digest(reader)
+    txn.effects = settled(txn.effects)
+    return txn
 
 
-def _multi(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> list[int]:
+def _operation(state: MutableTree, kind: int, reader: Reader, txn: Applied) -> int:
+    """Apply an operation that may be a part of a multi; returns the type of its result."""
+    if kind == Op.SET_DATA:
+        _set_data(state, reader, txn)
+        return kind
+    if kind in (Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL):
+        _create(state, reader, txn, kind)
+        return Op.CREATE if kind == Op.CREATE else Op.CREATE2
+    if kind in (Op.DELETE, Op.DELETE_CONTAINER):
+        _delete(state, reader, txn)
+        return Op.DELETE
+    if kind != Op.CHECK:
+        raise Malformed(f"unknown transaction type {kind}")
+    _path(reader)
+    reader.int_()
+    return kind
+
+
+def _multi(state: MutableTree, reader: Reader, txn: Applied) -> list[int]:
     """The operations of a multi; if one of them is an error, none is applied."""
-    parts = reader.vector(_part) or []
-    failed = next((i for i, (kind, _) in enumerate(parts) if kind == Op.ERROR), None)
-    if failed is not None:
-        results: list[int] = [Err.OK] * failed
-        for kind, data in parts[failed:]:
-            rewritten = kind != Op.ERROR
-            code = Err.RUNTIME_INCONSISTENCY if rewritten else Reader(data).int_()
-            results.append(code)
+    kinds: list[int] = []
+    parts: list[Reader] = []
+    failed = -1
+    for place in range(reader.int_()):
+        kind = reader.int_()
+        if kind == Op.ERROR and failed < 0:
+            failed = place
+        kinds.append(kind)
+        parts.append(reader.part())
+    results: list[int] = []
+    if failed >= 0:
+        results += [Err.OK] * failed
+        for place in range(failed, len(kinds)):
+            is_error = kinds[place] == Op.ERROR
+            results.append(parts[place].int_() if is_error else Err.RUNTIME_INCONSISTENCY)
         return results
-    if not all(kind in _IN_MULTI for kind, _ in parts):
-        raise Malformed("a multi contains an operation that is not allowed")
     state.begin()
     try:
-        results = [_APPLIERS[kind](state, Reader(data), txn, effects) for kind, data in parts]
+        for place, part in enumerate(parts):
+            results.append(_operation(state, kinds[place], part, txn))
     except Malformed:
         state.rollback()
         raise
@@ -98,47 +125,29 @@ def _multi(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect])
     return results
 
 
-def _part(reader: Reader) -> tuple[int, bytes]:
-    return reader.int_(), reader.buffer() or b""
-
-
-def _path(reader: Reader) -> tuple[str, str]:
-    """A path and its parent's."""
+def _path(reader: Reader) -> str:
     path = reader.string()
-    if path is None or (slash := path.rfind("/")) < 0:
+    if path is None or path.rfind("/") < 0:
         raise Malformed("a transaction without a path")
-    return path, path[:slash] or ROOT
+    return path
+
+
+def _parent(path: str) -> str:
+    return path[: path.rfind("/")] or ROOT
 
 
 def _acl(reader: Reader) -> bytes | None:
     start = reader.pos
-    if reader.buf.startswith(acls.WORLD_ALL, start):
+    if reader.remaining() >= _WORLD_SIZE and acls.is_open_at(reader.buf, start):
         reader.pos = start + _WORLD_SIZE
         return None
     acls.skip(reader)
     return reader.buf[start : reader.pos]
 
 
-def _create(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> int:
-    return _create_node(state, reader, txn, effects, Op.CREATE)
-
-
-def _create2(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> int:
-    return _create_node(state, reader, txn, effects, Op.CREATE2)
-
-
-def _container(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> int:
-    return _create_node(state, reader, txn, effects, Op.CREATE_CONTAINER)
-
-
-def _ttl(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> int:
-    return _create_node(state, reader, txn, effects, Op.CREATE_TTL)
-
-
-def _create_node(
-    state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect], kind: int
-) -> int:
-    path, parent_path = _path(reader)
+def _create(state: MutableTree, reader: Reader, txn: Applied, kind: int) -> None:
+    path = _path(reader)
+    parent_path, effects = _parent(path), txn.effects
     data = reader.buffer()
     acl = _acl(reader)
     cversion: int | None
@@ -155,11 +164,10 @@ def _create_node(
         old_form = kind == Op.CREATE and reader.remaining() == 0
         cversion = None if old_form else reader.int_()
     parent = state.get(parent_path)
-    result = Op.CREATE if kind == Op.CREATE else Op.CREATE2
     if parent is None:
-        return result
+        return
     if cversion is None or cversion == -1:
-        cversion = _cversion(parent.stat)[0] + 1
+        cversion = int_at(parent.stat, CVERSION) + 1
     node = state.get(path)
     if node is None:
         state.create(
@@ -173,61 +181,33 @@ def _create_node(
         )
         if children:
             state.keep_children(path, children, txn.zxid, effects)
-    return result
 
 
-def _delete(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> int:
-    path, parent_path = _path(reader)
+def _delete(state: MutableTree, reader: Reader, txn: Applied) -> None:
+    path = _path(reader)
+    parent_path = _parent(path)
     parent = state.get(parent_path)
     node = state.get(path)
     if parent is not None:
         if node is None or node is parent or num_children(node.stat):
-            state.raise_pzxid(parent_path, parent, txn.zxid, effects)
+            state.raise_pzxid(parent_path, parent, txn.zxid, txn.effects)
         else:
-            state.delete(path, node, parent_path, parent, txn.zxid, effects)
-    return Op.DELETE
+            state.delete(path, node, parent_path, parent, txn.zxid, txn.effects)
 
 
-def _set_data(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> int:
-    path = _path(reader)[0]
+def _set_data(state: MutableTree, reader: Reader, txn: Applied) -> None:
+    path = _path(reader)
     data = reader.buffer()
     version = reader.int_()
     node = state.get(path)
     if node is not None:
-        state.set_data(path, node, data, version, txn.zxid, txn.time_ms, effects)
-    return Op.SET_DATA
+        state.set_data(path, node, data, version, txn.zxid, txn.time_ms, txn.effects)
 
 
-def _set_acl(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> int:
-    path = _path(reader)[0]
+def _set_acl(state: MutableTree, reader: Reader, txn: Applied) -> None:
+    path = _path(reader)
     acl = _acl(reader)
     aversion = reader.int_()
     node = state.get(path)
     if node is not None:
-        state.set_acl(path, node, acl, aversion, txn.zxid, effects)
-    return Op.SET_ACL
-
-
-def _check(state: MutableTree, reader: Reader, txn: _Txn, effects: list[Effect]) -> int:
-    _path(reader)
-    reader.int_()
-    return Op.CHECK
-
-
-_Applier = Callable[[MutableTree, Reader, _Txn, list[Effect]], int]
-
-_APPLIERS: Final[dict[int, _Applier]] = {
-    Op.CREATE: _create,
-    Op.CREATE2: _create2,
-    Op.CREATE_CONTAINER: _container,
-    Op.CREATE_TTL: _ttl,
-    Op.DELETE: _delete,
-    Op.DELETE_CONTAINER: _delete,
-    Op.SET_DATA: _set_data,
-    Op.RECONFIG: _set_data,
-    Op.SET_ACL: _set_acl,
-    Op.CHECK: _check,
-}
-"""By the type of the transaction, or of the part of a multi."""
-
-_IN_MULTI: Final = frozenset(_APPLIERS) - {Op.RECONFIG, Op.SET_ACL}
+        state.set_acl(path, node, acl, aversion, txn.zxid, txn.effects)

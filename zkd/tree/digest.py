@@ -7,18 +7,22 @@ Source: `DigestCalculator.java`, `AdHash.java`; docs/development/storage-formats
 
 from __future__ import annotations
 
-import zlib
 from typing import Final
 
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be, write_i64_be
 
+from zkd.base.checksums import crc32
 from zkd.tree.paths import SYSTEM_PREFIX
 from zkd.tree.stat import AVERSION, CTIME, CZXID, MTIME, MZXID, OWNER, PZXID, VERSION
 
 DIGEST_VERSION: Final = 2
 MASK: Final = 0xFFFFFFFFFFFFFFFF
 
-crc32: Final = zlib.crc32
+
+def wrapped(total: int) -> int:
+    """A sum of digests modulo 2**64. It is nearly always in range, and then no long arithmetic is
+    needed."""
+    return total if 0 <= total < 1 << 61 else total & MASK
 
 
 def path_data_crc(path: str, data: bytes | None) -> int:

@@ -10,19 +10,17 @@ that it goes on after 2147483647 (there it stops, and names are used again).
 
 from __future__ import annotations
 
-import zlib
-from typing import Final
-
 from librt.strings import read_i32_be, read_i64_be
 
+from zkd.base.checksums import crc32
 from zkd.jute.codec import int_, long
 from zkd.tree import effects as fx
 from zkd.tree.base import Base
-from zkd.tree.digest import MASK, stat_digest
+from zkd.tree.digest import stat_digest, wrapped
 from zkd.tree.effects import Effect
 from zkd.tree.ephemeral import NORMAL, TTL, kind
 from zkd.tree.errors import ClientRefusal
-from zkd.tree.nodes import NODE_COST, NodeStore, PNode
+from zkd.tree.nodes import NodeStore, PNode
 from zkd.tree.paths import ROOT, SYSTEM_PREFIX
 from zkd.tree.quotas import QuotaBook
 from zkd.tree.settings import TreeSettings
@@ -40,8 +38,6 @@ from zkd.tree.stat import (
     with_data,
 )
 from zkd.tree.tenant_usage import TenantBook
-
-crc32: Final = zlib.crc32
 
 
 class MutableTree(NodeStore):
@@ -76,10 +72,9 @@ class MutableTree(NodeStore):
 
         The parent's counter and pzxid move together, and only forward.
         """
-        own = self.own
-        if self._journal is not None:
-            self._save(path, None)
-            self._save(parent_path, parent)
+        node = self._vacant(path)
+        self._save(path, node)
+        self._save(parent_path, parent)
         size = len(data) if data else 0
         stat = of_new(zxid, time_ms, raw_owner, size)
         old = parent.stat
@@ -96,33 +91,22 @@ class MutableTree(NodeStore):
             if data:
                 pcrc = crc32(data, pcrc)
             digest = stat_digest(stat, pcrc)
-            node = PNode(stat, acl, pcrc, digest)
+            node.pcrc, node.digest = pcrc, digest
             before = parent.digest
             after = stat_digest(pstat, parent.pcrc or 0)
             parent.digest = after
-            self.digest = (self.digest + digest - before + after) & MASK
+            self.digest = wrapped(self.digest + digest - before + after)
         else:
-            node = PNode(stat, acl, None, 0)
+            node.pcrc, node.digest = None, 0
             if parent.pcrc is not None:
                 self._redigest(parent)
-        node.zxid = node.born = zxid
-        node.top = ""
+        node.stat, node.acl, node.born, node.top = stat, acl, zxid, ""
         if parent.top is not None:
             name = path[path.rfind("/") + 1 :]
             if name > parent.top:
                 parent.top = name
-        count_before = len(own)
-        own[path] = node
-        if len(own) > count_before:
-            self.pinned_bytes += NODE_COST + len(path)
-        if acl is not None:
-            self.pinned_bytes += len(acl)
-        if parent.zxid <= self.floor:
-            self._pin(parent_path, parent)
-        parent.zxid = zxid
-        add = self._bucket.add
-        add(path)
-        add(parent_path)
+        self._touch(parent_path, parent, zxid)
+        self._touch(path, node, zxid)
 
         self.node_count += 1
         self.data_bytes += len(path) + size
@@ -146,8 +130,7 @@ class MutableTree(NodeStore):
         effects: list[Effect],
     ) -> None:
         """Replace the data of a node that exists."""
-        if self._journal is not None:
-            self._save(path, node)
+        self._save(path, node)
         old = node.stat
         size = len(data) if data else 0
         stat = with_data(old, zxid, time_ms, version, size)
@@ -160,11 +143,8 @@ class MutableTree(NodeStore):
             before = node.digest
             after = stat_digest(stat, pcrc)
             node.digest = after
-            self.digest = (self.digest - before + after) & MASK
-        if node.zxid <= self.floor:
-            self._pin(path, node)
-        node.zxid = zxid
-        self._bucket.add(path)
+            self.digest = wrapped(self.digest - before + after)
+        self._touch(path, node, zxid)
         grown = size - data_length(old)
         self.data_bytes += grown
         if self._tenant_paths:
@@ -183,13 +163,12 @@ class MutableTree(NodeStore):
         effects: list[Effect],
     ) -> None:
         """Replace the ACL of a node that exists."""
-        if self._journal is not None:
-            self._save(path, node)
+        self._save(path, node)
         old = node.stat
         node.stat = stat = old[:AVERSION] + int_(aversion) + old[OWNER:]
         self._redigest(node)
+        node.acl = acl
         self._touch(path, node, zxid)
-        self._change_acl(node, acl)
         effects.append((fx.ACL, path, stat, acl))
 
     def delete(
@@ -216,15 +195,13 @@ class MutableTree(NodeStore):
         effects: list[Effect],
     ) -> str | None:
         """`delete` without QUOTA; returns the subtree whose usage has changed."""
-        if self._journal is not None:
-            self._save(path, node)
-            self._save(parent_path, parent)
+        self._save(path, node)
+        self._save(parent_path, parent)
         old = node.stat
         raw_owner = owner(old)
         size = data_length(old)
-        node.stat = b""
+        node.stat, node.acl = b"", None
         self._touch(path, node, zxid)
-        self._change_acl(node, None)
 
         pstat = parent.stat
         children: int = read_i32_be(pstat, NUM_CHILDREN)
@@ -235,7 +212,7 @@ class MutableTree(NodeStore):
         parent.stat = pstat
         if parent.pcrc is not None:
             after = stat_digest(pstat, parent.pcrc)
-            self.digest = (self.digest - node.digest - parent.digest + after) & MASK
+            self.digest = wrapped(self.digest - node.digest - parent.digest + after)
             parent.digest = after
         self._touch(parent_path, parent, zxid)
 
@@ -263,7 +240,7 @@ class MutableTree(NodeStore):
 
     def keep_children(self, path: str, children: int, zxid: int, effects: list[Effect]) -> None:
         """Replay of a create that has replaced a node: the new one gets its number of children."""
-        node = self.own[path]
+        node = self._nodes[path]
         node.born = 0  # base may have these children
         node.top = None
         stat = with_children(node.stat, 0, children, zxid)

@@ -2,13 +2,13 @@
 
     node = own change above base.zxid, else what base holds
 
-Own changes are pinned: never evicted, forgotten only when base has grown past them (`rebase`).
-Changed paths are kept in buckets in the order of their transactions, so that forgetting costs what
-is forgotten. Clean nodes, and the knowledge that a node is absent, live in a cache of two
-generations within a budget: a full younger one becomes the older, a hit in the older goes into the
-younger. `PNode`s are changed in place and belong here. One whose `stat` is empty is absent or
-deleted.
+One table holds all nodes, so a write needs one look-up. A node whose last change is above the base
+is pinned: it is never evicted. When the base has grown past that change (`rebase`), the node is
+clean without being touched; the memory of pinned nodes is counted by spans of transactions. Clean
+nodes, and the knowledge that a node is absent, are a cache within a budget. They are evicted in the
+order in which they came, but a node that was used meanwhile gets another turn.
 
+`PNode`s are changed in place and belong here. One whose `stat` is empty is absent or deleted.
 Inside `begin` ... `commit` or `rollback` every change can be undone: a journal holds what was.
 """
 
@@ -18,7 +18,7 @@ from collections import deque
 from typing import Any, Final
 
 from zkd.tree.base import Base
-from zkd.tree.digest import MASK, path_data_crc, stat_digest
+from zkd.tree.digest import path_data_crc, stat_digest, wrapped
 from zkd.tree.ephemeral import CONTAINER_OWNER, NORMAL, kind
 from zkd.tree.paths import ROOT, SYSTEM_PREFIX
 from zkd.tree.settings import TreeSettings
@@ -27,16 +27,12 @@ from zkd.tree.stat import data_length, num_children, owner
 NODE_COST: Final = 420
 """Bytes of memory that one node takes here, without its path and ACL: measured on CPython 3.11."""
 
-_BUCKET_TXNS: Final = 32
-_BUCKET_PATHS: Final = 128
-"""A bucket with this many paths, because of multis, ends before it has _BUCKET_TXNS."""
-_RELEASED_A_BUCKET: Final = 128
-"""Four paths per transaction, in portions too small to delay a client noticeably."""
+_SPAN_TXNS: Final = 128
+_SPAN_BYTES: Final = 128 << 10
+"""A span whose nodes take this much, because of multis, ends before it has _SPAN_TXNS."""
+_LOOKED_AT_A_NODE: Final = 8
+"""The nodes that are considered for eviction when one comes, at most."""
 _RELEASED_AT_ONCE: Final = 32
-
-_FREED_A_NODE: Final = 2
-"""Nodes of the generation that goes, for one that comes: it is gone when half the next one is
-there, and all three hold no more than two."""
 
 
 class _Missing:
@@ -44,6 +40,20 @@ class _Missing:
 
 
 _MISSING: Final = _Missing()
+
+
+class _Span:
+    """The nodes whose last change was made by some consecutive transactions."""
+
+    __slots__ = ("bytes", "last", "owned")
+
+    def __init__(self) -> None:
+        self.last = 0
+        """The zxid of the last of these transactions, once the span has ended."""
+        self.bytes = 0
+        """The memory of the nodes; -1 when the base holds them."""
+        self.owned: list[tuple[str, int]] = []
+        """Path and raw owner of the ephemerals, containers and TTL nodes that were created."""
 
 
 class PNode:
@@ -56,7 +66,7 @@ class PNode:
     while that is not known.
     """
 
-    __slots__ = ("acl", "born", "digest", "pcrc", "stat", "top", "zxid")
+    __slots__ = ("acl", "born", "cost", "digest", "pcrc", "span", "stat", "top", "used", "zxid")
 
     def __init__(self, stat: bytes, acl: bytes | None, pcrc: int | None, digest: int) -> None:
         self.stat = stat
@@ -65,19 +75,41 @@ class PNode:
         self.digest = digest
         self.zxid = self.born = 0
         self.top: str | None = None
+        self.cost = 0
+        """The bytes of memory that are counted for it; 0 while it is not in the table."""
+        self.span: _Span | None = None
+        """Where they are counted as pinned."""
+        self.used = False
+        """It was looked up since it was last considered for eviction."""
 
 
-ABSENT: Final = PNode(b"", None, None, 0)
-"""Stands in the cache for a node that is known not to exist. Never changed."""
+class _Before:
+    """A node as it was before a change that may be undone."""
+
+    __slots__ = ("acl", "born", "digest", "node", "path", "pcrc", "stat", "top", "zxid")
+
+    def __init__(self, path: str, node: PNode) -> None:
+        self.path, self.node = path, node
+        self.stat, self.acl, self.pcrc, self.digest = node.stat, node.acl, node.pcrc, node.digest
+        self.zxid, self.born, self.top = node.zxid, node.born, node.top
+
+    def restore(self) -> None:
+        node = self.node
+        node.stat, node.acl, node.pcrc, node.digest = self.stat, self.acl, self.pcrc, self.digest
+        node.zxid, node.born, node.top = self.zxid, self.born, self.top
 
 
-def memory_of(path: str, node: PNode) -> int:
+def _absent() -> PNode:
+    return PNode(b"", None, None, 0)
+
+
+def _memory_of(path: str, node: PNode) -> int:
     """About how many bytes of memory the node takes."""
     return NODE_COST + len(path) + (len(node.acl) if node.acl is not None else 0)
 
 
 class NodeStore:
-    """The nodes of a tree, by path: own changes, then the cache, then `base`."""
+    """The nodes of a tree, by path: those in the table, then `base`."""
 
     def __init__(self, base: Base, cache_bytes: int, settings: TreeSettings) -> None:
         """`cache_bytes` bounds the clean nodes; pinned ones come on top (`pinned_bytes`)."""
@@ -90,39 +122,40 @@ class NodeStore:
         self.node_count = base.node_count
         self.data_bytes = base.data_bytes
 
-        self.own: dict[str, PNode] = {}
         self.floor = base.zxid
-        self.bucket_end = 0
         self.pinned_bytes = 0
-        self._bucket: set[str] = set()
-        self._buckets: deque[tuple[int, set[str]]] = deque()
-
-        self._young: dict[str, PNode] = {}
-        self._old: dict[str, PNode] = {}
-        self._going: dict[str, PNode] = {}
-        """The generation before: to free it at once would take 10 ms."""
-        self._young_bytes = self._old_bytes = 0
+        self._nodes: dict[str, PNode] = {}
+        self._bytes = 0
+        """The memory of all nodes in the table."""
         self._cache_bytes = cache_bytes
+        self._turns: deque[str] = deque()
+        """Every path of the table, in the order in which they are considered for eviction."""
+        self._span = _Span()
+        self._span_end = 0
+        self._spans: deque[_Span] = deque()
+        """Those that have ended and are not released yet."""
 
         self._digested = settings.digest_enabled
         self._ephemerals: dict[int, dict[str, None]] = {}  # own creations that still stand
         self._specials: dict[str, int] = {}
-        self._journal: list[tuple[Any, ...]] | None = None
-        self._saved: tuple[int, ...] = ()
+        self._journal: list[_Before] | None = None
+        self._notes: list[tuple[dict[str, Any], str, Any]] = []
         self.ephemerals_created = self.ephemerals_deleted = 0
         """Through this state; the base's are not among them."""
         self.ttl_created = self.ttl_deleted = 0
+        self._saved = self._counts()
 
     # ---- looking up
 
     def get(self, path: str) -> PNode | None:
         """The node as it is now; None if there is none. Changed in place by what follows."""
-        node = self.own.get(path)
+        node = self._nodes.get(path)
         if node is None:
-            node = self._young.get(path)
-            if node is None:
-                node = self._fetch(path)
-        return node if node.stat else None
+            node = self._load(path)
+            self._keep(path, node)
+        else:
+            node.used = True
+        return node if len(node.stat) else None
 
     def exists_below(self, parent: PNode, parent_path: str, path: str) -> bool:
         """Is there a node at `path`, a child of `parent`? Spares a look at base where it can.
@@ -132,18 +165,18 @@ class NodeStore:
             return False
         if self._beyond(parent, parent_path, path):
             return False
-        node = self.own.get(path)
+        node = self._nodes.get(path)
         if node is None:
             if parent.born > self.floor:
                 return False  # base does not know the parent
-            node = self._young.get(path)
-            if node is None:
-                node = self._from_old(path)
-                if node is None:
-                    node = self._load(path)
-                if node.stat:
-                    self._keep(path, node)
+            node = self._load(path)
+            if node.stat:
+                self._keep(path, node)
         return bool(node.stat)
+
+    def changed(self) -> dict[str, PNode]:
+        """The nodes whose last change is not in the base, deleted ones included."""
+        return {path: node for path, node in self._nodes.items() if node.zxid > self.floor}
 
     def _beyond(self, parent: PNode, parent_path: str, path: str) -> bool:
         """Is the name in `path` above all that were ever seen under this parent? So are names of
@@ -154,64 +187,64 @@ class NodeStore:
             parent.top = self.base.last_child(parent_path)
         return path[path.rfind("/") + 1 :] > parent.top
 
-    def _fetch(self, path: str) -> PNode:
-        node = self._from_old(path)
-        if node is None:
-            node = self._load(path)
-        self._keep(path, node)
-        return node
-
-    def _from_old(self, path: str) -> PNode | None:
-        """Take a node out of the older generation, if it is there."""
-        node = self._old.pop(path, None)
-        if node is not None:
-            self._old_bytes -= memory_of(path, node)
-        return node
-
     def _load(self, path: str) -> PNode:
         if path[:1] != "/" or (path[-1] == "/" and path != ROOT):
-            return ABSENT
+            return _absent()
         found = self.base.node(path)
         if found is None:
-            return ABSENT
+            return _absent()
         data, stat, acl = found
         if not self._digested or path.startswith(SYSTEM_PREFIX):
             return PNode(stat, acl, None, 0)
         pcrc = path_data_crc(path, data)
         return PNode(stat, acl, pcrc, stat_digest(stat, pcrc))
 
+    # ---- the table
+
     def _keep(self, path: str, node: PNode) -> None:
-        """Put a clean node into the younger generation. If both are too large together, the older
-        one goes, or a part of it while the younger one is small."""
-        young = self._young
-        before = young.get(path)
-        if before is not None:
-            self._young_bytes -= memory_of(path, before)
-        young[path] = node
-        self._young_bytes += memory_of(path, node)
-        going = self._going
-        for _ in range(min(_FREED_A_NODE, len(going))):
-            going.popitem()
-        while self._young_bytes + self._old_bytes > self._cache_bytes:
-            if self._young_bytes > self._cache_bytes // 2 or not self._old:
-                self._going = self._old
-                self._old = self._young
-                self._young = {}
-                self._old_bytes = self._young_bytes
-                self._young_bytes = 0
-                break
-            self._old_bytes -= memory_of(*self._old.popitem())
+        """Put a node into the table, after making room for it."""
+        cost = _memory_of(path, node)
+        self._evict(_LOOKED_AT_A_NODE, cost)
+        before = self._nodes.get(path)
+        if before is None:
+            self._turns.append(path)
+        else:
+            self._uncount(before)
+        self._nodes[path] = node
+        node.cost = cost
+        self._bytes += cost
+
+    def _uncount(self, node: PNode) -> None:
+        self._unpin(node)
+        self._bytes -= node.cost
+        node.cost = 0
+
+    def _evict(self, most: int, room: int) -> bool:
+        """Consider at most `most` nodes, until the cache has `room` bytes; True if it has not."""
+        while self.cached_bytes > max(self._cache_bytes - room, 0):
+            if most == 0:
+                return True
+            most -= 1
+            path: str = self._turns.popleft()
+            node = self._nodes[path]
+            if node.used or node.zxid > self.floor:
+                node.used = False
+                self._turns.append(path)
+            else:
+                del self._nodes[path]
+                self._uncount(node)
+        return False
 
     @property
     def cached_bytes(self) -> int:
-        """The approximate memory of the clean and absent nodes in the cache."""
-        return self._young_bytes + self._old_bytes
+        """The approximate memory of the clean and absent nodes."""
+        return self._bytes - self.pinned_bytes
 
     # ---- by owner
 
     def ephemerals(self, session: int) -> set[str]:
         """The paths of a session's ephemerals."""
-        own = self.own
+        own = self._nodes
         found = set(self._ephemerals.get(session, ()))
         for path in self.base.ephemerals(session):
             node = own.get(path)
@@ -221,7 +254,7 @@ class NodeStore:
 
     def specials(self) -> list[tuple[str, int]]:
         """Containers and TTL nodes: path, raw owner."""
-        own = self.own
+        own = self._nodes
         standing = [
             (path, raw)
             for path, raw in self.base.specials()
@@ -232,6 +265,7 @@ class NodeStore:
         return standing
 
     def _own_owner(self, path: str, raw: int) -> None:
+        self._span.owned.append((path, raw))
         if kind(raw, self.settings) == NORMAL:
             self.ephemerals_created += 1
             paths = self._ephemerals.setdefault(raw, {})
@@ -255,26 +289,33 @@ class NodeStore:
 
     # ---- pinning
 
-    def _touch(self, path: str, node: PNode, zxid: int) -> None:
-        if node.zxid <= self.floor:
-            self._pin(path, node)
-        node.zxid = zxid
-        self._bucket.add(path)
+    def _vacant(self, path: str) -> PNode:
+        """The object for a node that is absent and about to be created."""
+        return self._nodes.get(path) or _absent()
 
-    def _pin(self, path: str, node: PNode) -> None:
-        if path not in self.own:
-            self.pinned_bytes += memory_of(path, node)
-            clean = self._young.pop(path, None)
-            if clean is not None:
-                self._young_bytes -= memory_of(path, clean)
-            else:
-                self._from_old(path)
-        self.own[path] = node
+    def _touch(self, path: str, node: PNode, zxid: int) -> None:
+        """A transaction has changed the node: pin it, and count its memory anew."""
+        if node.cost == 0:
+            self._keep(path, node)
+        self._unpin(node)
+        cost = _memory_of(path, node)
+        self._bytes += cost - node.cost
+        node.zxid, node.cost = zxid, cost
+        if zxid > self.floor:
+            node.span = self._span
+            self._span.bytes += cost
+            self.pinned_bytes += cost
+
+    def _unpin(self, node: PNode) -> None:
+        span = node.span
+        if span is not None and span.bytes >= 0:
+            span.bytes -= node.cost
+            self.pinned_bytes -= node.cost
+        node.span = None
 
     def set_stat(self, path: str, node: PNode, stat: bytes, zxid: int) -> None:
         """Give a node another stat, and the counts and the digest what follows from it."""
-        if self._journal is not None:
-            self._save(path, node)
+        self._save(path, node)
         self.data_bytes += data_length(stat) - data_length(node.stat)
         node.stat = stat
         self._redigest(node)
@@ -284,135 +325,95 @@ class NodeStore:
         """Renew the digests of a node and of the tree after another stat."""
         if node.pcrc is not None:
             after = stat_digest(node.stat, node.pcrc)
-            self.digest = (self.digest - node.digest + after) & MASK
+            self.digest = wrapped(self.digest - node.digest + after)
             node.digest = after
 
-    def _change_acl(self, node: PNode, acl: bytes | None) -> None:
-        """Give another ACL to a node that is pinned already."""
-        if node.acl is not None:
-            self.pinned_bytes -= len(node.acl)
-        if acl is not None:
-            self.pinned_bytes += len(acl)
-        node.acl = acl
+    def reached(self, zxid: int) -> None:
+        """The changes of this transaction are complete."""
+        self.zxid = zxid
+        if zxid >= self._span_end or self._span.bytes >= _SPAN_BYTES:
+            self._end_span()
+            if self._spans[0].last <= self.floor:
+                self.release(_SPAN_TXNS)
 
-    def next_bucket(self) -> None:
-        """Start the next bucket of changed paths; due when `zxid` has reached `bucket_end`."""
-        if self._bucket:
-            self._buckets.append((self.zxid, self._bucket))
-            self._bucket = set()
-        self.bucket_end = self.zxid + _BUCKET_TXNS
-        if self._buckets and self._buckets[0][0] <= self.floor:
-            self.release(_RELEASED_A_BUCKET)
+    def _end_span(self) -> None:
+        self._span.last = self.zxid
+        self._spans.append(self._span)
+        self._span = _Span()
+        self._span_end = self.zxid + _SPAN_TXNS
 
     def rebase(self, base: Base) -> None:
-        """`base` has grown: forget own changes that it holds now.
+        """`base` has grown: own changes that it holds are clean now.
 
-        Many are forgotten in several portions, by this and by later transactions, or by `release`.
-        """
+        What follows from that is done in portions, by this and by later transactions, or by
+        `release`."""
         self.base = base
         self.floor = base.zxid
-        if self._bucket and self.zxid <= self.floor:
-            self.next_bucket()
+        if self.zxid <= self.floor:
+            self._end_span()
         self.release()
 
     def release(self, paths: int = _RELEASED_AT_ONCE) -> bool:
         """Forget some more of what base holds; True if there is still something to forget."""
-        own = self.own
-        floor = self.floor
-        waiting = self._buckets
-        while waiting and waiting[0][0] <= floor:
-            bucket = waiting[0][1]
-            while bucket:
-                if paths == 0:
-                    return True
+        while not self._evict(paths, 0):
+            if not self._spans or self._spans[0].last > self.floor:
+                return False
+            span: _Span = self._spans[0]
+            while span.owned and paths:
                 paths -= 1
-                path = bucket.pop()
-                node = own.get(path)
-                if node is not None and node.zxid <= floor:
-                    self._unpin(path, node)
-            waiting.popleft()
-        return False
-
-    def _unpin(self, path: str, node: PNode) -> None:
-        del self.own[path]
-        self.pinned_bytes -= memory_of(path, node)
-        if node.stat:
-            raw = owner(node.stat)
-            if raw:
-                self._disown(path, raw)
-            self._keep(path, node)
-        else:
-            self._keep(path, ABSENT)
+                path, raw = span.owned.pop()
+                node = self._nodes.get(path)
+                if node is None or node.born <= self.floor:
+                    self._disown(path, raw)
+            if span.owned:
+                break
+            self._spans.popleft()
+            self.pinned_bytes -= span.bytes
+            span.bytes = -1
+        return True
 
     # ---- undoing
+
+    def _counts(self) -> tuple[int, int, int, int, int, int, int]:
+        return (
+            self.digest, self.node_count, self.data_bytes, self.ephemerals_created,
+            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted,
+        )  # fmt: skip
 
     def begin(self) -> None:
         """From here on changes can be undone."""
         self._journal = []
-        self._saved = (
-            self.digest,
-            self.node_count,
-            self.data_bytes,
-            self.pinned_bytes,
-            self.ephemerals_created,
-            self.ephemerals_deleted,
-            self.ttl_created,
-            self.ttl_deleted,
-        )
+        self._saved = self._counts()
 
     def commit(self) -> None:
         """Keep the changes since `begin`."""
         self._journal = None
-        if len(self._bucket) >= _BUCKET_PATHS:
-            self.bucket_end = 0
+        self._notes.clear()
 
     def rollback(self) -> None:
         """Undo the changes since `begin`."""
-        journal: list[tuple[Any, ...]] = self._journal or []
-        journal.reverse()
-        self._journal = None
-        self.digest, self.node_count, self.data_bytes, self.pinned_bytes, *counts = self._saved
-        self.ephemerals_created, self.ephemerals_deleted = counts[:2]
-        self.ttl_created, self.ttl_deleted = counts[2:]
-        for entry in journal:
-            mapping, key, value, node, stat, acl, pcrc, digest, zxid = entry
+        journal, self._journal = self._journal or [], None
+        (
+            self.digest, self.node_count, self.data_bytes, self.ephemerals_created,
+            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted,
+        ) = self._saved  # fmt: skip
+        while journal:
+            before = journal.pop()
+            before.restore()
+            self._touch(before.path, before.node, before.zxid)
+        while self._notes:
+            mapping, key, value = self._notes.pop()
             if value is _MISSING:
                 mapping.pop(key, None)
             else:
                 mapping[key] = value
-            if node is not None:
-                node.stat = stat
-                node.acl = acl
-                node.pcrc = pcrc
-                node.digest = digest
-                node.zxid = zxid
-                if value is _MISSING:  # it was clean
-                    self._keep(key, node)
 
-    def _save(self, path: str, node: PNode | None) -> None:
-        assert self._journal is not None
-        pinned: Any = node
-        if node is None or node.zxid <= self.floor:
-            pinned = self.own.get(path, _MISSING)
-        if node is None:
-            self._journal.append((self.own, path, pinned, None, None, None, None, None, None))
-        else:
-            self._journal.append(
-                (
-                    self.own,
-                    path,
-                    pinned,
-                    node,
-                    node.stat,
-                    node.acl,
-                    node.pcrc,
-                    node.digest,
-                    node.zxid,
-                )
-            )
+    def _save(self, path: str, node: PNode) -> None:
+        """Remember the node before a change, if that may have to be undone."""
+        if self._journal is not None:
+            self._journal.append(_Before(path, node))
 
     def note(self, mapping: dict[str, Any], key: str) -> None:
         """Remember what `mapping` holds at `key`, before a change."""
         if self._journal is not None:
-            value = mapping.get(key, _MISSING)
-            self._journal.append((mapping, key, value, None, None, None, None, None, None))
+            self._notes.append((mapping, key, mapping.get(key, _MISSING)))

@@ -42,8 +42,7 @@ MULTI_FACTOR: Final = 10
 """The different ACLs of one multi with more than FEW_ENTRIES entries may together have
 MULTI_FACTOR times the entries of `acl.limit.entries`."""
 
-_WORLD: Final = acls.WORLD_ALL
-_WORLD_SIZE: Final = len(_WORLD)
+_WORLD_SIZE: Final = len(acls.WORLD_ALL)
 _AUTH: Final = string("auth")
 _SEQUENTIAL: Final = frozenset({2, 3, 6})
 
@@ -147,7 +146,7 @@ class Operations:
         acl_start = data_start + (data_size if data_size > 0 else 0)
         if data_size < -1 or acl_start > len(body):
             raise Malformed("create")
-        is_open = body.startswith(_WORLD, acl_start)
+        is_open = acls.is_open_at(body, acl_start)
         if is_open:
             acl_end = acl_start + _WORLD_SIZE
         else:

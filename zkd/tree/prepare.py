@@ -25,7 +25,7 @@ Source: `PrepRequestProcessor.java`; docs/development/client-protocol.md 8.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Final
 
 from librt.strings import BytesWriter, write_i32_be, write_i64_be
@@ -105,12 +105,10 @@ class Preparer(Operations):
         ask.session_error = session_error
         ask.changed = False
         try:
-            if op in self._subs:
+            if op == Op.SET_DATA or op in self._subs:
                 head, tail = self._one(op, body, ask, effects)
-                txn = self._whole(session, xid, zxid, time_ms, op, (head, tail))
-                state.zxid = zxid
-                if zxid >= state.bucket_end:
-                    state.next_bucket()
+                txn = self._whole(session, xid, zxid, time_ms, op, [head, tail])
+                state.reached(zxid)
                 return 0, txn, effects, None
             if op == Op.MULTI:
                 return self._multi(body, xid, ask)
@@ -143,22 +141,21 @@ class Preparer(Operations):
             return self._create(op, body, ask, effects)
         if op == Op.CHECK:
             return self._check(op, body, ask, effects)
+        if op == Op.DELETE:
+            return self._delete(op, body, ask, effects)
         return self._subs[op](op, body, ask, effects)
 
     def error(
         self, zxid: int, code: int, session: int = 0, xid: int = 0, time_ms: int = 0
     ) -> Prepared:
         """An error transaction: it changes nothing, but uses up the zxid."""
-        state = self.state
-        state.zxid = zxid
-        if zxid >= state.bucket_end:
-            state.next_bucket()
+        self.state.reached(zxid)
         header = _header(session, xid, zxid, time_ms, Op.ERROR)
         write_i32_be(header, code)
         return code, header.getvalue(), [], None
 
     def _whole(
-        self, session: int, xid: int, zxid: int, time_ms: int, op: int, parts: Iterable[bytes]
+        self, session: int, xid: int, zxid: int, time_ms: int, op: int, parts: list[bytes]
     ) -> bytes:
         """A transaction: header, record, and the digest of the tree as it is now."""
         txn = _header(session, xid, zxid, time_ms, op)
@@ -181,13 +178,11 @@ class Preparer(Operations):
         record = int_(len(paths)) + b"".join(map(string, paths))
         state.close_session(session, paths, zxid, effects)
         effects = settled(effects)
-        state.zxid = zxid
-        if zxid >= state.bucket_end:
-            state.next_bucket()
+        state.reached(zxid)
         if not self.settings.close_session_txn or len(record) > self._record_max:
             header = _header(session, xid, zxid, time_ms, Op.CLOSE_SESSION)
             return 0, header.getvalue(), effects, None  # a digest alone would be taken for a list
-        txn = self._whole(session, xid, zxid, time_ms, Op.CLOSE_SESSION, (record,))
+        txn = self._whole(session, xid, zxid, time_ms, Op.CLOSE_SESSION, [record])
         return 0, txn, effects, None
 
     def _rewrite(self, body: bytes, xid: int, ask: Ask) -> Prepared:
@@ -206,10 +201,8 @@ class Preparer(Operations):
             raise
         ask.changed = True
         state.commit()
-        txn = self._whole(ask.session, xid, ask.zxid, ask.time_ms, kind, parts)
-        state.zxid = ask.zxid
-        if ask.zxid >= state.bucket_end:
-            state.next_bucket()
+        txn = self._whole(ask.session, xid, ask.zxid, ask.time_ms, kind, list(parts))
+        state.reached(ask.zxid)
         return 0, txn, effects, None
 
     def _multi(self, body: bytes, xid: int, ask: Ask) -> Prepared:
@@ -266,9 +259,7 @@ class Preparer(Operations):
         ask.changed = True
         state.commit()
         self._end(txn)
-        state.zxid = ask.zxid
-        if ask.zxid >= state.bucket_end:
-            state.next_bucket()
+        state.reached(ask.zxid)
         return 0, txn.getvalue(), settled(effects), results
 
 

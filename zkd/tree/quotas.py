@@ -163,7 +163,7 @@ class QuotaBook:
         except ClientRefusal:
             count = size = 0
         below = subtree + "/"
-        for path, node in self._nodes.own.items():
+        for path, node in self._nodes.changed().items():
             if path == subtree or path.startswith(below):
                 try:
                     before = base.node(path)

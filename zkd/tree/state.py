@@ -6,10 +6,10 @@ from zkd.tree import apply as replay
 from zkd.tree.base import Base
 from zkd.tree.effects import Effect
 from zkd.tree.mutable import MutableTree
-from zkd.tree.nodes import ABSENT, NODE_COST, PNode
+from zkd.tree.nodes import NODE_COST, PNode
 from zkd.tree.settings import TreeSettings
 
-__all__ = ["ABSENT", "NODE_COST", "PNode", "TreeState"]
+__all__ = ["NODE_COST", "PNode", "TreeState"]
 
 
 class TreeState(MutableTree):
@@ -17,7 +17,7 @@ class TreeState(MutableTree):
 
     `zxid`, `digest` (unsigned 64 bit), `node_count`, `data_bytes` and `sessions` (id to timeout in
     ms) are those after the last transaction. `get(path)` gives a node, `ephemerals(session)` paths,
-    `pinned_bytes` the memory of own changes; `rebase(base)` forgets what base holds. Not for use by
+    `pinned_bytes` the memory of own changes; `rebase(base)` unpins what base holds. Not for use by
     several threads.
     """
 
@@ -38,9 +38,7 @@ class TreeState(MutableTree):
         """
         applied = replay.process(self, body)
         if applied.zxid > self.zxid:
-            self.zxid = applied.zxid
-            if self.zxid >= self.bucket_end:
-                self.next_bucket()
+            self.reached(applied.zxid)
         expected = applied.digest
         if expected is not None and self._digested and expected != self.digest:
             self.digest_mismatches += 1

@@ -80,7 +80,7 @@ class TenantBook:
         self._counts = {path: new.get(path) or self._counts[path] for path in self.owners}
         self._changes = {path: self._changes.get(path, (0, 0)) for path in self.owners}
         if new:
-            for path, node in self._nodes.own.items():
+            for path, node in self._nodes.changed().items():
                 count = new.get(self._subtree_of(path))
                 if count is not None:
                     count.changed[path] = data_length(node.stat) if node.stat else _ABSENT

@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Sequence
+from typing import Final
 
 from zkd.config.servers import OBSERVER, Membership, ServerLine, parse_membership
 from zkd.jute.codec import Malformed
@@ -73,7 +74,7 @@ class Phase(enum.Enum):
 
 _HEARING = {Phase.DISCOVERY, Phase.HEAD, Phase.SYNCING, Phase.WAITING, Phase.BROADCAST}
 """The leader may not be silent. In the others this server's own disk, or the driver, is awaited."""
-_STREAM = {Phase.SYNCING, Phase.PERSISTING, Phase.WAITING, Phase.BROADCAST}
+_STREAM: Final = (Phase.BROADCAST, Phase.SYNCING, Phase.PERSISTING, Phase.WAITING)
 
 
 class CatchUp:

@@ -3,6 +3,8 @@
 `conn` is a number that the driver gives to each quorum connection, of a learner here or of this
 learner to its leader, and never gives again. What comes for a connection that the core has closed,
 or that belonged to an earlier role, is ignored: it was on its way.
+
+The classes that every write uses have their own `__init__`: a generated one is not compiled.
 """
 
 from __future__ import annotations
@@ -60,13 +62,17 @@ class Accepted:
     conn: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(init=False, slots=True)
 class Received:
     """Packets of one connection, in their order. What follows a SNAP and its stream is handed in
     after `SnapshotReceived`."""
 
     conn: int
     packets: Sequence[Packet]
+
+    def __init__(self, conn: int, packets: Sequence[Packet]) -> None:
+        self.conn = conn
+        self.packets = packets
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,11 +91,14 @@ class Disconnected:
 # ---- the disk: answers in the order of what was asked
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(init=False, slots=True)
 class Appended:
     """All that `Append` brought up to this zxid is durable."""
 
     upto: int
+
+    def __init__(self, upto: int) -> None:
+        self.upto = upto
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,11 +138,14 @@ class SnapshotInstalled:
 # ---- leader
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(init=False, slots=True)
 class Propose:
     """Transactions prepared, in order, the first of them at `Peer.next_zxid`."""
 
     txns: Sequence[Txn]
+
+    def __init__(self, txns: Sequence[Txn]) -> None:
+        self.txns = txns
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,12 +185,17 @@ class RevalidateAnswer:
 # ---- learner
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(init=False, slots=True)
 class Forward:
     """Requests of this server's clients for the leader, each the data of a REQUEST
     (`zkd.jute.quorum.request`) and the client's identities. Not the syncs."""
 
     requests: Sequence[tuple[bytes, tuple[tuple[str, str], ...] | None]]
+
+    def __init__(
+        self, requests: Sequence[tuple[bytes, tuple[tuple[str, str], ...] | None]]
+    ) -> None:
+        self.requests = requests
 
 
 @dataclass(frozen=True, slots=True)

@@ -123,7 +123,9 @@ class Leader(Establishing):
         if self.phase is not Phase.BROADCAST:
             raise DriverFault("transactions are proposed by a leader that serves")
         batch = list(txns)
-        for following, (zxid, _) in enumerate(batch, self.proposed + 1):
+        following = self.proposed
+        for zxid, _ in batch:
+            following += 1
             if zxid != following:
                 raise DriverFault(f"{text(zxid)} proposed, {text(following)} is the next")
         end = self.epoch << 32 | COUNTER_MAX
@@ -172,14 +174,15 @@ class Leader(Establishing):
         if point < first:
             return
         # A learner's client may have asked for more behind its sync, and counts on the order.
-        syncs = {zxid for zxid, _, conn, _ in self._syncs if conn is not None and zxid < point}
+        syncs = [zxid for zxid, _, conn, _ in self._syncs if conn is not None and zxid < point]
         self._followed = point
         if syncs:
             self._answer_syncs()
-        for upto in (*sorted(syncs), point):
-            if upto >= first:
-                self._commit(first, upto)
-                first = upto + 1
+            for upto in sorted(syncs):
+                if upto >= first:
+                    self._commit(first, upto)
+                    first = upto + 1
+        self._commit(first, point)
         self.state.commit(point)
         self._delivered()
 
@@ -234,11 +237,11 @@ class Leader(Establishing):
         """Forget the bodies that the log can be asked for, and answer syncs."""
         self.state.deliver()
         delivered, bodies = self.state.positions.delivered, self._bodies
-        while bodies:
-            zxid = next(iter(bodies))
-            if zxid > delivered:
-                break
-            del bodies[zxid]
+        if delivered >= self.proposed:
+            bodies.clear()
+        else:
+            for zxid in range(self.proposed - len(bodies) + 1, delivered + 1):
+                del bodies[zxid]
         if self._syncs:
             self._answer_syncs()
 

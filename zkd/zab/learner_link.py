@@ -17,6 +17,7 @@ from __future__ import annotations
 import enum
 from collections import deque
 from collections.abc import Iterable
+from typing import Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Kind, name
@@ -36,7 +37,7 @@ class LinkPhase(enum.Enum):
 
 
 REPLY_DUE = frozenset({LinkPhase.INFO, LinkPhase.ACK_EPOCH, LinkPhase.SYNC, LinkPhase.LIVE})
-FORWARDING = frozenset({LinkPhase.SYNC, LinkPhase.SYNCED, LinkPhase.LIVE})
+FORWARDING: Final = (LinkPhase.SYNC, LinkPhase.SYNCED, LinkPhase.LIVE)
 """Live proposals and commits are queued, and pings."""
 
 

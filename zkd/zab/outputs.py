@@ -4,6 +4,8 @@ Those for the disk go to the one writer in order, and are answered in order by t
 beside each. What the core waits for before it tells others, it waits for itself: a `Send...` may
 leave at once. Those for a connection are queued on it in order, behind a history or a snapshot that
 is still being sent; what is for a connection that is gone is dropped.
+
+The classes that every write uses have their own `__init__`: a generated one is not compiled.
 """
 
 from __future__ import annotations
@@ -21,11 +23,14 @@ from zkd.zab.votes import Notification, ServerState
 # ---- the disk
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(init=False, slots=True)
 class Append:
     """Write rows to the log: `Appended`."""
 
     txns: Sequence[Txn]
+
+    def __init__(self, txns: Sequence[Txn]) -> None:
+        self.txns = txns
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,29 +142,41 @@ class Close:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(init=False, slots=True)
 class SendPackets:
     conn: int
     packets: Sequence[Packet]
 
+    def __init__(self, conn: int, packets: Sequence[Packet]) -> None:
+        self.conn = conn
+        self.packets = packets
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(init=False, slots=True)
 class SendProposals:
     """PROPOSAL of each transaction to each of the connections."""
 
     conns: Sequence[int]
     txns: Sequence[Txn]
 
+    def __init__(self, conns: Sequence[int], txns: Sequence[Txn]) -> None:
+        self.conns = conns
+        self.txns = txns
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(init=False, slots=True)
 class SendInforms:
     """INFORM of each transaction to each of the connections."""
 
     conns: Sequence[int]
     txns: Sequence[Txn]
 
+    def __init__(self, conns: Sequence[int], txns: Sequence[Txn]) -> None:
+        self.conns = conns
+        self.txns = txns
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(init=False, slots=True)
 class SendCommits:
     """COMMIT of every zxid from `first` to `last`, both included and of one epoch."""
 
@@ -167,14 +184,24 @@ class SendCommits:
     first: int
     last: int
 
+    def __init__(self, conns: Sequence[int], first: int, last: int) -> None:
+        self.conns = conns
+        self.first = first
+        self.last = last
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(init=False, slots=True)
 class SendAcks:
     """ACK of every zxid from `first` to `last`, both included and of one epoch."""
 
     conn: int
     first: int
     last: int
+
+    def __init__(self, conn: int, first: int, last: int) -> None:
+        self.conn = conn
+        self.first = first
+        self.last = last
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,14 +248,17 @@ class Serving:
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(init=False, slots=True)
 class Committed:
     """The log up to this zxid is committed and durable here."""
 
     zxid: int
 
+    def __init__(self, zxid: int) -> None:
+        self.zxid = zxid
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(init=False, slots=True)
 class LearnerRequest:
     """A request of a learner's client. A sync is given back as `LearnerSync`."""
 
@@ -239,6 +269,17 @@ class LearnerRequest:
     op: int
     body: bytes
     authinfo: Authinfo
+
+    def __init__(
+        self, conn: int, sid: int, session: int, cxid: int, op: int, body: bytes, authinfo: Authinfo
+    ) -> None:
+        self.conn = conn
+        self.sid = sid
+        self.session = session
+        self.cxid = cxid
+        self.op = op
+        self.body = body
+        self.authinfo = authinfo
 
 
 @dataclass(frozen=True, slots=True)

@@ -69,9 +69,10 @@ class Majority:
         return len(self.voters.intersection(acked)) > len(self.voters) // 2
 
     def quorum_point(self, acked: Mapping[int, int]) -> int:
-        points = sorted([acked[sid] for sid in self.voters if sid in acked], reverse=True)
-        half = len(self.voters) // 2
-        return points[half] if len(points) > half else LOWEST
+        points = [acked[sid] for sid in self.voters if sid in acked]
+        points.sort()
+        needed = len(self.voters) // 2 + 1
+        return points[-needed] if len(points) >= needed else LOWEST
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,7 @@ from zkd.tree.effects import CHANGED, CLOSED, CREATED, DELETED, SESSION, STAT, E
 
 CREATE, DELETE, SET, NEW_SESSION, CLOSE, ERROR = 15, 2, 5, -10, -11, -1
 MASK = (1 << 64) - 1
-SMALL = StorageSettings(log_wal_bytes=64 * 1024, reserve_bytes=4096, log_retain=100_000)
+SMALL = StorageSettings(log_wal_bytes=128 * 1024, reserve_bytes=4096, log_retain=100_000)
 
 
 def buf(data: bytes | None) -> bytes:

@@ -14,7 +14,7 @@ from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 from zkd.base.errors import OperatorError
 from zkd.storage.check import check
 from zkd.storage.engine import Engine, LogBehind, TreeDamaged
-from zkd.storage.log import LogReader, LogWriter
+from zkd.storage.log import PAGE_BYTES, LogReader, LogWriter
 from zkd.storage.reader import TreeReader
 from zkd.storage.settings import StorageSettings
 
@@ -47,17 +47,18 @@ def killed(folder: Path, engine: Engine, model: Model, txns: list[Any]) -> Image
         shutil.copytree(folder / part, folder / "image" / part)
     for shm in (folder / "image").rglob("*-shm"):
         shm.unlink()
-    end = 32 + engine.log.wal_frames * (24 + 4096)
+    end = 32 + engine.log.wal_frames * (24 + PAGE_BYTES)
     engine.close()
     return Image(folder, model, txns, end)
 
 
 @pytest.fixture
 def image(tmp_path: Path) -> Image:
-    """60 rows, half of them in the tree and checkpointed, the rest in a WAL that was reused."""
+    """60 rows, half of them in the tree and checkpointed, the rest in a WAL that was reused. The
+    checkpointed rows fill more than one page, so the WAL has no newer copy of the first."""
     engine, model = open_engine(tmp_path, NO_RESERVE), Model()
     engine.open_incarnation()
-    txns = [model.create(f"/n{i}", b"v" * 150) for i in range(30)]
+    txns = [model.create(f"/n{i}", b"v" * 300) for i in range(30)]
     for txn in txns:
         engine.append([txn])
     engine.keeper._next = 1
@@ -156,7 +157,7 @@ def test_a_bit_flipped_in_the_logs_main_file_is_never_silent(image: Image) -> No
 
 def test_a_bit_flipped_in_the_trees_wal_loses_nothing(image: Image) -> None:
     found = set()
-    for at in range(40, 32 + 4120 * 3, 701):
+    for at in range(40, 32 + (24 + PAGE_BYTES) * 3, 701):
         copy = image.copy()
         flip(copy / TREE_WAL, at)
         found.add(verdict(copy, image))

@@ -31,7 +31,7 @@ from zkd.storage import database, recovery
 from zkd.storage.check import check, tree_digest
 from zkd.storage.engine import Engine, LogFull, StorageSettings, TreeDamaged
 from zkd.storage.log import LogReader
-from zkd.storage.logkeeper import STEP_FRAMES
+from zkd.storage.logkeeper import STEP_BYTES
 from zkd.storage.reader import open_tree
 from zkd.storage.schema import EMPTY_BYTES, EMPTY_DIGEST, EMPTY_NODES
 
@@ -237,6 +237,38 @@ def test_the_log_is_purged_however_busy_the_tree_is(tmp_path: Path) -> None:
     engine.close()
 
 
+def test_the_purge_keeps_pace_with_large_batches(tmp_path: Path) -> None:
+    model = Model()
+    settings = StorageSettings(flush_interval_s=0.0, log_retain=20, reserve_bytes=0)
+    engine = open_engine(tmp_path, settings)
+    engine.open_incarnation()
+    engine.append([model.create("/a", b"")])
+    for _ in range(12):
+        engine.append([model.set("/a", bytes(200_000)) for _ in range(15)])
+        engine.fold_recent()
+        engine.tree.flush()
+        engine.work(0.001, quiet=False)
+    assert engine.log.count(0) <= 2 * 20 + 15
+    engine.close()
+
+
+def test_a_log_with_the_page_size_of_earlier_releases_keeps_it(tmp_path: Path) -> None:
+    (tmp_path / "log").mkdir()
+    db = apsw.Connection(str(tmp_path / "log" / "transactions.db"))
+    db.execute("PRAGMA page_size = 4096; PRAGMA journal_mode = wal").fetchall()
+    db.close()
+    engine, model = open_engine(tmp_path, EAGER), Model()
+    engine.open_incarnation()
+    for i in range(40):
+        engine.append([model.create(f"/n{i}", bytes(10_000))])
+        engine.work(0.001)
+        work_until(engine, lambda: not engine.keeper.busy)
+    assert engine.log.page_bytes == 4096
+    assert engine.keeper.checkpoints
+    engine.close()
+    assert dump(tmp_path) == expected(model)
+
+
 def test_large_rows_are_purged_in_smaller_portions(tmp_path: Path) -> None:
     """Each of their pages is read: 256 of 200 KB took 60 ms, in which no write was answered."""
     model = Model()
@@ -246,7 +278,7 @@ def test_large_rows_are_purged_in_smaller_portions(tmp_path: Path) -> None:
     gone = []
     while engine.log.count(0):
         gone.append(engine.log.purge(300, 256))
-    assert gone == [5, 5, 5, 256, 29]
+    assert gone == [5, 5, 5, 6, 256, 23]
     engine.close()
 
 
@@ -354,11 +386,11 @@ def test_the_log_reaches_its_main_file_before_its_write_ahead_file_is_full(tmp_p
     engine.open_incarnation()
     model = Model()
     size = engine.log.path.stat().st_size
-    for i in range(3 * STEP_FRAMES // 10):
+    for i in range(3 * STEP_BYTES // 40_000):
         engine.append([model.create(f"/n{i}", bytes(40_000))])
         engine.work(0.001)
         work_until(engine, lambda: not engine.keeper.busy)
-    assert engine.log.path.stat().st_size - size > 2 * STEP_FRAMES * 4096
+    assert engine.log.path.stat().st_size - size > 2 * STEP_BYTES
     engine.close()
     assert dump(tmp_path) == expected(model)
 

@@ -94,7 +94,7 @@ def test_only_what_a_checkpoint_has_copied_is_written(tmp_path: Path, calls):
         database.checkpoint(log.db)
         log.append([(9, body)])
         first = 0 if log.wal_frames < before else before
-        pages = database.pages_in_wal(log.path, first, log.wal_frames)
+        pages = database.pages_in_wal(log.path, log.page_bytes, first, log.wal_frames)
         _, copied = database.checkpoint(log.db)
         assert copied == log.wal_frames
         log.sync_main(pages, lambda: 1.0)

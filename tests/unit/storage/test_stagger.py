@@ -17,6 +17,7 @@ from zkd.config.derived import rank_among_members, storage_settings
 from zkd.config.servers import Membership
 from zkd.storage import logkeeper, treewriter
 from zkd.storage.engine import Engine
+from zkd.storage.log import PAGE_BYTES
 from zkd.storage.stagger import wait_for_slot
 
 TIMES = st.floats(0, 4e9)
@@ -141,7 +142,7 @@ def test_memory_and_large_wals_do_not_wait_for_the_slot(tmp_path: Path, clocks: 
 
 def test_a_full_wal_of_the_log_waits_for_the_slot(tmp_path: Path, clocks: Clocks) -> None:
     model = Model()
-    with member(tmp_path, 2, log_wal_bytes=100 * 4120) as engine:
+    with member(tmp_path, 2, log_wal_bytes=100 * (24 + PAGE_BYTES)) as engine:
         while engine.log.wal_frames < 100:
             feed(engine, [model.create(f"/n{engine.durable}", b"x")])
         settle(engine)

@@ -162,7 +162,7 @@ def test_replay_equals_preparation(seed: int) -> None:
     leader.state.rebase(truth)
     while leader.state.release():
         pass
-    assert leader.state.own == {}
+    assert leader.state.changed() == {}
     assert leader.state.pinned_bytes == 0
     same(leader.state, truth, settings.digest_enabled)
 

@@ -40,7 +40,7 @@ def grown(server: Server) -> MemoryBase:
 
 
 def cached_nodes(state):
-    return len(state._young) + len(state._old)
+    return len(state._nodes) - len(state.changed())
 
 
 def test_base_is_asked_once_for_a_node_and_for_its_absence() -> None:
@@ -155,14 +155,15 @@ def test_the_cache_knows_its_size_after_changes_and_undone_changes() -> None:
     assert (cached_nodes(state), state.cached_bytes) == (7, size)
     failing = [create_op("/n6"), (Op.DELETE, rec.DeleteRequest("/n2", 7))]
     assert server.ask(Op.MULTI, encode_multi(failing))[2] == []
-    assert (cached_nodes(state), state.cached_bytes) == (7, size)
+    size += NODE_COST + len("/n6")  # which is known to be absent now
+    assert (cached_nodes(state), state.cached_bytes) == (8, size)
     server.set_data("/n1", b"x")
     server.create("/n5")
     state.rebase(grown(server))
     while state.release():
         pass
     size += len(state.get("/n5").acl or b"")
-    assert (cached_nodes(state), state.cached_bytes) == (7, size)
+    assert (cached_nodes(state), state.cached_bytes) == (8, size)
 
 
 def test_own_changes_are_never_evicted() -> None:
@@ -229,7 +230,7 @@ def test_rebase_forgets_what_base_holds_and_no_more() -> None:
     for number in range(600):
         server.create(f"/later{number}", flags=1 if number < 2 else 0)
     server.state.rebase(base)
-    assert "/later0" in server.state.own
+    assert "/later0" in server.state.changed()
     assert server.state.ephemerals(SESSION) == {"/early", "/later0", "/later1"}
     assert server.state.specials() == [("/t", stat_of(base.nodes["/t"][1])["owner"])]
     server.delete("/early")
@@ -238,24 +239,25 @@ def test_rebase_forgets_what_base_holds_and_no_more() -> None:
     server.state.rebase(final)
     while server.state.release():
         pass
-    assert server.state.own == {}
+    assert server.state.changed() == {}
     assert server.state.pinned_bytes == 0
     assert server.state.get("/early") is None
     assert server.state.ephemerals(SESSION) == {"/later0", "/later1"}
 
 
 def test_a_huge_backlog_is_forgotten_in_turns() -> None:
-    server = Server()
+    server = Server(cache_bytes=100 * NODE_COST)
     for number in range(6000):
         server.create(f"/n{number}")
     base = grown(server)
-    own = len(server.state.own)
+    before = server.state.pinned_bytes
     server.state.rebase(base)
-    assert 0 < own - len(server.state.own) < 1500  # a little at once: writes wait meanwhile
+    assert 0 < before - server.state.pinned_bytes < before / 4  # writes wait meanwhile
     assert server.state.get("/n5999") is not None
     while server.state.release():
         pass
-    assert server.state.own == {}
+    assert server.state.pinned_bytes == 0
+    assert cached_nodes(server.state) <= 100
 
 
 def test_an_ephemeral_replaced_by_anothers_is_no_longer_its_first_owners() -> None:

@@ -18,9 +18,10 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any, Final
 
+from zkd.jute.protocol import Op
 from zkd.server.frontend.packed import PackedReplies
 
-NODE_COST: Final = 330
+NODE_COST: Final = 346
 """Bytes of memory that a cached znode takes beside its path, data and ACL. This and the following
 were measured on CPython 3.11."""
 ABSENT_COST: Final = 100
@@ -40,10 +41,25 @@ ALL_REPLIES: Final = 0xFFFF
 """In `Node.prepared`: replies of any kind."""
 
 
+class Bucket:
+    """What some consecutive transactions changed (tree_view.py)."""
+
+    __slots__ = ("bytes", "last", "names")
+
+    def __init__(self) -> None:
+        self.last = 0
+        """The zxid of the last of them."""
+        self.names: dict[str, dict[str, int]] = {}
+        """parent -> name -> zxid of its creation, or minus the deletion's zxid."""
+        self.bytes = 0
+        """The memory of the nodes that they were the last to change; -1 when the tree on disk
+        holds these changes."""
+
+
 class Node:
     """One znode: raw stat, data and encoded ACL (None: open to all)."""
 
-    __slots__ = ("acl", "data", "prepared", "stat", "zxid")
+    __slots__ = ("acl", "bucket", "cost", "data", "prepared", "stat", "zxid")
 
     def __init__(self, stat: bytes, data: bytes | None, acl: bytes | None, zxid: int) -> None:
         self.stat = stat
@@ -51,13 +67,21 @@ class Node:
         self.data = data
         self.acl = acl
         self.zxid = zxid
-        """Of its last change if the node is pinned (tree_view.py), else 0."""
+        """Of its last change if the node is among the changed ones (tree_view.py), else 0."""
+        self.bucket: Bucket | None = None
+        self.cost = 0
+        """Where that change is counted, and with how many bytes."""
         self.prepared = 0
         """Has the bit 1 << opcode if a reply to such a request may be in the cache."""
 
 
 ABSENT: Final = Node(b"", None, None, 0)
 """Stands for every path that is known to have no znode. Never changed."""
+
+
+def may_be_prepared(op: int) -> bool:
+    """Whether replies to this operation are cached. Looking up a long write would hash its data."""
+    return op in (Op.GET_DATA, Op.EXISTS, Op.GET_CHILDREN, Op.GET_CHILDREN2)
 
 
 def payload(node: Node) -> int:

@@ -21,6 +21,7 @@ from zkd.jute.names import OP_LABELS
 from zkd.jute.protocol import Err, Op
 from zkd.server.frontend import handshake, login_required, reads, replies, states, undecided
 from zkd.server.frontend.backlog import Backlog
+from zkd.server.frontend.cache import may_be_prepared
 from zkd.server.frontend.client import NO_OP, Client
 from zkd.server.frontend.long_reads import LongRead
 from zkd.server.frontend.request_metrics import path_of
@@ -139,7 +140,7 @@ class Connection(Client):
             return
         self.heard = now
         shared.clients.touched.add(self)
-        if len(data) > PIECE_BYTES and not self.needed:
+        if len(data) > PIECE_BYTES and not self.needed and read_i32_be(data, 0) < len(data) - 4:
             self._feed_pieces([data])
         else:
             self._feed(data)
@@ -228,7 +229,7 @@ class Connection(Client):
                 beyond_rate = True
                 break
             body: bytes | None = None
-            if not pending:
+            if not pending and may_be_prepared(read_i32_be(frame, 0)):
                 body = prepared.get(frame)
                 if body is None:
                     body = cache.older(frame)

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from zkd.logs import Log
 
 Txn = tuple[Any, ...]
+monotonic: Final = time.monotonic
 NO_LIMIT: Final = float("inf")
 
 
@@ -122,7 +123,7 @@ class FromPeer:
             self._gap(seq)
             return
         self.next_seq = seq + 1
-        self.txns += txns
+        self.txns.extend(txns)
         if self._to_peer.importing:
             self._to_peer.handed_out(txns)
         failpoints.hit("frontend.after-txns")
@@ -191,7 +192,7 @@ class FromPeer:
             while answers and answers[0][0] < zxid:
                 answer(answers.popleft()[1])
             apply(txn)
-            late = time.monotonic() > until
+            late = monotonic() > until
         while answers and answers[0][0] <= self._replica.applied:
             answer(answers.popleft()[1])
         self.applying = False

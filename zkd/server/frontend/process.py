@@ -321,16 +321,16 @@ class FrontEnd:
         if not self._unpinning and self.replica.view.unpin():
             self._unpinning = True
             self.loop.call_later(UNPIN_PAUSE_S, self._unpin_more)
+        if self.to_peer.paused or self.to_peer.sated:
+            self.to_peer.let_go()
 
     def _unpin_more(self) -> None:
         self._unpinning = False
         self._unpin()
-        if self.to_peer.paused or self.to_peer.sated:
-            self.to_peer.let_go()
 
     def _apply(self, txn: tuple[Any, ...]) -> None:
         """One committed transaction: install it, answer its client."""
-        effects = txn[EFFECTS]
+        effects: list[tuple[Any, ...]] = txn[EFFECTS]
         life: int = txn[LIFE]
         conn = None
         if life == self.life:

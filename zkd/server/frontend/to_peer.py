@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.bus.messages import HOLD, HOLD_MULTIS, NEW_SESSION, REFUSE, REQUESTS
-from zkd.bus.sockets import Outbox
+from zkd.bus.sockets import APART_BYTES, Outbox
 from zkd.bus.txns import CONN, LIFE, RESULTS, XID
 from zkd.jute.protocol import Op
 from zkd.server.frontend import states
@@ -156,7 +156,7 @@ class ToPeer:
         if not self._requests:
             self._loop.call_soon(self.send_requests)
         self._requests.append((client.number, xid, op, body))
-        if len(self._requests) >= SEND_AT:
+        if len(self._requests) >= SEND_AT or len(body) >= APART_BYTES:
             self.send_requests()
 
     # -- clients that are not read from ---------------------------------------------------------

@@ -4,7 +4,8 @@
 
 What changed in (T, applied] is pinned: it is nowhere else. It stays until a reader at a higher T
 holds it. Everything else can be read again, and is kept in the cache (cache.py) while there is
-room: pinned nodes and the cache share one budget. Absence is cached too.
+room: pinned nodes and the cache share one budget. Absence is cached too. The nodes that were pinned
+last stay in the table of changed nodes as a part of the cache, because they tend to change again.
 
 A node may be known in part: a change of the stat alone of a node that was not cached leaves data
 and ACL UNKNOWN; both are unchanged since T, so they are read from the tree when wanted.
@@ -14,16 +15,26 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from struct import Struct
 from typing import Any, Final, Protocol
 
-from zkd.server.frontend.cache import ABSENT, ALL_REPLIES, GET_DATA, Cache, Node, about, payload
+from zkd.jute.codec import int_at
+from zkd.server.frontend.cache import (
+    ABSENT,
+    ALL_REPLIES,
+    GET_DATA,
+    Bucket,
+    Cache,
+    Node,
+    about,
+    payload,
+)
+from zkd.server.frontend.packed import REPLY_MAX
 from zkd.server.frontend.replies import NULL, data_reply
 from zkd.storage.treewriter import configuration_stat
 from zkd.tree.effects import ACL, CHANGED, CREATED, QUOTA, SESSION, STAT
 from zkd.tree.paths import CONFIG
 from zkd.tree.settings import TreeSettings
-from zkd.tree.stat import CVERSION, NUM_CHILDREN, STAT_BYTES, client_stat
+from zkd.tree.stat import CVERSION, STAT_BYTES, client_stat, num_children, owner
 
 UNKNOWN: Final = b"not known"
 LIST_COST: Final = 200
@@ -31,10 +42,14 @@ LIST_COST: Final = 200
 PINNED_COST: Final = 600
 """About how many bytes of memory a pinned znode takes beside its path, data and ACL."""
 BUCKET_TXNS: Final = 512
-BUCKET_PATHS: Final = 1024
-"""A bucket ends at this many paths, because of multis, even if it has fewer than BUCKET_TXNS."""
+BUCKET_BYTES: Final = 1 << 20
+"""A bucket ends with this much memory, because of multis, even if it has fewer than BUCKET_TXNS."""
 UNPIN_AT_ONCE: Final = 32
 """Paths let go in one iteration of the loop; more if many wait."""
+SETTLED_A_READ: Final = 1024
+"""The most changed nodes that are looked at to make room for the data that a read brings in."""
+NAMES_A_PATH: Final = 16
+"""Forgetting this many names of a bucket takes as long as letting one path go."""
 COUNT_AT_ONCE: Final = 10_000
 EVICTED_A_CHANGE: Final = 8
 """How many cached entries one change lets go at most, if it needs room."""
@@ -44,9 +59,8 @@ NOT_LISTED: Final = 1 << 3 | PREPARED_DATA
 """The bits of exists and getData: no other reply about a leaf is kept."""
 CACHE_SHARE: Final = 8
 """An eighth of the budget is left to the cache, however much is pinned."""
-
-_OWNER: Final = Struct(">q")
-ZERO4, ZERO8 = bytes(4), bytes(8)
+SETTLED_SHARE: Final = 16
+"""Changed nodes that are no longer pinned may take a sixteenth of the budget."""
 
 
 class Reader(Protocol):
@@ -64,26 +78,11 @@ class Reader(Protocol):
     def close(self) -> None: ...
 
 
-class Bucket:
-    """What some consecutive transactions changed."""
-
-    __slots__ = ("bytes", "last", "names", "paths")
-
-    def __init__(self) -> None:
-        self.last = 0
-        """The zxid of the last of them, once the bucket is full."""
-        self.paths: set[str] = set()
-        self.names: dict[str, dict[str, int]] = {}
-        """parent -> name -> zxid of its creation, or minus the deletion's zxid."""
-        self.bytes = 0
-        """About so much memory."""
-
-
 def is_leaf(stat: bytes) -> bool:
     """Whether a node has no children and never had any, by its raw stat or by that for clients.
 
     Of such a node the front-end can use either: `client_stat` makes the same of both."""
-    return stat[CVERSION : CVERSION + 4] == ZERO4 and stat[NUM_CHILDREN : NUM_CHILDREN + 4] == ZERO4
+    return len(stat) > 0 and int_at(stat, CVERSION) == 0 and num_children(stat) == 0
 
 
 def node_of(reply: bytes) -> Node:
@@ -114,10 +113,14 @@ class TreeView:
         self._cache = cache
         self._budget = cache.limit
         self._cache_max = cache.limit
+        self._settled_max = cache.limit // SETTLED_SHARE
         self._settings = settings
         self._prepares = prepares
-        self._pinned: dict[str, Node] = {}
-        """What changed above T, and what `unpin` has not come to yet."""
+        self._changed: dict[str, Node] = {}
+        """What changed above T, and some of what changed before."""
+        self._changed_bytes = 0
+        self._turns: deque[str] = deque()
+        """Every path of `_changed`, in the order in which `unpin` looks at them."""
         self._bucket = Bucket()
         self._bucket_end = 0
         self._buckets: deque[Bucket] = deque()
@@ -138,7 +141,7 @@ class TreeView:
     @property
     def cache_bytes(self) -> int:
         """An estimate of what the caches hold."""
-        return self._cache.bytes + self._lists_bytes
+        return self._cache.bytes + self._lists_bytes + self._changed_bytes - self.pinned_bytes
 
     # -- reading -------------------------------------------------------------------------------
 
@@ -154,7 +157,7 @@ class TreeView:
         anyone may read it may be the body of the reply to getData instead.
 
         `request`: that getData, without a watch, if the caller has it."""
-        node = self._pinned.get(path)
+        node = self._changed.get(path)
         if node is not None:
             self.hits += 1
             if node.data is UNKNOWN or node.acl is UNKNOWN:
@@ -207,14 +210,15 @@ class TreeView:
     def configure(self, text: bytes, version: int, time_ms: int) -> None:
         """An ensemble has agreed on this configuration without a transaction."""
         self._configuration = text, version, time_ms
-        node = self._pinned.get(CONFIG)
+        node = self._changed.get(CONFIG)
         if node is not None and node.zxid <= self.reader.zxid:
-            del self._pinned[CONFIG]
+            self._turns.remove(CONFIG)
+            self._forget(CONFIG, node)
         self._cache.drop(CONFIG)
         self._cache.drop_replies(CONFIG)
 
     def _complete(self, path: str, node: Node) -> None:
-        """Read what a pinned node lacks; it has not changed since T."""
+        """Read what a changed node lacks, and count it; that has not changed since T."""
         row = self._read(path)
         if row is None:
             raise AssertionError(f"{path} is in use at {self.applied:#x} but not in the tree")
@@ -222,6 +226,10 @@ class TreeView:
             node.data = row[0]
         if node.acl is UNKNOWN:
             node.acl = row[2]
+        bucket = node.bucket
+        assert bucket is not None
+        self._count(path, node, bucket)
+        self._settle(SETTLED_A_READ)
 
     def children(self, path: str) -> bytes | None:
         """The encoded vector of names if it is prepared, else None (then: `listing`)."""
@@ -331,26 +339,26 @@ class TreeView:
         if kind >= SESSION:
             return
         path: str = effect[1]
-        node = self._pinned.get(path)
+        node = self._changed.get(path)
         if node is None:
-            node = self._pinned[path] = self._node_to_change(path, kind)
+            node = self._changed[path] = self._node_to_change(path, kind)
+            self._turns.append(path)
         elif node.prepared:
             self._cache.drop_replies(path, node.prepared)
             node.prepared = 0
         node.zxid = zxid
         if zxid >= self._bucket_end:
             self._next_bucket(zxid)
-        before = payload(node)
         if kind == CHANGED or kind == QUOTA:  # noqa: SIM109  faster
             node.stat = effect[2]
             node.data = effect[3]
         elif kind == STAT:
             node.stat = effect[2]
         elif kind == CREATED:
-            _, _, node.stat, node.data, node.acl = effect
+            node.stat, node.data, node.acl = effect[2], effect[3], effect[4]
             self._child_changed(path, zxid)
-            if effect[2][44:52] != ZERO8:
-                self._owner_changed(zxid, _OWNER.unpack_from(effect[2], 44)[0], path, zxid)
+            if owner(node.stat):
+                self._owner_changed(zxid, owner(node.stat), path, zxid)
         elif kind == ACL:
             node.stat = effect[2]
             node.acl = effect[3]
@@ -360,18 +368,34 @@ class TreeView:
             if effect[2]:
                 self._owner_changed(zxid, effect[2], path, -zxid)
         bucket = self._bucket
-        if path in bucket.paths:
-            cost = payload(node) - before
-            bucket.bytes += cost
-            self.pinned_bytes += cost
-        else:
-            bucket.paths.add(path)
-            cost = PINNED_COST + len(path) + payload(node)
-            bucket.bytes += cost
-            self.pinned_bytes += cost
-            if len(bucket.paths) >= BUCKET_PATHS:
-                self._bucket_end = zxid + 1
+        bucket.last = zxid
+        self._count(path, node, bucket)
+        if bucket.bytes >= BUCKET_BYTES:
+            self._bucket_end = zxid + 1
         self._make_room(EVICTED_A_CHANGE)
+
+    def _count(self, path: str, node: Node, bucket: Bucket) -> None:
+        """Count the memory of a changed node anew, as a part of this bucket."""
+        self._uncount(node)
+        node.bucket = bucket
+        cost = node.cost = PINNED_COST + len(path) + payload(node)
+        self._changed_bytes += cost
+        if bucket.bytes >= 0:
+            bucket.bytes += cost
+            self.pinned_bytes += cost
+
+    def _uncount(self, node: Node) -> None:
+        """Take the memory of a changed node out of all counts."""
+        bucket = node.bucket
+        if bucket is not None and bucket.bytes >= 0:
+            bucket.bytes -= node.cost
+            self.pinned_bytes -= node.cost
+        self._changed_bytes -= node.cost
+        node.bucket, node.cost = None, 0
+
+    def _forget(self, path: str, node: Node) -> None:
+        del self._changed[path]
+        self._uncount(node)
 
     def _node_to_change(self, path: str, kind: int) -> Node:
         """The object for a node that is about to be changed and is not pinned. The cache has
@@ -401,20 +425,20 @@ class TreeView:
         """Leave the cache what is not pinned of the budget; let at most `most` entries of it go."""
         cache = self._cache
         free = min(self._budget - self.pinned_bytes, self._cache_max)
-        cache.limit = max(free, self._budget // CACHE_SHARE)
+        settled = min(self._changed_bytes - self.pinned_bytes, self._settled_max)
+        cache.limit = max(free, self._budget // CACHE_SHARE) - settled
         if cache.bytes > cache.limit:
             cache.shrink(most)
 
     def _next_bucket(self, zxid: int) -> None:
-        if self._bucket.paths:
-            self._bucket.last = zxid - 1
+        if self._bucket.last:
             self._buckets.append(self._bucket)
             self._bucket = Bucket()
         self._bucket_end = zxid + BUCKET_TXNS
 
     def _child_changed(self, path: str, mark: int) -> None:
-        parent, _, name = path.rpartition("/")
-        parent = parent or "/"
+        slash = path.rfind("/")
+        parent, name = path[:slash] or "/", path[slash + 1 :]
         changed = self._bucket.names
         names = changed.get(parent)
         if names is None:
@@ -423,9 +447,9 @@ class TreeView:
         if parent in self._lists:
             self._forget_children(parent)
 
-    def _owner_changed(self, zxid: int, owner: int, path: str, mark: int) -> None:
-        self._owned.setdefault(owner, {})[path] = mark
-        self._owned_pins.append((zxid, owner, path))
+    def _owner_changed(self, zxid: int, session: int, path: str, mark: int) -> None:
+        self._owned.setdefault(session, {})[path] = mark
+        self._owned_pins.append((zxid, session, path))
 
     def advance(self) -> bool:
         """Move to the newest snapshot of the tree, if it is not beyond what is applied here.
@@ -440,41 +464,43 @@ class TreeView:
             return False
         self.reader.close()
         self.reader = reader
-        if self._bucket.paths and self.applied <= reader.zxid:
+        if self._bucket.last and self.applied <= reader.zxid:
             self._next_bucket(self.applied + 1)
         return True
 
     def unpin(self, limit: int = UNPIN_AT_ONCE) -> bool:
-        """Of what the reader holds now, some is pinned no more: it goes into the cache, or it is
+        """What the reader holds now is pinned no more. Some of it goes into the cache, or is
         forgotten if it is known in part. True if there is more."""
-        zxid = self.reader.zxid
-        buckets, pinned = self._buckets, self._pinned
-        limit += limit * len(buckets) // 4
-        while buckets and buckets[0].last <= zxid:
-            bucket = buckets[0]
-            paths = bucket.paths
-            while paths:
-                if limit == 0:
-                    return True
-                limit -= 1
-                path = paths.pop()
-                node = pinned.get(path)
-                if node is not None and node.zxid <= zxid:
-                    del pinned[path]
-                    cost = min(PINNED_COST + len(path) + payload(node), bucket.bytes)
-                    bucket.bytes -= cost
-                    self.pinned_bytes -= cost
-                    self._make_room(0)
-                    self._release(path, node)
-            buckets.popleft()
+        zxid, buckets = self.reader.zxid, self._buckets
+        limit += limit * (self._changed_bytes >> 20) // 4
+        while buckets and buckets[0].last <= zxid and limit > 0:
+            bucket: Bucket = buckets.popleft()
             self.pinned_bytes -= bucket.bytes
-        return _drop_marks(self._owned, self._owned_pins, zxid, limit) == 0
+            bucket.bytes = -1
+            limit -= sum([len(names) for names in bucket.names.values()]) // NAMES_A_PATH
+            bucket.names = {}
+        limit = self._settle(limit)
+        return _drop_marks(self._owned, self._owned_pins, zxid, max(limit, 0)) == 0
+
+    def _settle(self, limit: int) -> int:
+        """Move changed nodes that are no longer pinned into the cache, while they take more than
+        their share. Looks at `limit` nodes at most; returns how many more it could look at."""
+        while self._changed_bytes - self.pinned_bytes > self._settled_max and limit > 0:
+            limit -= 1
+            path: str = self._turns.popleft()
+            node = self._changed[path]
+            if node.zxid > self.reader.zxid:
+                self._turns.append(path)
+            else:
+                self._forget(path, node)
+                self._make_room(0)
+                self._release(path, node)
+        self._make_room(0)
+        return limit
 
     def _release(self, path: str, node: Node) -> None:
-        """Put a node that was pinned into the cache, unless that has it already."""
-        if not node.stat:
-            self._cache.add(path, ABSENT)
-        elif node.data is not UNKNOWN and node.acl is not UNKNOWN:
+        """Put a node that was pinned into the cache, unless it is deleted or cached already."""
+        if node.stat and node.data is not UNKNOWN and node.acl is not UNKNOWN:
             if (
                 node.prepared & PREPARED_DATA
                 and is_leaf(node.stat)
@@ -483,6 +509,7 @@ class TreeView:
                 return
             if (
                 self._cache.is_crowded()  # a reply can be packed
+                and payload(node) < REPLY_MAX
                 and node.acl is None
                 and self._prepares
                 and is_leaf(node.stat)
@@ -499,10 +526,11 @@ class TreeView:
             self.reader.close()
         self.reader = reader
         self.applied = reader.zxid
-        self._pinned = {}
+        self._changed = {}
+        self._turns.clear()
         self._cache.clear()
         self._cache.limit = self._budget
-        self.pinned_bytes = self._lists_bytes = 0
+        self.pinned_bytes = self._changed_bytes = self._lists_bytes = 0
         self._bucket, self._bucket_end = Bucket(), 0
         self._buckets.clear()
         self._owned_pins.clear()

@@ -38,6 +38,8 @@ HAND_ON_AT: Final = 32
 """This many transactions are handed on at once, also while more requests wait: storage need not."""
 HAND_ON_EFFECTS: Final = 256
 """A transaction with this many effects is handed on at once: the others begin with it meanwhile."""
+HAND_ON_BYTES: Final = 64 << 10
+"""So is a transaction with this many bytes, while they are in the processor's cache."""
 LONG_MULTI: Final = 16 << 10
 """A multi with this many bytes takes milliseconds: what was prepared before is handed on first."""
 EXPIRED_AT_ONCE: Final = 16
@@ -114,7 +116,7 @@ class Primary(Role):
             if op == Op.CLOSE_SESSION:
                 self.sessions.close(session)
                 self.metrics.session_closed(monotonic() - began)
-            if len(effects) >= HAND_ON_EFFECTS:
+            if len(effects) >= HAND_ON_EFFECTS or len(body) >= HAND_ON_BYTES:
                 self.hand_on()
                 batch = validator.batch
                 if validator.backlog:

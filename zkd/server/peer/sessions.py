@@ -158,7 +158,7 @@ class Sessions:
     def touched(self, link: FrontEndLink, sent_ms: int, touches: list[tuple[int, int]]) -> None:
         """A front-end reports which sessions it has heard of."""
         silent_ms = sent_ms - link.heard_ms
-        link.heard_ms = sent_ms
+        link.heard_ms = float(sent_ms)
         tracker = self.tracker
         for session, heard_ms in touches:
             tracker.touch(session, heard_ms)

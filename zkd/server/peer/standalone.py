@@ -11,7 +11,6 @@ and writes are refused, until storage is back.
 
 from __future__ import annotations
 
-from collections import deque
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
@@ -28,8 +27,9 @@ from zkd.bus.messages import (
     TXNS,
     encode,
 )
-from zkd.bus.txns import are_large, without_bodies, without_data
+from zkd.bus.txns import are_large, for_storage, without_bodies
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
+from zkd.server.peer.held import Held
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
 from zkd.storage import identity
@@ -68,7 +68,7 @@ class Standalone(Primary):
         self._config = config
         self._storage = storage
         self.state = OPENING
-        self.held: deque[tuple[Any, ...]] = deque()
+        self.held = Held()
         """Transactions handed out and not yet durable."""
         self._waiting: list[tuple[FrontEndLink, list[Any]]] = []
         """Requests that came while no incarnation was open."""
@@ -121,14 +121,10 @@ class Standalone(Primary):
         frontends.send_answers()
         if validator.batch:
             batch = validator.take_batch()
-            self.held.extend(batch)
             storage = self._storage
             large = are_large(batch)
-            if large:
-                txns = without_data(batch)
-                frame = encode((TXNS, storage.incarnation, storage.seq, txns, True))
-            else:
-                frame = encode((TXNS, storage.incarnation, storage.seq, batch))
+            frame = for_storage(storage.incarnation, storage.seq, batch)
+            self.held.add(batch, frame)
             assert storage.outbox is not None
             failpoints.hit("peer.before-storage")
             if not large:
@@ -193,7 +189,7 @@ class Standalone(Primary):
         self._refusing = True
         self.log.warning("storage.away", seconds=AWAY_S, held=len(self.held))
         self._waiting.clear()
-        self.held = deque((zxid, 0, 0, 0, *rest) for zxid, _, _, _, *rest in self.held)
+        self.held.replace([(zxid, 0, 0, 0, *rest) for zxid, _, _, _, *rest in self.held.txns()])
         for link in self.frontends.links.values():
             self._begin(link, [], forget=True)
 
@@ -220,14 +216,13 @@ class Standalone(Primary):
         )
         if validator.tree is None or (not self.held and durable != validator.zxid):
             self._load(durable)  # an append that was said to have failed may be there after all
-        pending = list(self.held)
-        while self.held and self.held[0][0] <= durable:
-            self.held.popleft()
+        pending = self.held.txns()
+        self.held.drop(durable)
         storage.durable = durable
         self.state = SERVING
         self._refusing = False
         if self.held:
-            frame = encode((TXNS, incarnation, storage.seq, list(self.held)))
+            frame = for_storage(incarnation, storage.seq, self.held.txns())
             storage.seq += 1
             assert storage.outbox is not None
             storage.outbox.send_frame(frame)
@@ -288,7 +283,7 @@ class Standalone(Primary):
             return
         self.log.error("log.not_accepting", reason=reason, durable=hex(durable))
         self.validator.batch.clear()
-        self.held.clear()
+        self.held.replace([])
         self._waiting.clear()
         self._refusing = False
         self._load(durable)
@@ -304,9 +299,7 @@ class Standalone(Primary):
         if incarnation != storage.incarnation or validator.tree is None:
             return
         storage.durable = durable
-        held = self.held
-        while held and held[0][0] <= durable:
-            held.popleft()
+        self.held.drop(durable)
         if tree_version != storage.tree_version:
             storage.tree_version = tree_version
             validator.rebase()
@@ -324,7 +317,7 @@ class Standalone(Primary):
             self._adopt(link)
         if self.state == SERVING:
             self.hand_on()
-            self._begin(link, list(self.held), forget=False)
+            self._begin(link, self.held.txns(), forget=False)
         elif self.state == FULL or self._refusing:
             self._begin(link, [], forget=True)
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.bus.txns import BODY, EFFECTS, ZXID
+from zkd.jute.txn import time_of
 from zkd.metrics.loop_stalls import Stalls
 from zkd.metrics.moments import Marks, known
 from zkd.metrics.namespace_writes import NamespaceWrites
@@ -31,8 +32,6 @@ LOOK_EVERY_S: Final = 0.01
 """The path of a write is looked at so often."""
 TREND_S: Final = 3600.0
 TREND_STEP_S: Final = 60.0
-_TIME: Final = slice(20, 28)
-"""Where the time stands in an entry's TxnHeader."""
 
 
 class StorageMetrics(Metrics):
@@ -89,7 +88,7 @@ class StorageMetrics(Metrics):
 
     def appended(self, batch: list[tuple[Any, ...]], took_s: float) -> None:
         """A batch has been committed and announced."""
-        prepared_ms = int.from_bytes(batch[0][BODY][_TIME], "big", signed=True)
+        prepared_ms = time_of(batch[0][BODY])
         late_ms = max(0, int(time.time() * 1000) - prepared_ms)
         now = time.monotonic()
         self._gathered.append((took_s, len(batch), late_ms, batch[-1][ZXID], now))
@@ -102,7 +101,7 @@ class StorageMetrics(Metrics):
 
     def _look(self, batch: list[tuple[Any, ...]], now: float) -> None:
         """What was written last stands for all since the last look."""
-        for txn in reversed(batch):
+        for txn in batch[::-1]:
             if txn[EFFECTS] and txn[EFFECTS][0][0] <= CHANGED:
                 path = shortened(txn[EFFECTS][0][1], self._depth)
                 self._paths.add(path, self._unseen, now)

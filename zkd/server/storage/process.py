@@ -44,7 +44,7 @@ from zkd.bus.messages import (
     decode,
 )
 from zkd.bus.queries import Query, Reply, Reset, Statistics, reply
-from zkd.bus.txns import with_data
+from zkd.bus.txns import of_message
 from zkd.config.derived import storage_settings
 from zkd.server.storage import lost_files, restore, standalone_identity
 from zkd.server.storage.exposed_files import ExposedFiles
@@ -187,16 +187,16 @@ class Storage:
     def _serve(self) -> None:
         """Messages come first; then a slice of background work, and now and then the rest."""
         child = self.child
-        recv = self.inbox.recv
         work_at = upkeep_at = 0.0
         more_work = True
         child.ready()
         now = time.monotonic()
         while not child.stopping:
             wait_s = PAUSE_S if more_work else LOOK_S
-            frame = recv(wait_s)
+            frame = self.inbox.recv(wait_s)
             if frame:
                 self._receive(frame)
+                self.engine.fold_recent()
             before, now = now, time.monotonic()
             if not frame:
                 self.metrics.stalls.late(now - before - wait_s)
@@ -230,10 +230,10 @@ class Storage:
             self.files_at = now + FILES_EVERY_S
             if made := engine.check_files():
                 self.log.warning("storage.files_made_again", files=[str(path) for path in made])
+            self.warnings.look(now, engine.tree.counters.highest())
         if now >= self.times_at:
             self.times_at = now + TIMES_EVERY_S
             engine.keep_young()
-        self.warnings.look(now, engine.tree.counters.highest())
         self.subscribers.tell_admin(now)
 
     # -- the way of a batch --------------------------------------------------------------------
@@ -244,18 +244,17 @@ class Storage:
         Their transactions become one batch, which is appended at the end, or before a message that
         must come after it. True if a batch was full: more may have arrived, but the main loop goes
         on first."""
-        recv = self.inbox.recv
         batch: list[tuple[Any, ...]] = []
         incarnation = self.engine.incarnation
         deadline = 0.0
-        full = False
+        full, polls = False, not frame
         while True:
             if frame:
                 message = decode(frame)
                 kind = message[0]
                 if kind == TXNS:
                     if message[1] == incarnation:
-                        batch += message[3] if len(message) == 4 else with_data(message[3])
+                        batch += of_message(message)
                         while len(batch) >= self.batch_max:
                             full = True
                             self._append(batch[: self.batch_max])
@@ -273,12 +272,13 @@ class Storage:
                     incarnation = self.engine.incarnation
             if full:
                 break
-            frame = recv()
+            # One read has taken all that has arrived, unless it is much.
+            frame = self.inbox.recv() if polls or self.inbox.unread else self.inbox.read()
             if not frame and batch and self.delay_s:  # flushDelay: wait for more
                 deadline = deadline or time.monotonic() + self.delay_s
                 left_s = min(deadline - time.monotonic(), self.poll_s)
                 if left_s > 0:
-                    frame = recv(left_s)
+                    frame = self.inbox.recv(left_s)
             if not frame:
                 break
         if batch:

@@ -291,7 +291,7 @@ def test_data_that_anyone_may_read_are_in_the_cache_once() -> None:
 
 def test_a_leaf_that_was_pinned_becomes_a_prepared_reply_when_it_is_read() -> None:
     disk = Disk()
-    cache = Cache(1 << 20)
+    cache = Cache(8000)  # too small for a changed node to stay where it is
     view = view_of(disk, cache)
     view.install(1, (fx.CREATED, "/a", stat(1), b"data", None))
     view.applied, disk.zxid, disk.nodes = 1, 1, {"/a": (b"data", stat(1), None)}
@@ -302,6 +302,22 @@ def test_a_leaf_that_was_pinned_becomes_a_prepared_reply_when_it_is_read() -> No
         check(view, disk.nodes, "/a")
         assert cache.young.keys() == {GET_DATA + about("/a")}
     assert view.misses == 0
+
+
+def test_data_that_a_read_adds_to_changed_nodes_is_counted_and_let_go() -> None:
+    disk = Disk(1, {f"/n{i}": (bytes(10_000), stat(1), None) for i in range(100)})
+    view = view_of(disk, Cache(1 << 20))
+    for path in disk.nodes:
+        view.install(2, (fx.STAT, path, stat(1)))
+    view.applied = disk.zxid = 2
+    assert view.advance()
+    while view.unpin():
+        pass
+    for path in disk.nodes:
+        check(view, disk.nodes, path)
+    held = sum(len(node.data or b"") for node in view._changed.values())
+    assert held <= (1 << 20) // 16
+    assert held <= view.cache_bytes <= 1 << 20
 
 
 def test_a_full_cache_packs_leaves_that_were_pinned() -> None:

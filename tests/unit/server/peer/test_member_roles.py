@@ -16,7 +16,7 @@ from zkd.bus.txns import CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.jute import codec, quorum
 from zkd.jute.protocol import Err, Op
 from zkd.jute.quorum import Kind
-from zkd.server.peer.primary import HAND_ON_AT
+from zkd.server.peer.member.pacing import FULL_BATCH
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 
@@ -101,12 +101,12 @@ def test_a_leader_collects_what_comes_while_a_batch_is_on_its_way(member: Member
     assert proposed() == []
     member.stores()
     assert proposed() == [[2, 3]], "its own disk has the first one"
-    for cxid in range(3, 3 + HAND_ON_AT):
+    for cxid in range(3, 3 + FULL_BATCH):
         asks(cxid, Op.CREATE, NODE)
-    assert proposed() == [list(range(4, 4 + HAND_ON_AT))], "so many do not wait"
-    asks(99, Op.CREATE, NODE)
+    assert proposed() == [list(range(4, 4 + FULL_BATCH))], "so many do not wait"
+    asks(999, Op.CREATE, NODE)
     assert proposed() == []
-    last = 3 + HAND_ON_AT
+    last = 3 + FULL_BATCH
     for conn in (1, 2):
         acks = [(Kind.ACK, EPOCH + n, None, None) for n in range(1, last + 1)]
         member.driver.feed(i.Received(conn, acks))

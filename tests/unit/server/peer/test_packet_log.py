@@ -39,7 +39,7 @@ def test_the_last_packets_are_logged_when_the_connection_ends() -> None:
 
 def prepared(ago_ms: int) -> bytes:
     """A transaction that was prepared so long ago."""
-    return bytes(20) + (int(time.time() * 1000) - ago_ms).to_bytes(8, "big")
+    return bytes(20) + (int(time.time() * 1000) - ago_ms).to_bytes(8, "big") + bytes(4)
 
 
 def test_a_learner_measures_from_the_leaders_preparation() -> None:

@@ -10,7 +10,6 @@ tree away: it is loaded anew, as at the start, in slices, so that elections and 
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterator
 from time import monotonic
 from typing import TYPE_CHECKING, Any
@@ -75,7 +74,7 @@ class Disk:
         self._halt = halt
         self._snapshot_installed = installed
         self.logged = self.handed = 0
-        self._queue: deque[Write] = deque()
+        self._queue: list[Write] = []
         self._under_way: Truncate | InstallSnapshot | None = None
         self._loading: _Loading | None = None
         self._scheduled = False
@@ -123,13 +122,13 @@ class Disk:
             if isinstance(write, Append):
                 if self._validator.tree is None:
                     return
-                queue.popleft()
+                queue.pop(0)
                 self._append(write)
             elif isinstance(write, SaveEpochs):
-                queue.popleft()
+                queue.pop(0)
                 storage.order(EPOCHS, write.accepted, write.current)
             else:
-                queue.popleft()
+                queue.pop(0)
                 self._under_way = write
                 self._drop()
                 if isinstance(write, Truncate):
@@ -143,12 +142,11 @@ class Disk:
         service, txns = self._service, write.txns
         prepared = service.prepared
         if prepared and prepared[0][0] == txns[0][0]:
-            batch = [prepared.popleft() for _ in txns]
+            batch, service.prepared = prepared[: len(txns)], prepared[len(txns) :]
         else:
             tree = self._validator.tree
             assert tree is not None
             self._metrics.received(txns)
-            of = service.answered_by
             batch = []
             mismatches = tree.digest_mismatches
             for zxid, body in txns:
@@ -162,7 +160,7 @@ class Disk:
                     self._differs = applied
                 if not zxid % DIGEST_EVERY:
                     self._validator.digests.append((zxid, tree.digest))
-                life, number, xid, results = of(applied)
+                life, number, xid, results = service.answered_by(applied)
                 batch.append((zxid, life, number, xid, applied.err, body, applied.effects, results))
         self.handed = txns[-1][0]
         service.hand_out(batch)
@@ -223,7 +221,7 @@ class Disk:
             self._loading = None
         self._differs = None
         self._validator.drop()
-        self._service.held.clear()
+        self._service.held.replace([])
         self._service.prepared.clear()
 
     def _load_soon(self) -> None:
@@ -260,7 +258,7 @@ class Disk:
             self._load_soon()
             return
         self._loading = None
-        self._service.held.extend(loading.held)
+        self._service.held.replace(loading.held)
         validator.begin(loading.base, loading.tree, loading.tree.zxid, loading.took_s)
         if self._service.role is not None:
             self._service.begin()

@@ -7,7 +7,6 @@ stepped after it.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable, Mapping
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
@@ -50,7 +49,7 @@ class Driver:
         """None until storage has begun an incarnation."""
         self.stepping = False
         """Outputs of a step are being carried out."""
-        self._events: deque[i.Input] = deque()
+        self._events: list[i.Input] = []
         self._carriers: Mapping[type, Callable[[Any], None]] = {}
         self._stepped: Callable[[], None] = nothing
         self._settled: Callable[[], None] = nothing
@@ -84,7 +83,7 @@ class Driver:
 
     def role_over(self) -> None:
         """Drop what was to be fed and concerns the core's last role."""
-        self._events = deque(e for e in self._events if not isinstance(e, OF_A_ROLE))
+        self._events = [e for e in self._events if not isinstance(e, OF_A_ROLE)]
 
     def feed(self, *events: i.Input) -> None:
         """Step the core; what comes of it is stepped before this returns."""
@@ -94,7 +93,7 @@ class Driver:
         self.stepping = True
         try:
             while self._events and self.core is not None:
-                for output in self.core.step(self._events.popleft(), now_ms()):
+                for output in self.core.step(self._events.pop(0), now_ms()):
                     self._carriers[type(output)](output)
                 self._stepped()
         finally:
@@ -108,8 +107,10 @@ class Driver:
         """The next tick: four in a tickTime, and when the election wants one."""
         if self.core is None:
             return
-        due = monotonic() + self._tick_ms / 4000
         deadline_ms = self.core.deadline_ms
+        if deadline_ms is None and self._timer is not None:
+            return
+        due = monotonic() + self._tick_ms / 4000
         if deadline_ms is not None:
             due = min(due, (deadline_ms + 1) / 1000)
         if self._timer is not None:

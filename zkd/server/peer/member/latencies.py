@@ -18,14 +18,13 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from zkd.jute.quorum import Kind
+from zkd.jute.txn import time_of
 
 if TYPE_CHECKING:
     from zkd.jute.quorum import Packet
     from zkd.metrics.registry import Metrics, Summary
 
 LOOKED_AT: Final = 25
-_TIME: Final = slice(20, 28)
-"""Of a TxnHeader: when the leader prepared it, in ms since 1970."""
 
 
 class Latencies:
@@ -59,7 +58,7 @@ class Latencies:
     def proposed(self, zxid: int, body: bytes) -> None:
         """By this leader, while `left`."""
         self.left -= 1
-        self._undurable.append((zxid, int.from_bytes(body[_TIME], "big", signed=True)))
+        self._undurable.append((zxid, time_of(body)))
         now = monotonic()
         if self.proposed_at is None or now - self.proposed_at[1] > 1.0:
             self.proposed_at = (zxid, now)
@@ -68,7 +67,7 @@ class Latencies:
     def received(self, zxid: int, body: bytes) -> None:
         """From the leader, while `left`."""
         self.left -= 1
-        prepared_ms = int.from_bytes(body[_TIME], "big", signed=True)
+        prepared_ms = time_of(body)
         _add(self._received, prepared_ms)
         self._undurable.append((zxid, prepared_ms))
         self._uncommitted.append((zxid, prepared_ms))

@@ -45,8 +45,6 @@ REASON_MAX: Final = 400
 class Leader(Primary):
     """Orders the transactions of an ensemble; the core has them proposed."""
 
-    sessions: MemberSessions
-
     def __init__(
         self,
         log: Log,
@@ -67,6 +65,7 @@ class Leader(Primary):
         `multi_address`: a server may have several addresses."""
         super().__init__(log, frontends, sessions, validator, metrics)
         self.leads = True
+        self._sessions = sessions
         self._driver = driver
         self._service = service
         self._local = local
@@ -89,7 +88,7 @@ class Leader(Primary):
         assert tree is not None
         self.validator.zxid = self._first
         self.validator.preparer.next_configuration = self._next_configuration
-        self.sessions.lead(tree.sessions, monotonic())
+        self._sessions.lead(tree.sessions, monotonic())
         if (self._first >> 32) - (self._service.committed >> 32) > EPOCH_JUMP:
             self.begin_renewed_epoch()
         self.close_ended_sessions()
@@ -107,7 +106,7 @@ class Leader(Primary):
         if op not in local_clients.OWN:
             super().handle_connection(link, number, xid, op, payload)
             return
-        conn, sessions, validator = link.conns.get(number), self.sessions, self.validator
+        conn, sessions, validator = link.conns.get(number), self._sessions, self.validator
         if conn is None:
             return
         if op == local_clients.UPGRADE:
@@ -208,7 +207,7 @@ class Leader(Primary):
         self._asked.append(request)
 
     def touched(self, output: Touched) -> None:
-        self.sessions.heard_by_learner(output.sessions, monotonic())
+        self._sessions.heard_by_learner(output.sessions, monotonic())
 
     def resume(self) -> None:
         """Do what learners have asked."""
@@ -227,7 +226,7 @@ class Leader(Primary):
         self._service.hand_on_in_turn()
 
     def _revalidate(self, asked: RevalidateAsked) -> None:
-        valid, old = self.sessions.revalidate(
+        valid, old = self._sessions.revalidate(
             asked.session, asked.timeout_ms, asked.conn, monotonic()
         )
         if old is not None:
@@ -235,7 +234,7 @@ class Leader(Primary):
         self._driver.feed(RevalidateAnswer(asked.conn, asked.session, valid))
 
     def _prepare(self, request: LearnerRequest) -> None:
-        sessions, validator = self.sessions, self.validator
+        sessions, validator = self._sessions, self.validator
         session, op, cxid, body = request.session, request.op, request.cxid, request.body
         error = 0 if op in UNCHECKED else sessions.check(session, request.conn)
         zxid = validator.zxid = validator.zxid + 1

@@ -97,7 +97,7 @@ class Learner(Role):
         self._sessions = sessions
         self._local = local
         self._metrics = metrics
-        self._forwarded: dict[int, deque[Waiting]] = {}
+        self._forwarded: dict[int, list[Waiting]] = {}
         """By session, in the order in which its client has sent them."""
         self._requests: list[Request] = []
         """Requests that go to the leader together."""
@@ -120,7 +120,7 @@ class Learner(Role):
         if self._local is not None:
             items = self._local.filter(link, items)
         conns, owners = link.conns, self._sessions.owners
-        forwarded, life, pack = self._forwarded, link.life, quorum.request
+        forwarded, life = self._forwarded, link.life
         for number, xid, op, payload in items:
             if op < 0 and op != Op.CLOSE_SESSION:
                 self._connection_item(link, number, xid, op, payload)
@@ -136,10 +136,10 @@ class Learner(Role):
             elif self._screens and (code := self._screen(op, payload, conn)):
                 self._answer_behind(link, session, number, xid, (DENIED, code))
             else:
-                self._requests.append((pack(session, xid, op, payload), conn.identities))
+                self._requests.append((quorum.request(session, xid, op, payload), conn.identities))
                 line = forwarded.get(session)
                 if line is None:
-                    line = forwarded[session] = deque()
+                    line = forwarded[session] = []
                 line.append(Waiting(TXN, xid, life, number))
         self._send()
 
@@ -181,7 +181,7 @@ class Learner(Role):
         self._last_tag += 1
         waiting = Waiting(SYNC, xid, link.life, conn.number)
         self._syncs[self._last_tag] = (link, conn, waiting)
-        self._forwarded.setdefault(conn.session, deque()).append(waiting)
+        self._forwarded.setdefault(conn.session, []).append(waiting)
         data = quorum.request(conn.session, xid, Op.SYNC, payload)
         self._driver.feed(Sync(self._last_tag, data, conn.identities))
 
@@ -199,7 +199,7 @@ class Learner(Role):
         """Forward a createSession. `results`: what its client is sent instead of the
         transaction's."""
         self._requests.append((quorum.request(session, cxid, Op.CREATE_SESSION, timeout), None))
-        line = self._forwarded.setdefault(session, deque())
+        line = self._forwarded.setdefault(session, [])
         line.append(Waiting(TXN, cxid, link.life, number, results))
 
     # -- connections ---------------------------------------------------------------------------
@@ -243,7 +243,7 @@ class Learner(Role):
             sessions.own(session, payload, conn)
             timeout = payload.to_bytes(4, "big")
             self._requests.append((quorum.request(session, 0, Op.CREATE_SESSION, timeout), None))
-            self._forwarded.setdefault(session, deque()).append(Waiting(TXN, 0, 0, 0))
+            self._forwarded.setdefault(session, []).append(Waiting(TXN, 0, 0, 0))
             return
         answer: tuple[int, Any] = (DENIED, Err.EPHEMERAL_ON_LOCAL_SESSION)
         if op == local_clients.END:
@@ -255,7 +255,7 @@ class Learner(Role):
         self, link: FrontEndLink, session: int, number: int, xid: int, answer: tuple[int, Any]
     ) -> None:
         """Without a transaction, behind what the session has asked before."""
-        line = self._forwarded.setdefault(session, deque())
+        line = self._forwarded.setdefault(session, [])
         line.append(Waiting(ANSWER, xid, link.life, number, answer))
         self._settle(line, session, self._handed_out())
 
@@ -326,12 +326,12 @@ class Learner(Role):
                 self._sessions.local.committed(effect[1])
         return life, number, xid, results
 
-    def _take(self, line: deque[Waiting], session: int, cxid: int, zxid: int) -> Waiting | None:
+    def _take(self, line: list[Waiting], session: int, cxid: int, zxid: int) -> Waiting | None:
         """The request that a transaction answers. None: it was sent over another server, before the
         session came here."""
         request = line[0]
         if request.state == TXN and request.xid == cxid:
-            line.popleft()
+            line.pop(0)
             self._settle(line, session, zxid)
             return request
         at = next((n for n, one in enumerate(line) if one.state == TXN and one.xid == cxid), None)
@@ -348,14 +348,13 @@ class Learner(Role):
     def _handed_out(self) -> int:
         """The last transaction in the log: a client's own may be in there and not committed, and no
         longer be waited for here."""
-        held = self._service.held
-        return int(held[-1][0]) if held else self._service.announced
+        return self._service.held.last(self._service.announced)
 
-    def _settle(self, line: deque[Waiting], session: int, zxid: int) -> None:
+    def _settle(self, line: list[Waiting], session: int, zxid: int) -> None:
         """Everything up to `zxid` is answered: so are the requests behind it whose answers are
         there."""
         while line and line[0].state in (ANSWER, DONE):
-            request = line.popleft()
+            request = line.pop(0)
             if request.state == DONE:
                 zxid = max(zxid, request.answer)
             else:

@@ -97,6 +97,7 @@ class Network:
         self._failed = failed
         self.links: dict[int, Link] = {}
         self._numbers: dict[Link, int] = {}
+        self._unflushed: list[Link] = []
         self._held: dict[int, list[list[Packet]]] = {}
         """What comes behind a SNAP, by connection."""
         self._counter = itertools.count(1)
@@ -497,22 +498,29 @@ class Network:
     def _send(
         self, conns: Iterable[int], data: bytes, count: int = 1, *, at_once: bool = True
     ) -> None:
-        """`data`: `count` packets. `at_once`: before the end of this iteration of the loop, so that
-        the receiver begins with them while this server does other work."""
+        """`data`: `count` packets. `at_once`: before `flush`, so that the receiver begins with
+        them while this server does other work."""
         for conn in conns:
             link = self.links.get(conn)
             if link is not None:
-                link.send(data)
+                link.put(data)
                 link.traffic.sent += count
                 if self._tracker is not None:
                     self._tracker.sent(link, data)
                 if at_once:
                     link.flush()
+                else:
+                    self._unflushed.append(link)
+
+    def flush(self) -> None:
+        """The core has nothing more to do: send what has waited for that."""
+        while self._unflushed:
+            self._unflushed.pop().flush()
 
     def packets(self, output: o.SendPackets) -> None:
         if output.packets[0][0] in _DIFFS:
             self._metrics.diff(self._under_way(Kind.DIFF))
-        self._send((output.conn,), b"".join([encode(*packet) for packet in output.packets]))
+        self._send((output.conn,), quorum.encode_all(output.packets))
 
     def proposals(self, output: o.SendProposals) -> None:
         self._send(output.conns, quorum.encode_proposals(output.txns), len(output.txns))
@@ -525,7 +533,7 @@ class Network:
             self._metrics.commits_sent(monotonic() - began)
 
     def commits(self, output: o.SendCommits) -> None:
-        """Behind what this server's own clients are sent in this iteration of the loop."""
+        """Behind what this server's own clients are sent."""
         zxids = range(output.first, output.last + 1)
         self._send(output.conns, quorum.encode_commits(zxids), len(zxids), at_once=False)
 

@@ -45,6 +45,7 @@ from zkd.server.peer.member.leader_move import LeaderMove
 from zkd.server.peer.member.learner import Learner
 from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.network import Network
+from zkd.server.peer.member.pacing import FULL_BATCH
 from zkd.server.peer.member.preference import Preference
 from zkd.server.peer.member.read_only import ReadOnly
 from zkd.server.peer.member.refusal import Refusal
@@ -53,7 +54,6 @@ from zkd.server.peer.member.service import Service
 from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.member.upkeep import Upkeep
 from zkd.server.peer.parts import Parts
-from zkd.server.peer.primary import HAND_ON_AT
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
 from zkd.storage.agreement import MEND_INCOMPLETE
 from zkd.zab import inputs as i
@@ -193,7 +193,7 @@ class MemberProcess:
         self.driver.connect(
             self._make_carriers(),
             stepped=self.service.resume,
-            settled=self.service.flush,
+            settled=self._settled,
             delivered=self.network.election.delivered,
         )
         self.metrics.before_dump.append(self.member_metrics.refresh)
@@ -244,7 +244,7 @@ class MemberProcess:
             message = decode(frame)
             if message[0] == REQUESTS:
                 self._on_requests(message[1], message[2], message[3])
-                if len(validator.batch) >= HAND_ON_AT:
+                if len(validator.batch) >= FULL_BATCH:
                     service.hand_on()
             else:
                 handlers[message[0]](message)
@@ -399,6 +399,10 @@ class MemberProcess:
             o.HandOverRefused: self.leader_move.came_to_nothing,
             o.Halt: self._halted,
         }
+
+    def _settled(self) -> None:
+        self.service.flush()
+        self.network.flush()
 
     def _install(self, output: o.InstallSnapshot) -> None:
         if self.disk.logged:

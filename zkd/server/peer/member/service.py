@@ -8,13 +8,11 @@ A front-end gets transactions together with the word that they are committed: it
 them before, and each message costs a wake-up. Before go the answers that stand before them in their
 clients' order. Whatever a role that is over was asked is lost: its clients' connections are closed.
 
-A leader proposes what it has prepared in batches. While one is on its way to the disks, the next is
-collected: each costs every server a sync and several wake-ups, however small it is.
+A leader proposes what it has prepared in batches (pacing.py).
 """
 
 from __future__ import annotations
 
-from collections import deque
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
@@ -29,9 +27,10 @@ from zkd.bus.messages import (
     TXNS,
     encode,
 )
-from zkd.bus.txns import BODY, ZXID, are_large, without_bodies, without_data
+from zkd.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
 from zkd.server.peer.frontend_link import FrontEndLink
-from zkd.server.peer.primary import HAND_ON_AT
+from zkd.server.peer.held import Held
+from zkd.server.peer.member.pacing import Pacing
 from zkd.server.peer.role import NOBODY, Role
 from zkd.zab.inputs import Propose
 from zkd.zab.leader import Leader
@@ -49,6 +48,8 @@ if TYPE_CHECKING:
 
 STORAGE_AFTER_S: Final = 0.01
 """By how much storage may hear later than clients what is committed."""
+TIMER_S: Final = 0.001
+"""The resolution of the loop's timers."""
 
 
 class Service:
@@ -81,17 +82,18 @@ class Service:
         self.announced = 0
         self.committed = 0
         """By the core's last word; `announced` follows."""
-        self.held: deque[tuple[Any, ...]] = deque()
-        self.prepared: deque[tuple[Any, ...]] = deque()
+        self.held = Held()
+        self.prepared: list[tuple[Any, ...]] = []
         """Whole transactions that this leader has proposed and the core has not appended yet."""
-        self._proposed = 0
-        """The last transaction that this leader has proposed."""
-        self._queue: deque[tuple[int, int, bytes]] = deque()
+        self._pacing = Pacing()
+        self._queue: list[tuple[int, int, bytes]] = []
         """First and last zxid, and frame, of what front-ends get when it begins to be committed."""
         self._queued_after = 0
         """Front-ends have everything handed out up to here, the queue begins above."""
         self._storage_knows = 0
         """The last COMMITTED that storage was sent."""
+        self._storage_due = 0.0
+        """When storage has to be sent the next one."""
         self._announcing: asyncio.TimerHandle | None = None
 
     # -- beginning and end ---------------------------------------------------------------------
@@ -109,6 +111,7 @@ class Service:
     def take(self, role: Role) -> None:
         """Serve in this role, as soon as the tree is there."""
         self.role = role
+        self._pacing = Pacing()
         if self._validator.tree is not None:
             self.begin()
 
@@ -120,7 +123,7 @@ class Service:
         self.flush()
         if not role.leads or self._leader_serves:
             self.begun = True
-            self._queued_after = self.held[-1][ZXID] if self.held else self.announced
+            self._queued_after = self.held.last(self.announced)
             for link in self._frontends.links.values():
                 self._begin(link)
         role.resume()
@@ -150,7 +153,7 @@ class Service:
     def _begin(self, link: FrontEndLink) -> None:
         assert self.role is not None
         upto = -1 if self.role.read_only else self._queued_after
-        pending = [txn for txn in self.held if txn[ZXID] <= upto]
+        pending = [txn for txn in self.held.txns() if txn[ZXID] <= upto]
         if self.configuration is not None:
             link.outbox.send((CONFIGURED, *self.configuration))
         until, writes = self._until(), self._writes()
@@ -219,19 +222,17 @@ class Service:
 
     def hand_on_in_turn(self) -> None:
         """Hand on, but let a small batch wait for the one before."""
-        batch = self._validator.batch
-        if batch and len(batch) < HAND_ON_AT and self._under_way():
+        if self._waits():
             self._send_answers()
         else:
             self.hand_on()
 
-    def _under_way(self) -> bool:
-        """Is the last batch of this leader on its way to the disks? If its own disk is the slowest,
-        a quorum does without it."""
-        core = self._driver.core
-        if self._proposed <= self._storage.durable or core is None:
+    def _waits(self) -> bool:
+        """Whether what this leader has prepared waits for its last batch."""
+        size, core = len(self._validator.batch), self._driver.core
+        if not size or core is None or not isinstance(core.role, Leader):
             return False
-        return isinstance(core.role, Leader) and self._proposed > core.role.committed
+        return self._pacing.waits(size, self._storage.durable, core.role.committed)
 
     def hand_on(self) -> None:
         """Send the answers; give what has been prepared to the core, which has it appended and
@@ -240,7 +241,7 @@ class Service:
         validator = self._validator
         if validator.batch:
             batch = validator.take_batch()
-            self._proposed = batch[-1][ZXID]
+            self._pacing.proposed(batch[-1][ZXID])
             self.prepared.extend(batch)
             self._metrics.proposed(batch)
             self._driver.feed(Propose([(txn[ZXID], txn[BODY]) for txn in batch]))
@@ -252,17 +253,18 @@ class Service:
 
     def hand_out(self, batch: list[tuple[Any, ...]]) -> None:
         """Transactions of the log, to storage and to the front-ends that serve."""
-        self.held.extend(batch)
         storage = self._storage
         incarnation, seq = storage.incarnation, storage.seq + len(self._queue)
         large = are_large(batch)
-        if large:
-            frame = encode((TXNS, incarnation, seq, without_data(batch), True))
-        else:
-            frame = encode((TXNS, incarnation, seq, batch))
+        frame = for_storage(incarnation, seq, batch)
+        self.held.add(batch, frame)
         assert storage.outbox is not None
         failpoints.hit("peer.before-storage")
-        storage.outbox.send_frame(frame)
+        if large or self.announced <= self._storage_knows:
+            storage.outbox.send_frame(frame)
+        else:  # storage is woken once for both
+            self._storage_knows = self.announced
+            storage.outbox.send_frames([encode((COMMITTED, incarnation, self.announced)), frame])
         failpoints.hit("peer.after-storage")
         if self.begun:
             if large:
@@ -272,7 +274,10 @@ class Service:
     def flush(self) -> None:
         """Announce what is committed, and propose what has waited for the last batch."""
         self.announce()
-        if self._validator.batch and not self._under_way():
+        core = self._driver.core
+        if core is not None and isinstance(core.role, Leader):
+            self._pacing.progress(self._storage.durable, core.role.committed, monotonic())
+        if self._validator.batch and not self._waits():
             self.hand_on()
 
     def announce(self) -> None:
@@ -285,10 +290,10 @@ class Service:
             self._announce()
 
     def _announce(self) -> None:
+        if self.announced <= self._storage_knows:
+            self._storage_due = monotonic() + STORAGE_AFTER_S
         zxid = self.announced = self.committed
-        held = self.held
-        while held and held[0][ZXID] <= zxid:
-            held.popleft()
+        self.held.drop(zxid)
         if self.begun:
             self._hand_committed(zxid)
         if self._announcing is None:
@@ -298,7 +303,7 @@ class Service:
         """The transactions and the word that they are committed, at once."""
         storage, queue, frames = self._storage, self._queue, []
         while queue and queue[0][0] <= zxid:
-            _, self._queued_after, frame = queue.popleft()
+            _, self._queued_after, frame = queue.pop(0)
             frames.append(frame)
         storage.seq += len(frames)
         frames.append(encode((COMMITTED, storage.incarnation, zxid)))
@@ -310,7 +315,12 @@ class Service:
         """It takes what is committed into the tree: no client waits for that."""
         self._announcing = None
         connected = self._storage.outbox is not None and self._driver.core is not None
-        if connected and self.announced > self._storage_knows:
+        if not connected or self.announced <= self._storage_knows:
+            return
+        left_s = self._storage_due - monotonic()
+        if left_s > TIMER_S:  # the next transactions may still take it along
+            self._announcing = self._loop.call_later(left_s, self._announce_to_storage)
+        else:
             self._storage_knows = self.announced
             self._storage.order(COMMITTED, self.announced)
 

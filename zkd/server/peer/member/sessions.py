@@ -94,10 +94,9 @@ class MemberSessions(Sessions):
             local = self.config.local_sessions_enabled and elsewhere
             return 0 if local else Err.SESSION_EXPIRED
         owner = self.owners[session]
-        mine = LearnerOwner(learner)
         if owner is None:
-            self.owners[session] = mine
-        elif owner != mine:
+            self.owners[session] = LearnerOwner(learner)
+        elif not isinstance(owner, LearnerOwner) or owner.conn != learner:
             return Err.SESSION_MOVED
         return 0
 
@@ -133,7 +132,7 @@ class MemberSessions(Sessions):
         if self.leading:
             super().touched(link, sent_ms, touches)
             return
-        link.heard_ms = sent_ms
+        link.heard_ms = float(sent_ms)
         timeouts, table = self.timeouts, self.table
         for session, _ in touches:
             if session in timeouts:

@@ -87,7 +87,9 @@ class Traffic:
     def count(self, packets: list[Packet]) -> None:
         """These have come."""
         self.received += len(packets)
-        self.requests += [packet[0] for packet in packets].count(Kind.REQUEST)
+        for packet in packets:
+            if packet[0] == Kind.REQUEST:
+                self.requests += 1
 
 
 class Link(asyncio.Protocol):
@@ -131,6 +133,7 @@ class Link(asyncio.Protocol):
         self._queued = 0
         self._queue_max = queue_bytes_max
         self._flushing = False
+        self._write_paused = False
         self._writable = asyncio.Event()
         self._producing: asyncio.Task[None] | None = None
         self._read_paused = False
@@ -153,39 +156,46 @@ class Link(asyncio.Protocol):
         return len(self._queue) + (self.queued_bytes > self._queued)
 
     def send(self, data: bytes) -> None:
-        """Queue encoded packets."""
+        """Queue encoded packets; they leave after this round of the loop."""
+        self.put(data)
+        self._flush_soon()
+
+    def put(self, data: bytes) -> None:
+        """Queue encoded packets; the caller has to `flush` them."""
         if self.closed or not data:
             return
         self._queue.append(data)
         self._queued += len(data)
         if self._queued > self._queue_max:
             self.abort(f"too slow: {self._queued} bytes are waiting for the peer to read them")
-        elif not self._flushing:
-            self._flushing = True
-            self.loop.call_soon(self.flush)
 
     def produce(self, producer: Producer) -> None:
         """Queue a producer; what is sent after this call follows what it writes."""
         if self.closed:
             return
         self._queue.append(producer)
+        self._flush_soon()
+
+    def _flush_soon(self) -> None:
         if not self._flushing:
             self._flushing = True
             self.loop.call_soon(self.flush)
 
     def flush(self) -> None:
-        """Write what waits. The link does it once after each round of the loop."""
+        """Write what waits."""
         self._flushing = False
         transport = self._transport
         if transport is None or self.closed or not self.ready.done():
             return
         queue = self._queue
-        while queue and self._producing is None and self._writable.is_set():
+        while queue and self._producing is None and not self._write_paused:
             batch: list[bytes] = []
             size = 0
-            while queue and size < WRITE_BYTES and isinstance(queue[0], bytes):
+            while queue and size < WRITE_BYTES:
                 item = queue.popleft()
-                assert isinstance(item, bytes)
+                if not isinstance(item, bytes):
+                    queue.appendleft(item)
+                    break
                 batch.append(item)
                 size += len(item)
             if batch:
@@ -438,9 +448,11 @@ class Link(asyncio.Protocol):
         return self._decoder.feed(self._decoder.take_rest())
 
     def pause_writing(self) -> None:
+        self._write_paused = True
         self._writable.clear()
 
     def resume_writing(self) -> None:
+        self._write_paused = False
         self._writable.set()
         self.flush()
 

@@ -1,0 +1,53 @@
+"""When a leader proposes the next small batch. Pure.
+
+Each batch costs every server a sync and several wake-ups, however small it is. So the next batch is
+collected until the last one is committed. If the followers are far away, that would add a round
+trip to each write; then the next batch waits only for the leader's own disk.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+FULL_BATCH: Final = 128
+"""A batch with this many transactions does not wait."""
+NEAR_S: Final = 0.0002
+"""A commit that comes this soon after the leader's own sync shows that the followers are near."""
+FAR: Final = 16
+NEAR_WEIGHT: Final = 4
+"""A score rises by one with each later commit, up to twice FAR, and falls by NEAR_WEIGHT with each
+commit that came so soon. From FAR on the followers are far away: one slow sync does not hide it."""
+
+
+class Pacing:
+    """The batches of one leader. Times are seconds of a monotonic clock."""
+
+    def __init__(self) -> None:
+        self._proposed = 0
+        self._timed = 0
+        """The last zxid of the batch whose commit is being timed; 0 if there is none."""
+        self._durable_at: float | None = None
+        self._score = FAR
+
+    def proposed(self, zxid: int) -> None:
+        """A batch that ends with this zxid has been proposed."""
+        self._proposed = zxid
+        if not self._timed:
+            self._timed, self._durable_at = zxid, None
+
+    def progress(self, durable: int, committed: int, now_s: float) -> None:
+        """The leader's log is durable up to one zxid, and the other one is committed."""
+        if not self._timed:
+            return
+        if committed >= self._timed:
+            late = self._durable_at is not None and now_s - self._durable_at > NEAR_S
+            self._score = min(max(self._score + (1 if late else -NEAR_WEIGHT), 0), 2 * FAR)
+            self._timed = 0
+        elif durable >= self._timed and self._durable_at is None:
+            self._durable_at = now_s
+
+    def waits(self, size: int, durable: int, committed: int) -> bool:
+        """Whether a batch of this many transactions waits for the one before."""
+        if size >= FULL_BATCH or committed >= self._proposed:
+            return False
+        return durable < self._proposed or self._score < FAR

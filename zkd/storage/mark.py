@@ -1,0 +1,116 @@
+"""The mark: a small file beside the log that shows when the log has lost its end.
+
+`transactions.mark` says what this server has claimed to be durable. It is written after every
+commit, and never synced by itself: it is there after kill -9, and after a power loss it may be
+older, but it never says more than was durable. Two slots are written in turn, each with its own
+checksum, so one torn write leaves the other. `cut` counts the transactions that make the log end
+earlier on purpose (TRUNC, the next generation): a mark of an older cut says nothing about the
+present log.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import struct
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from zkd.base.checksums import crc32
+from zkd.storage.files import MARK_NAME
+
+SLOT: Final = 4096
+MAGIC: Final = b"zkdm"
+_MARK: Final = struct.Struct(">4s4xq16sqqqqqqq")
+_CRC: Final = struct.Struct(">I")
+
+
+@dataclass
+class Claims:
+    """What a mark says. `tree_synced` is the zxid that tree-`generation`.db had on disk."""
+
+    log_id: bytes = bytes(16)
+    cut: int = 0
+    incarnation: int = 0
+    accepted_epoch: int = 0
+    current_epoch: int = 0
+    zxid: int = 0
+    generation: int = 0
+    tree_synced: int = 0
+
+
+class Mark:
+    """The mark file, open for writing; `claims` is what it said when it was opened, or None."""
+
+    def __init__(self, folder: Path) -> None:
+        self.path = folder / MARK_NAME
+        self.claims, self._seq = read_mark(self.path)
+        self._fd = self._open()
+
+    def _open(self) -> int:
+        fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        if os.fstat(fd).st_size < 2 * SLOT:
+            os.pwrite(fd, bytes(2 * SLOT), 0)
+            os.fsync(fd)
+        return fd
+
+    def renew(self, claims: Claims) -> None:
+        """Make the file again, which was removed, durably."""
+        fd = self._open()
+        os.close(self._fd)
+        self._fd = fd
+        self.write(claims)
+        self.sync()
+
+    def write(self, claims: Claims) -> None:
+        """Put a claim into the older slot. No fsync: see above."""
+        self._seq = seq = self._seq + 1
+        body = _MARK.pack(
+            MAGIC,
+            seq,
+            claims.log_id,
+            claims.cut,
+            claims.incarnation,
+            claims.accepted_epoch,
+            claims.current_epoch,
+            claims.zxid,
+            claims.generation,
+            claims.tree_synced,
+        )
+        try:
+            os.pwrite(self._fd, body + _CRC.pack(crc32(body)), (seq & 1) * SLOT)
+        except OSError as e:
+            if e.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise  # a file system that needs room to overwrite: the mark stays older
+
+    def sync(self) -> None:
+        """Make the mark durable (after the log was made shorter on purpose)."""
+        os.fdatasync(self._fd)
+
+    def close(self) -> None:
+        """Close the file."""
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+
+def read_mark(path: Path) -> tuple[Claims | None, int]:
+    """The newer valid slot of a mark file and its sequence number; (None, 0) without one."""
+    try:
+        content = path.read_bytes()
+    except FileNotFoundError:
+        return None, 0
+    best: Claims | None = None
+    best_seq = 0
+    for at in (0, SLOT):
+        slot = content[at : at + _MARK.size + _CRC.size]
+        if len(slot) < _MARK.size + _CRC.size or slot[:4] != MAGIC:
+            continue
+        body = slot[: _MARK.size]
+        if _CRC.unpack(slot[_MARK.size :])[0] != crc32(body):
+            continue
+        _, seq, *fields = _MARK.unpack(body)
+        if seq > best_seq:
+            best, best_seq = Claims(*fields), seq
+    return best, best_seq
