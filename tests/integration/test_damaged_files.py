@@ -66,7 +66,7 @@ class Image:
 def fill(image: Image, server: Server, names: range) -> None:
     client = server.client()
     for i in names:
-        data = f"value {i}".encode() * 8
+        data = f"value {i}".encode() * 32  # the first life fills more than one page of the log
         _, stat = client.create(f"/n{i:03d}", data, include_data=True)
         image.done[f"/n{i:03d}"] = (stat.czxid, data)
 

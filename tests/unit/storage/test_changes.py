@@ -10,7 +10,7 @@ STAT = bytes(68)
 
 def bytes_after(*effects: tuple[object, ...]) -> int:
     changes = Changes()
-    changes.effects(effects)
+    changes.effects(list(effects))
     return changes.bytes
 
 

@@ -11,6 +11,7 @@ from storage_model import SMALL, Model, dump, expected, feed, open_engine, work_
 from test_engine import random_txns
 
 from zkd.storage.log import LogReader
+from zkd.storage.mark import read_mark
 
 MEMBER = replace(SMALL, commit_on_append=False, flush_interval_s=0.0, reserve_bytes=0)
 
@@ -63,9 +64,9 @@ def test_a_truncated_log_is_no_lost_one(tmp_path: Path) -> None:
     engine.open_incarnation()
     feed(engine, [model.create(f"/n{i}") for i in range(10)])
     engine.log.truncate(4)  # as if killed before the mark is written
-    engine.mark.close()
-    engine.mark.write = lambda claims: None  # type: ignore[method-assign]
+    engine.halted = True  # closing writes no mark then
     engine.close()
+    assert read_mark(engine.mark.path)[0].zxid == 10
     engine = open_engine(tmp_path, MEMBER)
     assert (engine.durable, engine.must_synchronise) == (4, "")
     engine.close()
