@@ -31,6 +31,7 @@ HEADLINE_CASES = {
     "Writes, 1 client": "set 1x1",
     "Writes, 8 clients": "set 8x1",
     "Writes, 64 clients": "set 64x1",
+    "Multis, 64 clients": "multi 64x1",
     "Pipelined writes, 8 clients": "set 8x100",
 }
 
@@ -67,9 +68,9 @@ def test_a_page_uses_the_usual_terms(page):
 def test_the_readme_has_the_ratios_of_the_performance_page():
     one, three = (table(section("docs/performance.md", h)) for h in ("One server", "Three servers"))
     shown = table(section("README.md", "Performance"))
-    assert shown == {name: one[case] + three[case] for name, case in HEADLINE_CASES.items()}
+    assert shown == {name: [one[case][0], three[case][0]] for name, case in HEADLINE_CASES.items()}
     for column, measured in enumerate((one, three)):
-        slowest = min(float(ratio) for (ratio,) in measured.values())
+        slowest = min(float(ratio) for ratio, *_ in measured.values())
         assert min(float(row[column]) for row in shown.values()) == slowest
 
 
