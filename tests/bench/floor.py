@@ -172,7 +172,7 @@ LOGS = (FILE, ROWS, ROW)
 
 
 def _used() -> tuple[float, float, int]:
-    """The time, the CPU time and the context switches so far, with those of the step's child."""
+    """The time, the CPU time and the context switches so far, the step's child included."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
     cpu_s, switches = time.process_time(), usage.ru_nvcsw + usage.ru_nivcsw
     for pid in _children:
@@ -249,7 +249,7 @@ def measure_all(sizes: Sequence[int], batches: Sequence[int], seconds: float) ->
 
 def path(costs: Costs, log: str, size: int, batch: int, members: int) -> Cost:
     """The sum for a batch of writes at the leader. The wall time is the critical path, on which
-    the members work in parallel. The other figures are those of all members and the clients.
+    the members work in parallel. The other figures add up all members and the clients.
 
     A plain file stands for a server of one process. With SQLite, a batch also passes from the
     front-end to the peer and back, and from each member's peer to its storage process and back.

@@ -294,7 +294,7 @@ class NodeStore:
         return self._nodes.get(path) or _absent()
 
     def _touch(self, path: str, node: PNode, zxid: int) -> None:
-        """A transaction has changed the node: pin it, and count its memory anew."""
+        """A transaction has changed the node: pin it, and recount its memory."""
         if node.cost == 0:
             self._keep(path, node)
         self._unpin(node)

@@ -375,7 +375,7 @@ class TreeView:
         self._make_room(EVICTED_A_CHANGE)
 
     def _count(self, path: str, node: Node, bucket: Bucket) -> None:
-        """Count the memory of a changed node anew, as a part of this bucket."""
+        """Recount the memory of a changed node, as a part of this bucket."""
         self._uncount(node)
         node.bucket = bucket
         cost = node.cost = PINNED_COST + len(path) + payload(node)

@@ -103,7 +103,7 @@ def test_a_leader_collects_what_comes_while_a_batch_is_on_its_way(member: Member
     assert proposed() == [[2, 3]], "its own disk has the first one"
     for cxid in range(3, 3 + FULL_BATCH):
         asks(cxid, Op.CREATE, NODE)
-    assert proposed() == [list(range(4, 4 + FULL_BATCH))], "so many do not wait"
+    assert proposed() == [list(range(4, 4 + FULL_BATCH))], "a full batch does not wait"
     asks(999, Op.CREATE, NODE)
     assert proposed() == []
     last = 3 + FULL_BATCH

@@ -25,7 +25,7 @@ class Pacing:
     def __init__(self) -> None:
         self._proposed = 0
         self._timed = 0
-        """The last zxid of the batch whose commit is being timed; 0 if there is none."""
+        """The last zxid of the batch whose commit is being timed; 0 if no batch is timed."""
         self._durable_at: float | None = None
         self._score = FAR
 
