@@ -255,6 +255,19 @@ def checkpoint(db: apsw.Connection) -> tuple[int, int]:
         return (1, 0)
 
 
+def checkpoint_after_readers(db: apsw.Connection, wait_ms: int) -> bool:
+    """Checkpoint the whole WAL, and wait for its readers at most `wait_ms`. True if the next
+    transaction will begin the WAL again."""
+    db.set_busy_timeout(wait_ms)
+    try:
+        db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_RESTART)
+    except apsw.BusyError:
+        return False
+    finally:
+        db.set_busy_timeout(BUSY_TIMEOUT_MS)
+    return True
+
+
 def is_full(error: BaseException) -> bool:
     """Whether an error means that the disk is full (rolled back, may be tried again)."""
     if isinstance(error, OSError):

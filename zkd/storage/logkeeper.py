@@ -7,6 +7,9 @@ what the appends have added meanwhile, at most TAIL_BYTES, is copied between two
 the next one finds the WAL empty. That costs writes milliseconds, so a log that is much written to
 gets a larger WAL, step by step, and needs it less often.
 
+Large values can arrive faster than the thread copies them, and the history may always be reading.
+So from OVERDUE_WALS times its size on, appends wait until the whole WAL is copied.
+
 A member of an ensemble begins each step in its own slot (stagger.py), unless the WAL has grown by
 half its size since the step was due.
 """
@@ -34,6 +37,9 @@ STEP_BYTES = 4 << 20
 """How much of the WAL the thread copies at a time, if there is not more already."""
 TAIL_BYTES = 1 << 20
 """How much of the WAL the log's own connection may checkpoint inside a slice."""
+OVERDUE_WALS = 2
+READERS_MS = 50
+"""How long appends wait for the readers of an overdue WAL."""
 WAL_START_BYTES = 4 << 20
 """The WAL of a server that has just been started."""
 WAL_STEP_BYTES = 1 << 20
@@ -64,6 +70,7 @@ class LogKeeper:
         """STEP_BYTES and TAIL_BYTES in frames."""
         self._at = self._next = settings.log_wal_bytes // self._frame_bytes
         """The WAL begins again when it has this many frames: in general, and the next time."""
+        self._overdue_at = OVERDUE_WALS * self._at
         self._copied = 0
         """How many frames of the WAL are in the main file too."""
         self._step_at = self._step
@@ -106,7 +113,9 @@ class LogKeeper:
                 return
             job, self._job = self._job, None
             before, self._copied = self._copied, job.result()
-            if self._copied < frames >= self._next and frames - self._copied <= self._tail:
+            if frames >= self._overdue_at and self._copied > before:
+                self._catch_up(frames)
+            elif self._copied < frames >= self._next and frames - self._copied <= self._tail:
                 total, done = database.checkpoint(self.log.db)
                 if total == done:
                     self._copied = frames
@@ -114,6 +123,7 @@ class LogKeeper:
                 self.log.wal_frames = self._copied = 0
                 self.checkpoints += 1
                 self._next, self._step_at = self._at, self._step
+                self._overdue_at = OVERDUE_WALS * self._at
                 self._weigh()
                 return
             if self._copied > before:
@@ -123,6 +133,14 @@ class LogKeeper:
         wanted = frames >= min(self._next, self._step_at)
         if frames and wanted and time.monotonic() >= self._retry_at and self._may_begin(frames):
             self._job = self._worker.submit(self._in_thread)
+
+    def _catch_up(self, frames: int) -> None:
+        """Copy the rest of an overdue WAL. If a reader prevents that, the WAL grows by its normal
+        size before appends wait again."""
+        if database.checkpoint_after_readers(self.log.db, READERS_MS):
+            self._copied = frames
+        else:
+            self._overdue_at = frames + self._at
 
     def _may_begin(self, frames: int) -> bool:
         """Whether a step that is due begins now: in the member's slot, or when it is overdue."""
@@ -150,6 +168,8 @@ class LogKeeper:
             )
         before = self._copied
         _, copied = database.checkpoint(self._connection)
+        if self._patience() <= 0:  # the pages are only needed for pauses between them
+            before = copied
         pages = database.pages_in_wal(self.log.path, self.log.page_bytes, before, copied)
         self.log.sync_main(pages, self._patience)  # SQLite does it only if nothing was appended
         return copied

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import shutil
+import threading
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -31,7 +32,7 @@ from zkd.storage import database, recovery
 from zkd.storage.check import check, tree_digest
 from zkd.storage.engine import Engine, LogFull, StorageSettings, TreeDamaged
 from zkd.storage.log import LogReader
-from zkd.storage.logkeeper import STEP_BYTES
+from zkd.storage.logkeeper import STEP_BYTES, TAIL_BYTES
 from zkd.storage.reader import open_tree
 from zkd.storage.schema import EMPTY_BYTES, EMPTY_DIGEST, EMPTY_NODES
 
@@ -489,3 +490,71 @@ def test_a_flush_that_ends_at_a_close_without_its_list_holds_the_right_digest(
     assert reader.digest == model.digest == tree_digest(reader)
     reader.close()
     assert check(tmp_path / "data", tmp_path / "log") == []
+
+
+def overtake_checkpoints(engine, model, rounds, between=lambda: None):
+    """Append faster than the thread copies; returns the largest size that the log's WAL had."""
+    largest = 0
+    for _ in range(rounds):
+        engine.work(0.001)
+        between()
+        engine.append([model.set("/n", bytes(2 * TAIL_BYTES))])
+        largest = max(largest, database.wal_path(engine.log.path).stat().st_size)
+        engine.keeper._worker.submit(int).result()
+        engine.append([model.set("/n", bytes(2 * TAIL_BYTES))])
+    return largest
+
+
+@pytest.fixture
+def busy_log(tmp_path):
+    settings = StorageSettings(flush_interval_s=3600, log_wal_bytes=4 << 20, reserve_bytes=0)
+    engine, model = open_engine(tmp_path, settings), Model()
+    engine.open_incarnation()
+    engine.append([model.create("/n", b"")])
+    reader = LogReader(engine.log.path)
+    yield engine, model, reader
+    reader.close()
+    engine.close()
+    assert dump(tmp_path) == expected(model)
+
+
+def test_the_wal_of_the_log_is_bounded_while_appends_overtake_checkpoints(busy_log):
+    engine, model, _ = busy_log
+    assert overtake_checkpoints(engine, model, 16) < 24 << 20
+
+
+def test_the_wal_of_the_log_is_bounded_while_short_reads_overlap_checkpoints(busy_log, monkeypatch):
+    """The history reads nearly all the time. Here a read ends only when the writer waits for it."""
+    engine, model, reader = busy_log
+    checkpoint = database.checkpoint_after_readers
+
+    def read_again():
+        if reader.db.in_transaction:
+            reader.db.execute("COMMIT")
+        reader.db.execute("BEGIN; SELECT count(*) FROM meta").fetchall()
+
+    def while_the_read_ends(db, _wait_ms):
+        ending = threading.Timer(0.01, reader.db.execute, ["COMMIT"])
+        ending.start()
+        try:
+            return checkpoint(db, 10_000)
+        finally:
+            ending.join()
+
+    monkeypatch.setattr(database, "checkpoint_after_readers", while_the_read_ends)
+    assert overtake_checkpoints(engine, model, 16, read_again) < 24 << 20
+
+
+def test_appends_do_not_keep_waiting_for_a_long_read_of_the_log(busy_log, monkeypatch):
+    engine, model, reader = busy_log
+    checkpoint, waits = database.checkpoint_after_readers, []
+    monkeypatch.setattr(
+        database, "checkpoint_after_readers", lambda *args: waits.append(1) or checkpoint(*args)
+    )
+    reader.db.execute("BEGIN; SELECT count(*) FROM meta").fetchall()
+    assert overtake_checkpoints(engine, model, 12) > 40 << 20
+    assert len(waits) <= 1
+    assert engine.log.db.pragma("busy_timeout") == database.BUSY_TIMEOUT_MS
+    reader.db.execute("COMMIT")
+    overtake_checkpoints(engine, model, 6)
+    assert engine.keeper.checkpoints
