@@ -28,7 +28,9 @@ ROWS_AT_ONCE: Final = 32
 """The most new nodes that one statement inserts; that takes three quarters of the time."""
 MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]
 PUT: Final = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
-DELETE: Final = "WITH k(p, n) AS (VALUES {}) DELETE FROM node WHERE (parent, name) IN k"
+CHILDREN: Final = "FROM node WHERE parent = ? AND name IN "
+COUNT_CHILDREN: Final = "SELECT count(*), total(length(name) + ifnull(length(data), 0)) " + CHILDREN
+DELETE_CHILDREN: Final = "DELETE " + CHILDREN
 SET_DATA: Final = (
     "UPDATE node SET data = ?, data_sum = ?, stat = ?, stat_sum = ? WHERE parent = ? AND name = ?"
 )
@@ -58,12 +60,14 @@ class NodeRows:
         acls: Values = []
         fresh: list[Effect] = []
         rest: list[Effect] = []
+        deleted: dict[str, list[str]] = {}
         for entry in chunk:
             kind: int = entry[0]
             path: str = entry[1]
             if kind == DELETED:
                 counters.drop(path)
-                rest.append(entry)
+                parent, _, name = path.rpartition("/")
+                deleted.setdefault(parent, []).append(name)
                 continue
             raw: bytes = entry[2]
             if raw[36:40] > floor:
@@ -88,6 +92,19 @@ class NodeRows:
             rest += self._insert(fresh)
         if rest:
             self._replace(rest)
+        for parent, names in deleted.items():
+            self._delete(parent, names)
+
+    def _delete(self, parent: str, names: list[str]) -> None:
+        """Remove the rows of some children. A child that was also created since the last flush has
+        no row."""
+        among, values = f"({','.join('?' * len(names))})", [parent, *names]
+        found: Any = self.db.execute(COUNT_CHILDREN + among, values).fetchone()
+        count: int = found[0]
+        if count:
+            self.db.execute(DELETE_CHILDREN + among, values)
+            self.count -= count
+            self.size -= count * (len(parent) + 1) + int(found[1])
 
     def _insert(self, fresh: list[Effect]) -> list[Effect]:
         """Write new nodes; those whose path has a row already are left, and returned."""
@@ -124,7 +141,6 @@ class NodeRows:
         """Write changes for which it must be known how many bytes of data there were."""
         puts: Values = []
         data_sets: Values = []
-        deletes: list[str] = []
         if_there: list[str | int] = []
         for entry in entries:
             kind: int = entry[0]
@@ -132,9 +148,7 @@ class NodeRows:
             slash = path.rfind("/")
             parent, name = path[:slash], path[slash + 1 :]
             count, size = -1, -len(path)
-            if kind == DELETED:
-                deletes += (parent, name)
-            elif kind == CREATED:
+            if kind == CREATED:
                 puts.append(_row(entry))
                 self.count += 1
                 self.size += _size([entry])
@@ -143,20 +157,14 @@ class NodeRows:
                 data_sets.append((data, sum_of(data), raw, stat_sum(path, raw), parent, name))
                 count, size = 0, 0 if data is None else len(data)
             if_there += (parent, name, count, size)
-        found: Any = self.db.execute(_with_rows(OLD, 4, len(entries)), if_there).fetchone()
+        rows = ",".join(["(?,?,?,?)"] * len(entries))
+        found: Any = self.db.execute(OLD.format(rows), if_there).fetchone()
         self.count += int(found[0])
         self.size += int(found[1])
         if puts:
             self.db.executemany(PUT, puts)
         if data_sets:
             self.db.executemany(SET_DATA, data_sets)
-        if deletes and found[0]:
-            self.db.execute(_with_rows(DELETE, 2, len(deletes) // 2), deletes)
-
-
-def _with_rows(statement: str, columns: int, rows: int) -> str:
-    """A statement with parameters for its VALUES."""
-    return statement.format(",".join([f"({','.join('?' * columns)})"] * rows))
 
 
 def _size(created: list[Effect]) -> int:
