@@ -29,6 +29,7 @@ import os
 import signal
 import time
 from dataclasses import dataclass, field
+from typing import Final
 
 NAMES = {
     "log.before-insert": "append: nothing of the batch is in the log yet",
@@ -107,7 +108,7 @@ class _Point:
             raise OSError(errno.EIO, f"fail point {name}")
 
 
-_armed: dict[str, _Point] = {}
+_armed: Final[dict[str, _Point]] = {}
 
 
 def hit(name: str) -> None:

@@ -70,6 +70,7 @@ PURGE_BYTES = 1 << 20
 """How many bytes of large rows are removed at once: each of their pages has to be read."""
 PURGE_SAMPLE = 4
 """This many rows give the first estimate of how many rows that is."""
+OK: Final = apsw.SQLITE_OK
 MAX_ZXID = 0x7FFF_FFFF_FFFF_FFFF
 ALL_ZXIDS = -(1 << 63)
 
@@ -179,7 +180,7 @@ class LogWriter:
 
     def _wal_hook(self, db: apsw.Connection, name: str, frames: int) -> int:
         self.wal_frames = frames
-        return apsw.SQLITE_OK
+        return OK
 
     # -- appending -----------------------------------------------------------------------------
 

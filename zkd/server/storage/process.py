@@ -117,6 +117,7 @@ class Storage:
         self.slow_commits = 0
         self.delay_s = self.poll_s = 0.0
         """How long a batch waits for more transactions, and for each of them."""
+        self.slow_commit_s = 0.0
         self.batch_max = 1
         self._configure()
         self.exposed = ExposedFiles(self.log, config)
@@ -134,6 +135,7 @@ class Storage:
         self.delay_s = config.flush_delay / 1000
         poll_ms = config.max_write_queue_poll_time
         self.poll_s = (poll_ms if poll_ms >= 0 else config.flush_delay / 3) / 1000
+        self.slow_commit_s = config.fsync_warning_threshold / 1000
         self.batch_max = config.max_batch_size or sys.maxsize
         self.engine.reconfigure(storage_settings(config))
 
@@ -301,7 +303,7 @@ class Storage:
         took_s = time.perf_counter() - began
         self.subscribers.announce()
         self.metrics.appended(batch, took_s)
-        if took_s * 1000 > self.child.config.fsync_warning_threshold:
+        if took_s > self.slow_commit_s:
             self.slow_commits += 1
             self.log.warning("log.slow_commit", ms=round(took_s * 1000), rows=len(batch))
 
