@@ -39,7 +39,9 @@ class Contender:
     options: tuple[str, ...] = ()
     """Further ones for zkbench."""
     deferred_s: float = 0.0
-    """The time after the first write at which the server starts work that it has deferred."""
+    """The longest time after a write before the server starts work that it has deferred."""
+    idle_share: float = 0.0
+    """The share of a core that the server's timers use when it has no clients."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,21 +75,16 @@ def plain_file(directory: Path, value: bytes, batch: int) -> Iterator[Step]:
 
 @contextmanager
 def sqlite_log(directory: Path, value: bytes, batch: int, *, joined: bool) -> Iterator[Step]:
-    """Commit a batch, as one row if `joined`. Checkpoints are SQLite's automatic ones."""
-    rows = [(value * batch,)] if joined else [(value,)] * batch
+    """Commit a batch, as one row if `joined`. The times include SQLite's checkpoints."""
+    rows = [value * batch] if joined else [value] * batch
+    insert = "INSERT INTO log (txn) VALUES " + ",".join(["(?)"] * len(rows))
     with closing(apsw.Connection(str(directory / "log.db"))) as db:
         db.pragma("journal_mode", "WAL")
         db.pragma("synchronous", "FULL")
         db.execute("CREATE TABLE log (zxid INTEGER PRIMARY KEY, txn BLOB)")
-
-        def commit() -> None:
-            db.execute("BEGIN")
-            db.executemany("INSERT INTO log (txn) VALUES (?)", rows)
-            db.execute("COMMIT")
-
         # A running server overwrites its write-ahead log, which syncs faster than growing it.
         db.execute("CREATE TABLE filler AS SELECT zeroblob(4200000)")
-        yield commit
+        yield partial(db.execute, insert, rows)
 
 
 def _receive(sock: socket.socket, poll: select.epoll, into: memoryview) -> bool:

@@ -2,7 +2,7 @@
 
 All cases run on the same servers. Work that a server defers belongs to the round that caused it:
 zkbench waits until the server is idle, and what the server still does during the round of the
-other server is added afterwards.
+other server is added afterwards. What an idle server would use in that time is not deferred work.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import itertools
 import os
 import shutil
 import tempfile
+import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -67,7 +68,7 @@ def cpu_us(result: Result) -> float:
     return (result.load_cpu_s + result.deferred_cpu_s) * 1e6 / max(result.load_ops, 1)
 
 
-def _cpu_s(server: Contender) -> float:
+def cpu_s(server: Contender) -> float:
     """The CPU time of a server's processes, including the children that have exited."""
     ticks = 0
     for member in map(int, server.pids.split(",")):
@@ -106,7 +107,7 @@ def _remove(server: Contender, case: Case, *options: str) -> Result:
 def one_round(server: Contender, case: Case, timing: Timing, *options: str) -> Result:
     """Run a case once. The znodes of a case that has a tree must exist."""
     if case.workload == DELETE:
-        _populate(server, case)
+        _populate(server, case, *options)
         return _remove(server, case, *options)
     if case.workload in WITHOUT_TREE:
         return _run(server, replace(case, keys=10), timing, "--root", "/zkbench-new", *options)
@@ -139,13 +140,20 @@ def _alternate(
         for server, other in (both, both[::-1]):
             if shutil.disk_usage(directory := tempfile.gettempdir()).free < FREE_BYTES_MIN:
                 raise BenchError(f"less than 5 GiB are free in {directory}; set TMPDIR")
-            before = _cpu_s(other)
-            waits = (*QUIET, "--deferred", str(server.deferred_s))
-            runs[server.name].append(one_round(server, case, timing, *waits))
+            before_s, began = cpu_s(other), time.monotonic()
+            wait_s = 0.0 if case.workload == "get" else server.deferred_s
+            result = one_round(server, case, timing, *QUIET, "--deferred", str(wait_s))
+            runs[server.name].append(charged(result, server, 0.0, wait_s))
             if earlier := runs[other.name]:
-                deferred = earlier[-1].deferred_cpu_s + max(_cpu_s(other) - before, 0)
-                earlier[-1] = replace(earlier[-1], deferred_cpu_s=deferred)
+                used_s, waited_s = cpu_s(other) - before_s, time.monotonic() - began
+                earlier[-1] = charged(earlier[-1], other, used_s, waited_s)
     return runs
+
+
+def charged(result: Result, server: Contender, used_s: float, waited_s: float) -> Result:
+    """Add CPU time to the deferred work of a round, less what the idle server uses in a wait."""
+    deferred_s = result.deferred_cpu_s + used_s - server.idle_share * waited_s
+    return replace(result, deferred_cpu_s=max(deferred_s, 0.0))
 
 
 def rows(

@@ -28,7 +28,7 @@ from tests.bench.generator import BenchError, Case, Result, Timing, build, parse
 from tests.bench.targets import BASE, ZKD, Section
 
 FLUSH_S = 2.1
-"""zkd begins to flush its tree within this time after the first write (`flush.interval`)."""
+"""zkd begins to flush its tree within this time after a write (`flush.interval`)."""
 
 
 def memory(contenders: Sequence[Contender], keys: int) -> dict[str, Result]:
@@ -92,9 +92,13 @@ def _measure(
 ) -> Iterator[None]:
     """Fill a section; yields after each row."""
     base, zkd = both
+    time.sleep(FLUSH_S)  # the start of zkd is not its idle time
+    before_s, began = measuring.cpu_s(zkd), time.monotonic()
     section.warm = measuring.warm_jvm(base, section.members)
+    idle_share = (measuring.cpu_s(zkd) - before_s) / (time.monotonic() - began)
+    _say(f"{section.title}: idle {ZKD} uses {idle_share:.1%} of a core")
     _say(f"{section.title}: {BASE} under mixed load: {section.warm}")
-    zkd = replace(zkd, deferred_s=FLUSH_S)
+    zkd = replace(zkd, deferred_s=FLUSH_S, idle_share=idle_share)
     for row in measuring.rows([base, zkd], cases, timing, rounds, _say):
         section.rows.append(row)
         _say(" | ".join(targets.cells(section, row)))

@@ -36,7 +36,7 @@ Large values come last, so that no other case pays for purging them from the log
 """
 HEAD = (
     "Case", f"{BASE} ops/s", f"{ZKD} ops/s", "Ratio", f"{BASE} CPU µs", f"{ZKD} CPU µs",
-    "p99 ratio", "Target", "Met",
+    "p99 ratio", "Unadjusted ratio", "Target", "Met",
 )  # fmt: skip
 
 
@@ -77,19 +77,21 @@ def cells(section: Section, row: Measured) -> list[str]:
     targets = {parse_case(text): by_members for text, by_members in TARGETS.items()}
     target = targets.get(row.case, {}).get(section.members) if section.judged else None
     rate, latency = row.ratio(BASE, ZKD, sustained_rate), row.ratio(BASE, ZKD, p99)
-    if row.bad or rate is None or latency is None:
-        ratio, slowest, met = "invalid", "-", "-"
+    unadjusted = row.ratio(BASE, ZKD, lambda result: result.ops_per_s)
+    others, met = ["-", "-"], "-"
+    if row.bad or rate is None or latency is None or unadjusted is None:
+        ratio = "invalid"
     elif row.cold or not (section.warm and section.warm.warm):
-        ratio, slowest, met = "cold", "-", "-"
+        ratio = "cold"
     else:
-        ratio, slowest = _range(rate), f"{latency.median:.2f}"
+        ratio, others = _range(rate), [f"{one.median:.2f}" for one in (latency, unadjusted)]
         met = "-" if target is None else "yes" if round(rate.median, 2) >= target else "NO"
     return [
         name(row.case),
         *(f"{row.median(server, sustained_rate):,.0f}" for server in (BASE, ZKD)),
         ratio,
         *(f"{row.median(server, cpu_us) / section.members:,.1f}" for server in (BASE, ZKD)),
-        slowest,
+        *others,
         "-" if target is None else f"{target:.2f}",
         met,
     ]

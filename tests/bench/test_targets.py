@@ -29,7 +29,8 @@ def line(apache=(1000,) * 9, zkd=1200, *, members=1, case="set@64x1", first=WARM
 
 def test_a_row_has_rates_cpu_time_per_member_and_a_verdict():
     assert line(members=3) == [
-        "set 64x1", "1,000", "1,200", "1.20 (1.20 to 1.20)", "100.0", "83.3", "1.00", "1.20", "yes",
+        "set 64x1", "1,000", "1,200", "1.20 (1.20 to 1.20)", "100.0", "83.3", "1.00", "1.20",
+        "1.20", "yes",
     ]  # fmt: skip
     assert line(zkd=1190)[-2:] == ["1.20", "NO"]
     assert line(case="ephemeral@64x1", members=3)[-2:] == ["-", "-"]
@@ -46,13 +47,19 @@ def test_a_row_has_rates_cpu_time_per_member_and_a_verdict():
 )
 def test_a_cold_or_wrong_row_has_no_ratio(why, shown):
     cells = line(**why)
-    assert (cells[3], cells[6], cells[8]) == (shown, "-", "-")
+    assert (cells[3], cells[6], cells[7], cells[9]) == (shown, "-", "-", "-")
 
 
 def test_deferred_work_costs_cpu_time_and_rate():
     deferring = loaded(1000, deferred_cpu_s=0.5)
     assert rounds.cpu_us(deferring) == pytest.approx(800)
     assert rounds.sustained_rate(deferring, cores=2) == pytest.approx(800)
+
+
+def test_the_timers_of_an_idle_server_are_not_deferred_work():
+    server, deferring = Contender(ZKD, "", idle_share=0.05), loaded(1000, deferred_cpu_s=0.5)
+    assert rounds.charged(deferring, server, 0.3, 2.0).deferred_cpu_s == pytest.approx(0.7)
+    assert rounds.charged(loaded(1000), server, 0.0, 2.0).deferred_cpu_s == 0
 
 
 def test_cases_share_the_servers_and_remove_their_znodes(monkeypatch):

@@ -293,14 +293,18 @@ static void load_begin(void)
 	load.on = true;
 }
 
+static void await_deferred(void)
+{
+	usleep((useconds_t)(opt.deferred * 1e6));
+}
+
 static void load_end(void)
 {
 	load.on = false;
 	load.seconds = (double)(now_ns() - load.began) / 1e9;
 	double used = server_usage(false).cpu_s;
 	load.cpu_s += used;
-	if (opt.deferred > load.seconds)
-		usleep((useconds_t)((opt.deferred - load.seconds) * 1e6));
+	await_deferred();
 	load.trailing_cpu_s = await_quiet() - used;
 }
 
@@ -1753,7 +1757,7 @@ static const char USAGE[] =
 	"  --root PATH    where the nodes live (/zkbench)\n"
 	"  --pids P,...   the server's processes, for CPU and memory; descendants are included\n"
 	"  --quiet S      before and after the load, wait up to S seconds for --pids to be idle (0)\n"
-	"  --deferred S   the server may start deferred work S seconds after the load began (0)\n"
+	"  --deferred S   the server may start deferred work up to S seconds after a write (0)\n"
 	"  --timeout MS   session timeout asked for (30000)\n"
 	"  --opening N    sessions being opened at a time (40)\n"
 	"  --no-setup     the nodes are there already: do not look; populate: they are not there\n"
@@ -1938,6 +1942,7 @@ int main(int argc, char **argv)
 		snprintf(top, sizeof top, "%s/new", opt.root);
 		remove_tree(top, false);
 		lat = kept;
+		await_deferred();
 	}
 	report(&w, ops);
 	return bad_total() ? 1 : 0;
