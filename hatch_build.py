@@ -39,6 +39,7 @@ GROUP = "zkd"
 """Names the shared library of all compiled modules: zkd__mypyc."""
 MODULES = """
 zkd/base/checksums.py
+zkd/base/designs.py
 zkd/base/failpoints.py
 zkd/bus/messages.py
 zkd/bus/sockets.py

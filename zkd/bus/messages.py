@@ -32,6 +32,8 @@ from __future__ import annotations
 import marshal
 from typing import Any, Final
 
+from zkd.base import designs
+
 JOIN: Final = 1
 """(JOIN, name, life, connections): connections = [(conn, session, identities)] that live on."""
 REQUESTS: Final = 2
@@ -188,4 +190,4 @@ def encode(message: Any) -> bytes:
 
 def decode(frame: bytes | memoryview) -> Any:
     """The tuple that was encoded."""
-    return _loads(frame)
+    return _loads(designs.followed(frame) if designs.SHARED_MEMORY else frame)
