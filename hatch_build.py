@@ -39,7 +39,6 @@ GROUP = "zkd"
 """Names the shared library of all compiled modules: zkd__mypyc."""
 MODULES = """
 zkd/base/checksums.py
-zkd/base/designs.py
 zkd/base/failpoints.py
 zkd/bus/messages.py
 zkd/bus/sockets.py

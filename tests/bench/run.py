@@ -20,9 +20,9 @@ from pathlib import Path
 import click
 
 from tests.bench import bulk as bulks
-from tests.bench import designs, servers, targets
 from tests.bench import floor as floors
 from tests.bench import rounds as measuring
+from tests.bench import servers, targets
 from tests.bench.compare import Contender, markdown
 from tests.bench.generator import BenchError, Case, Result, Timing, build, parse_case, run
 from tests.bench.targets import BASE, ZKD, Section
@@ -66,9 +66,7 @@ def _both(frontends: int, members: int, *, tls: bool) -> Iterator[list[Contender
     with contextlib.ExitStack() as stack:
         stores = stack.enter_context(servers.tls_stores()) if tls else None
         base = servers.ensemble(BASE, [servers.apache_command()] * members, tls=stores)
-        settings = {"frontends": str(frontends)} | designs.settings(
-            os.environ.get("ZKD_DESIGNS", "")
-        )
+        settings = {"frontends": str(frontends)}
         zkd = servers.ensemble(ZKD, [servers.zkd_command()] * members, settings, tls=stores)
         yield [stack.enter_context(base), stack.enter_context(zkd)]
 

@@ -32,8 +32,6 @@ from __future__ import annotations
 import marshal
 from typing import Any, Final
 
-from zkd.base import designs
-
 JOIN: Final = 1
 """(JOIN, name, life, connections): connections = [(conn, session, identities)] that live on."""
 REQUESTS: Final = 2
@@ -190,4 +188,4 @@ def encode(message: Any) -> bytes:
 
 def decode(frame: bytes | memoryview) -> Any:
     """The tuple that was encoded."""
-    return _loads(designs.followed(frame) if designs.SHARED_MEMORY else frame)
+    return _loads(frame)

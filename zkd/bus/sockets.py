@@ -32,7 +32,6 @@ from typing import Any, Final
 
 import zmq
 
-from zkd.base import designs
 from zkd.bus.messages import encode
 from zkd.bus.places import direct_place, listen, place
 
@@ -373,8 +372,6 @@ class StreamOutbox(Outbox):
             self._bell.send(RING)
 
     def _send(self, frame: bytes) -> None:
-        if designs.SHARED_MEMORY:
-            frame = designs.shared(frame)
         length = len(frame).to_bytes(LENGTH_BYTES, "little")
         if len(frame) < APART_BYTES:
             self._write(length + frame)
@@ -384,8 +381,7 @@ class StreamOutbox(Outbox):
     def send_frames(self, frames: list[bytes]) -> None:
         """Queue several encoded messages, for which the receiver is woken once."""
         parts: list[bytes] = []
-        for whole in frames:
-            frame = designs.shared(whole) if designs.SHARED_MEMORY else whole
+        for frame in frames:
             parts.append(len(frame).to_bytes(LENGTH_BYTES, "little"))
             parts.append(frame)
         self._write(b"".join(parts))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from zkd.base import designs
 from zkd.bus.messages import TXNS, encode
 
 ZXID: Final = 0
@@ -48,16 +47,8 @@ def are_large(batch: list[tuple[Any, ...]]) -> bool:
     return body_bytes(batch) >= LARGE_BYTES * len(batch)
 
 
-def for_frontends(incarnation: int, seq: int, batch: list[tuple[Any, ...]]) -> bytes:
-    """The encoded TXNS without bodies."""
-    return encode((TXNS, incarnation, seq, without_bodies(batch)))
-
-
 def for_storage(incarnation: int, seq: int, batch: list[tuple[Any, ...]]) -> bytes:
     """The encoded TXNS for storage. Unless the batch is large, front-ends get the same."""
-    if designs.NO_TREE:
-        rows: list[Any] = [(txn[ZXID], 0, 0, 0, 0, txn[BODY], [], None) for txn in batch]
-        return encode((TXNS, incarnation, seq, rows))
     if are_large(batch):
         return encode((TXNS, incarnation, seq, without_data(batch), True))
     return encode((TXNS, incarnation, seq, batch))

@@ -6,7 +6,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from zkd.base import designs
 from zkd.config import wildcards
 from zkd.config.servers import OBSERVER, Membership, PeerAddress, ServerLine
 from zkd.tree.settings import TreeSettings
@@ -94,8 +93,6 @@ def storage_settings(config: Config) -> StorageSettings:
     from zkd.storage.settings import StorageSettings
 
     flush_bytes = max(FLUSH_MIN, min(FLUSH_MAX, config.cache_bytes // FLUSH_SHARE))
-    if designs.RARE_FLUSH:
-        flush_bytes = 512 << 20
     return replace(
         StorageSettings.of(config),
         force_sync=_waits_for_its_disk(config),

@@ -25,7 +25,7 @@ from typing import Any, Final
 
 import apsw
 
-from zkd.base import designs, failpoints
+from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.bus.txns import BODY, EFFECTS, body_bytes
 from zkd.storage import database, shared_wal, stored_settings
@@ -301,7 +301,7 @@ class Engine:
         except OSError as e:
             raise self._judge(e) from e
         failpoints.hit("log.after-mark")
-        self.keeper.appended(1 if designs.BATCH_ROW else len(txns), body_bytes(txns))
+        self.keeper.appended(len(txns), body_bytes(txns))
         if self.settings.commit_on_append:
             self._unfolded.append(txns)
             self.committed = zxid
@@ -534,8 +534,6 @@ class Engine:
 
     def _purgeable(self) -> int:
         """The last zxid that the log may lose. The history cannot hold a large or full log."""
-        if designs.NO_TREE or designs.RARE_FLUSH:  # the same purge as without the design
-            return min(self.committed, self.needed_above)
         if self.full or self.keeper.used_bytes > NEEDED_BYTES_MAX:
             return self.tree.synced
         return min(self.tree.synced, self.needed_above)
@@ -545,8 +543,6 @@ class Engine:
         if self._pending.open and self._pending.fold(self.committed, deadline):
             return True
         unfolded = self._unfolded
-        if designs.NO_TREE:
-            unfolded.clear()
         while unfolded:
             txns = unfolded.popleft()
             count = _portion(txns)

@@ -23,7 +23,7 @@ from typing import Any, Final
 
 import apsw
 
-from zkd.base import designs, failpoints
+from zkd.base import failpoints
 from zkd.base.checksums import crc32
 from zkd.base.errors import OperatorError
 from zkd.storage import database, formats
@@ -150,13 +150,12 @@ class LogWriter:
             synchronous=self._synchronous,
             cache_bytes=cache_bytes,
             vfs=vfs,
-            page_size=4096 if designs.SMALL_PAGES else PAGE_BYTES,
+            page_size=PAGE_BYTES,
         )
         self.page_bytes: int = self.db.pragma("page_size")
         self.wal_frames = 0
         self.db.set_wal_hook(self._wal_hook)
         self._execute = self.db.execute
-        self._values, self._values_at = -1, 0
         self._main = -1
         """A descriptor of the main file. It is closed behind the database, whose locks end with
         the first descriptor of this process that is closed."""
@@ -188,13 +187,6 @@ class LogWriter:
     def append(self, rows: Sequence[tuple[Any, ...]], place: int = 1) -> None:
         """Commit rows of (zxid, ..., body at `place`, ...), durably; `end` is the last of them.
         Nothing, or all."""
-        if designs.VALUE_FILE:
-            rows = self._refer(rows, place)
-        if designs.BATCH_ROW:
-            body = b"".join([row[place] for row in rows])
-            self.end, self._crc = rows[-1][0], crc32(body, self._crc)
-            self._execute(INSERTS[1], (self.end, body, self._crc))
-            return
         values = chained(rows, place, self.end, self._crc)
         failpoints.hit("log.before-insert")
         if len(rows) <= ROWS_AT_ONCE and not failpoints.armed():
@@ -202,30 +194,6 @@ class LogWriter:
         else:
             self._update(insertion(values), "log.before-commit")
         self.end, self._crc = values[-3], values[-1]
-
-    def _refer(self, rows: Sequence[tuple[Any, ...]], place: int) -> list[tuple[Any, ...]]:
-        """Write large bodies to a ring file of 1 GiB and sync it; their rows refer to it."""
-        found: list[tuple[Any, ...]] = []
-        large: list[bytes] = []
-        if self._values_at > 1 << 30:
-            self._values_at = 0
-        begin = self._values_at
-        for row in rows:
-            body: bytes = row[place]
-            if len(body) < 4096:
-                found.append(row)
-                continue
-            large.append(body)
-            reference = b"%b%12d%8d%10d" % (body[:32], self._values_at, len(body), crc32(body))
-            found.append((*row[:place], reference))
-            self._values_at += len(body)
-        if large:
-            if self._values < 0:
-                self._values = os.open(f"{self.path}.values", os.O_RDWR | os.O_CREAT, 0o600)
-                os.ftruncate(self._values, 2 << 30)
-            os.pwritev(self._values, large, begin)
-            os.fdatasync(self._values)
-        return found
 
     def _roll_back(self) -> None:
         if self.db.in_transaction:

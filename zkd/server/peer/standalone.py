@@ -14,7 +14,7 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base import designs, failpoints
+from zkd.base import failpoints
 from zkd.bus.messages import (
     ACCEPT,
     CLOSE_CONN,
@@ -27,7 +27,7 @@ from zkd.bus.messages import (
     TXNS,
     encode,
 )
-from zkd.bus.txns import are_large, for_frontends, for_storage, without_bodies
+from zkd.bus.txns import are_large, for_storage, without_bodies
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.held import Held
 from zkd.server.peer.primary import Primary
@@ -127,11 +127,7 @@ class Standalone(Primary):
             self.held.add(batch, frame)
             assert storage.outbox is not None
             failpoints.hit("peer.before-storage")
-            if designs.NO_TREE and not large:
-                self._to_frontends(
-                    for_frontends(storage.incarnation, storage.seq, batch), wake=False
-                )
-            elif not large:
+            if not large:
                 self._to_frontends(frame, wake=False)
             storage.outbox.send_frame(frame)
             failpoints.hit("peer.after-storage")

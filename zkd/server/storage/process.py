@@ -23,7 +23,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd import logs
-from zkd.base import designs, failpoints
+from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.bus.messages import (
     COMMITTED,
@@ -302,8 +302,7 @@ class Storage:
         failpoints.hit("storage.after-fsync")
         took_s = time.perf_counter() - began
         self.subscribers.announce()
-        if not designs.NO_METRICS:
-            self.metrics.appended(batch, took_s)
+        self.metrics.appended(batch, took_s)
         if took_s > self.slow_commit_s:
             self.slow_commits += 1
             self.log.warning("log.slow_commit", ms=round(took_s * 1000), rows=len(batch))

@@ -16,7 +16,7 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base import designs, failpoints
+from zkd.base import failpoints
 from zkd.bus.messages import (
     CLOSE_CONN,
     COMMITTED,
@@ -27,7 +27,7 @@ from zkd.bus.messages import (
     TXNS,
     encode,
 )
-from zkd.bus.txns import BODY, LIFE, ZXID, are_large, for_storage, without_bodies
+from zkd.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
 from zkd.server.peer.frontend_link import FrontEndLink
 from zkd.server.peer.held import Held
 from zkd.server.peer.member.pacing import Pacing
@@ -88,7 +88,6 @@ class Service:
         self._pacing = Pacing()
         self._queue: list[tuple[int, int, bytes]] = []
         """First and last zxid, and frame, of what front-ends get when it begins to be committed."""
-        self._awaited = self._handed = 0
         self._queued_after = 0
         """Front-ends have everything handed out up to here, the queue begins above."""
         self._storage_knows = 0
@@ -268,9 +267,7 @@ class Service:
             storage.outbox.send_frames([encode((COMMITTED, incarnation, self.announced)), frame])
         failpoints.hit("peer.after-storage")
         if self.begun:
-            if designs.LATE_FRONTENDS and any(txn[LIFE] for txn in batch):
-                self._awaited = batch[-1][ZXID]
-            if large or designs.NO_TREE:
+            if large:
                 frame = encode((TXNS, incarnation, seq, without_bodies(batch)))
             self._queue.append((batch[0][ZXID], batch[-1][ZXID], frame))
 
@@ -297,7 +294,7 @@ class Service:
             self._storage_due = monotonic() + STORAGE_AFTER_S
         zxid = self.announced = self.committed
         self.held.drop(zxid)
-        if self.begun and (not designs.LATE_FRONTENDS or self._awaited > self._handed):
+        if self.begun:
             self._hand_committed(zxid)
         if self._announcing is None:
             self._announcing = self._loop.call_later(STORAGE_AFTER_S, self._announce_to_storage)
@@ -305,7 +302,6 @@ class Service:
     def _hand_committed(self, zxid: int) -> None:
         """The transactions and the word that they are committed, at once."""
         storage, queue, frames = self._storage, self._queue, []
-        self._handed = zxid
         while queue and queue[0][0] <= zxid:
             _, self._queued_after, frame = queue.pop(0)
             frames.append(frame)
@@ -318,8 +314,6 @@ class Service:
     def _announce_to_storage(self) -> None:
         """It takes what is committed into the tree: no client waits for that."""
         self._announcing = None
-        if designs.LATE_FRONTENDS and self.begun and self._handed < self.announced:
-            self._hand_committed(self.announced)
         connected = self._storage.outbox is not None and self._driver.core is not None
         if not connected or self.announced <= self._storage_knows:
             return
