@@ -16,7 +16,7 @@ import json
 import os
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -195,6 +195,15 @@ class LogWriter:
             self._update(insertion(values), "log.before-commit")
         self.end, self._crc = values[-3], values[-1]
 
+    @contextmanager
+    def syncing(self, level: str) -> Iterator[None]:
+        """Use another level of `PRAGMA synchronous` meanwhile."""
+        self._execute(f"PRAGMA synchronous = {level}")
+        try:
+            yield
+        finally:
+            self._execute(f"PRAGMA synchronous = {self._synchronous}")
+
     def _roll_back(self) -> None:
         if self.db.in_transaction:
             self._execute("ROLLBACK")
@@ -328,9 +337,7 @@ class LogWriter:
         if last is None:
             return 0
         zxid, crc = last
-        if self._synchronous == "FULL":
-            self._execute("PRAGMA synchronous = NORMAL")
-        try:
+        with self.syncing("NORMAL" if self._synchronous == "FULL" else "OFF"):
             self._update(
                 [
                     (PUT_META, ("purged_to", zxid)),
@@ -339,8 +346,6 @@ class LogWriter:
                 ],
                 "log.purge",
             )
-        finally:
-            self._execute(f"PRAGMA synchronous = {self._synchronous}")
         self.meta.purged_to, self.meta.chain_base = zxid, crc
         return self.db.changes()
 

@@ -8,7 +8,7 @@ the next one finds the WAL empty. That costs writes milliseconds, so a log that 
 gets a larger WAL, step by step, and needs it less often.
 
 Large values can arrive faster than the thread copies them, and the history may always be reading.
-So from OVERDUE_WALS times its size on, appends wait until the whole WAL is copied.
+So when the WAL has twice its size, appends wait until all of it is copied.
 
 A member of an ensemble begins each step in its own slot (stagger.py), unless the WAL has grown by
 half its size since the step was due.
@@ -37,7 +37,6 @@ STEP_BYTES = 4 << 20
 """How much of the WAL the thread copies at a time, if there is not more already."""
 TAIL_BYTES = 1 << 20
 """How much of the WAL the log's own connection may checkpoint inside a slice."""
-OVERDUE_WALS = 2
 READERS_MS = 50
 """How long appends wait for the readers of an overdue WAL."""
 WAL_START_BYTES = 4 << 20
@@ -70,7 +69,9 @@ class LogKeeper:
         """STEP_BYTES and TAIL_BYTES in frames."""
         self._at = self._next = settings.log_wal_bytes // self._frame_bytes
         """The WAL begins again when it has this many frames: in general, and the next time."""
-        self._overdue_at = OVERDUE_WALS * self._at
+        self._grace = max(self._at, self._step)
+        """The WAL is overdue when it has this many frames more than it should have."""
+        self._overdue_at = self._at + self._grace
         self._copied = 0
         """How many frames of the WAL are in the main file too."""
         self._step_at = self._step
@@ -113,17 +114,20 @@ class LogKeeper:
                 return
             job, self._job = self._job, None
             before, self._copied = self._copied, job.result()
-            if frames >= self._overdue_at and self._copied > before:
+            left, gained = frames - self._copied, self._copied - before
+            gains_on_appends = gained > left > self._grace
+            if frames >= self._overdue_at and gained > 0 and not gains_on_appends:
                 self._catch_up(frames)
-            elif self._copied < frames >= self._next and frames - self._copied <= self._tail:
-                total, done = database.checkpoint(self.log.db)
+            elif frames >= self._next and 0 < left <= self._tail:
+                with self.log.syncing("FULL"):
+                    total, done = database.checkpoint(self.log.db)
                 if total == done:
                     self._copied = frames
             if self._copied >= frames:  # more than now: the WAL has begun again already
                 self.log.wal_frames = self._copied = 0
                 self.checkpoints += 1
                 self._next, self._step_at = self._at, self._step
-                self._overdue_at = OVERDUE_WALS * self._at
+                self._overdue_at = self._at + self._grace
                 self._weigh()
                 return
             if self._copied > before:
@@ -137,10 +141,12 @@ class LogKeeper:
     def _catch_up(self, frames: int) -> None:
         """Copy the rest of an overdue WAL. If a reader prevents that, the WAL grows by its normal
         size before appends wait again."""
-        if database.checkpoint_after_readers(self.log.db, READERS_MS):
+        with self.log.syncing("FULL"):
+            complete = database.checkpoint_after_readers(self.log.db, READERS_MS)
+        if complete:
             self._copied = frames
         else:
-            self._overdue_at = frames + self._at
+            self._overdue_at = frames + self._grace
 
     def _may_begin(self, frames: int) -> bool:
         """Whether a step that is due begins now: in the member's slot, or when it is overdue."""

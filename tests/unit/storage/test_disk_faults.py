@@ -245,3 +245,21 @@ def test_force_sync_says_whether_an_append_is_on_the_disk_when_it_returns(
     assert faults.seen.count(("sync", "transactions.db-wal")) == syncs
     engine.close()
     assert dump(tmp_path) == expected(model)
+
+
+@pytest.mark.parametrize("size", [600_000, 5 << 20], ids=["tail", "overdue"])
+def test_a_checkpoint_between_appends_is_synced_without_force_sync(tmp_path, faults, size):
+    """The WAL is overwritten next, so a power failure could damage the middle of the log."""
+    settings = replace(ON_FAULTY, force_sync=False, flush_interval_s=3600)
+    engine, model = open_engine(tmp_path, settings), Model()
+    engine.open_incarnation()
+    engine.append([model.create("/n", bytes(200_000))])
+    engine.keeper.checkpoint()
+    engine.keeper._worker.submit(int).result()
+    engine.append([model.set("/n", b"x" * size)])
+    faults.seen.clear()
+    engine.keeper.checkpoint()
+    assert engine.keeper.checkpoints == 1
+    assert faults.seen[-1] == ("sync", "transactions.db")
+    assert engine.log.db.pragma("synchronous") == 0
+    engine.close()
