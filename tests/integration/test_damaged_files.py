@@ -26,7 +26,8 @@ from tests.harness import process_tree
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli, testing
-from zkd.storage.log import PAGE_BYTES, LogReader
+from zkd.storage.database import PAGE_BYTES
+from zkd.storage.log import LogReader
 from zkd.storage.reader import TreeReader
 from zkd.testing.throwaway import Server, ServerFailed
 

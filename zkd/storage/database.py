@@ -33,7 +33,7 @@ WAL_KEPT_BYTES = 128 << 20
 """A WAL that has grown beyond this, because somebody read an old state for long while much was
 written, is cut back when it begins again."""
 PAGE_BYTES = 4096
-"""The page size of a tree."""
+"""The page size of a new database. Releases before 0.8 assume it after a failed sync."""
 FRAME_HEADER_BYTES = 24
 """What precedes a page in a WAL. It begins with the number of the page."""
 WAL_HEADER_BYTES = 32
@@ -54,7 +54,7 @@ def open_writer(
     synchronous: str,
     cache_bytes: int,
     vfs: str = "",
-    page_size: int = 4096,
+    page_size: int = PAGE_BYTES,
     second: bool = False,
 ) -> apsw.Connection:
     """A connection that may write: WAL, no automatic checkpoint, WAL file kept and reused.

@@ -33,9 +33,6 @@ from zkd.storage.paced_sync import PIECE_BYTES, Patience, write_back
 from zkd.storage.schema import PUT_META, put_meta, read_meta, require
 from zkd.storage.sums import chained
 
-PAGE_BYTES: Final = 8192
-"""The page size of a new log. SQLite makes two system calls for each page that it commits; larger
-pages than these slow down small commits."""
 READ_SLICE = 256
 READ_SLICE_BYTES = 8 << 20
 """A slice with this many bytes ends before it has READ_SLICE rows."""
@@ -146,11 +143,7 @@ class LogWriter:
         self._synchronous = "FULL" if force_sync else "OFF"
         database.settle_wal(path)
         self.db = database.open_writer(
-            path,
-            synchronous=self._synchronous,
-            cache_bytes=cache_bytes,
-            vfs=vfs,
-            page_size=PAGE_BYTES,
+            path, synchronous=self._synchronous, cache_bytes=cache_bytes, vfs=vfs
         )
         self.page_bytes: int = self.db.pragma("page_size")
         self.wal_frames = 0

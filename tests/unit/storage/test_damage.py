@@ -13,8 +13,9 @@ from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
 from zkd.base.errors import OperatorError
 from zkd.storage.check import check
+from zkd.storage.database import PAGE_BYTES
 from zkd.storage.engine import Engine, LogBehind, TreeDamaged
-from zkd.storage.log import PAGE_BYTES, LogReader, LogWriter
+from zkd.storage.log import LogReader, LogWriter
 from zkd.storage.reader import TreeReader
 from zkd.storage.settings import StorageSettings
 

@@ -253,10 +253,10 @@ def test_the_purge_keeps_pace_with_large_batches(tmp_path: Path) -> None:
     engine.close()
 
 
-def test_a_log_with_the_page_size_of_earlier_releases_keeps_it(tmp_path: Path) -> None:
+def test_a_log_with_another_page_size_keeps_it(tmp_path: Path) -> None:
     (tmp_path / "log").mkdir()
     db = apsw.Connection(str(tmp_path / "log" / "transactions.db"))
-    db.execute("PRAGMA page_size = 4096; PRAGMA journal_mode = wal").fetchall()
+    db.execute("PRAGMA page_size = 8192; PRAGMA journal_mode = wal").fetchall()
     db.close()
     engine, model = open_engine(tmp_path, EAGER), Model()
     engine.open_incarnation()
@@ -264,7 +264,7 @@ def test_a_log_with_the_page_size_of_earlier_releases_keeps_it(tmp_path: Path) -
         engine.append([model.create(f"/n{i}", bytes(10_000))])
         engine.work(0.001)
         work_until(engine, lambda: not engine.keeper.busy)
-    assert engine.log.page_bytes == 4096
+    assert engine.log.page_bytes == 8192
     assert engine.keeper.checkpoints
     engine.close()
     assert dump(tmp_path) == expected(model)

@@ -16,8 +16,8 @@ from zkd import config as configuration
 from zkd.config.derived import rank_among_members, storage_settings
 from zkd.config.servers import Membership
 from zkd.storage import logkeeper, treewriter
+from zkd.storage.database import PAGE_BYTES
 from zkd.storage.engine import Engine
-from zkd.storage.log import PAGE_BYTES
 from zkd.storage.stagger import wait_for_slot
 
 TIMES = st.floats(0, 4e9)
