@@ -269,9 +269,13 @@ def tables(costs: Costs) -> str:
     head = ["Bytes", "Batch", "Wall µs", "CPU µs", "CPU µs per write", "Switches", "System calls"]
     steps = [_line(*key, cost) for key, cost in costs.items()]
     parts = [f"### Steps, for one batch\n\n{markdown(['Step', *head], steps)}"]
+    # The clients of a larger batch share their wake-ups, so a sum would be no floor.
+    single = [key for key in costs if key[0] in LOGS and key[2] == 1]
     for members, title in ((1, "one server"), (3, "three servers")):
-        sums = [_line(*key, path(costs, *key, members)) for key in costs if key[0] in LOGS]
-        parts.append(f"### The path of a batch on {title}\n\n{markdown(['Log', *head], sums)}")
+        sums = [_line(*key, path(costs, *key, members)) for key in single]
+        parts.append(
+            f"### The path of a single write on {title}\n\n{markdown(['Log', *head], sums)}"
+        )
     return "\n\n".join(parts)
 
 
