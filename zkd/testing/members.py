@@ -19,7 +19,12 @@ from zkd.testing.throwaway import PORT_ATTEMPTS, READY_WITHIN_S, Server, ServerF
 
 _LOOK_AGAIN_S = 0.01
 _MODES = ("leader", "follower", "observer")
-DEFAULTS: dict[str, object] = {"tickTime": 500, "initLimit": 20, "syncLimit": 10}
+DEFAULTS: dict[str, object] = {
+    "tickTime": 500,
+    "initLimit": 20,
+    "syncLimit": 10,
+    "election.wait": 0,  # tests of other software stop a leader to make clients reconnect
+}
 
 
 class Member(Server):

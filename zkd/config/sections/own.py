@@ -75,6 +75,15 @@ class OwnSettings:
         True,
         "Empty the caches and refuse new sessions when memory use approaches the cgroup limit.",
     )
+    election_wait: int = own(
+        "election.wait",
+        duration("s"),
+        4000,
+        "How long a member without a leader keeps its clients' connections. Reads continue and "
+        "writes wait. 0 closes the connections at once, as Apache ZooKeeper does.",
+        minimum=0,
+        reloadable=True,
+    )
     leader_preferred: tuple[int, ...] = own(
         "leader.preferred",
         SERVER_NUMBERS,
