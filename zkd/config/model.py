@@ -81,6 +81,10 @@ class Config(
         """The tenants in force, by name. Each call reads their keys again."""
         return read_tenants(self.tenant_settings)[0]
 
+    def region_of(self, sid: int) -> str:
+        """The name of a server's region; "" if no `region.NAME` line lists the server."""
+        return next((name for name, sids in self.regions.items() if sid in sids), "")
+
     @property
     def standalone(self) -> bool:
         """This server is standalone: what is durable is committed."""

@@ -77,7 +77,7 @@ def is_harmless(name: str) -> bool:
     key, bare = keys.find(name), name.removeprefix(keys.PREFIX)
     if key is None:
         return is_dynamic(name)
-    if bare.startswith("tenant."):  # the name of a tenant can be any word
+    if bare.startswith(("tenant.", "region.")):  # their names can be any word
         return True
     if is_secret(name) or _FREE_TEXT.fullmatch(bare):
         return False

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from zkd.base.errors import OperatorError
-from zkd.config import keys, needs, tenants
+from zkd.config import keys, needs, regions, tenants
 from zkd.config.findings import Level
 from zkd.config.key import Action
 from zkd.config.kinds import show_ms
@@ -166,6 +166,8 @@ def check(settings: Settings, distributed: bool, has_client_address: bool) -> No
         settings.add(Level.ERROR, fault.key, fault.what, fault.mend)
     for fault in tenants.doubts(known_tenants):
         settings.add(Level.WARNING, fault.key, fault.what, fault.mend)
+    for wrong in regions.faults(values.get("regions", {})):
+        settings.add(Level.ERROR, wrong.key, wrong.what, wrong.mend)
     if distributed:
         for key in ("initLimit", "syncLimit"):
             if key not in settings.raw:

@@ -35,6 +35,8 @@ class Settings:
     """Serve observers while following (`observerMasterPort`)."""
     behind_master: bool = False
     """This server observes through an observer master."""
+    region: frozenset[int] = frozenset()
+    """The servers of this server's region, itself included; empty if it has no region."""
     side_connections: bool = False
     """Offer and open side connections (`sides.py`); the driver carries out `ConnectSide`."""
     observer_delay_ms: int = 0

@@ -101,6 +101,14 @@ class OwnSettings:
         minimum=0,
         reloadable=True,
     )
+    regions: Mapping[str, tuple[int, ...]] = pattern(
+        "region.*",
+        SERVER_NUMBERS,
+        "IDs of the servers in a region, as in region.east=4,5,6. The observers of a region share "
+        "one replication stream. Use the same lines on all servers.",
+        default_text="none",
+        own=True,
+    )
     log_retain: int = own(
         "log.retain",
         INT,

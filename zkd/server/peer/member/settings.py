@@ -47,6 +47,7 @@ def core_settings(config: Config) -> Settings:
         force_snapshot=config.force_snapshot_sync,
         observer_master=serves_observers(config),
         behind_master=config.observer_master_port > 0 and is_observer(config),
+        region=frozenset(config.regions.get(config.region_of(config.my_id or 0), ())),
         side_connections=True,
         observer_delay_ms=config.observer_election_delay,
         election=election.ElectionSettings(
