@@ -17,6 +17,10 @@ from zkd.jute.protocol import Op
 
 PRESENT_SHARE = 3 / 5
 """Of the timeout. A client gives up a connection after 2/3 of its timeout without a reply."""
+REASSURE_SHARE = 2 / 5
+"""Of the timeout. An idle client pings after 1/3, so it gets no reply that it did not request."""
+FRESH_SHARE = 1 / 5
+"""Of the timeout. With REASSURE_SHARE it must stay below 2/3."""
 NO_REQUEST: Final = -1
 """The transaction answers none of the requests."""
 UNKNOWN: Final = -2
@@ -24,8 +28,21 @@ UNKNOWN: Final = -2
 
 
 def present_until(heard_ms: int, answered_ms: int, timeout_ms: int) -> int:
-    """Until this time the client has not given up its connection, unless it has closed it."""
+    """The time at which a resuming connection is closed, because its client may have given it up.
+    Check it before a request or a reply advances the two times."""
     return min(heard_ms, answered_ms) + int(timeout_ms * PRESENT_SHARE)
+
+
+def reassure_at(answered_ms: int, timeout_ms: int) -> int:
+    """The time at which a client with an unanswered request gets a ping reply unasked. A client
+    that sends requests does not ping."""
+    return answered_ms + int(timeout_ms * REASSURE_SHARE)
+
+
+def fresh_until(heard_ms: int, timeout_ms: int) -> int:
+    """Until this time the client has not given up its connection, even if every reply since its
+    last request was lost. Later, its requests are held until it is heard again."""
+    return heard_ms + int(timeout_ms * FRESH_SHARE)
 
 
 def must_revalidate(earlier_epoch: int, epoch: int) -> bool:
@@ -46,7 +63,9 @@ def answered(requests: Sequence[tuple[int, int]], cxid: int, kind: int) -> int:
     """The position of the request that a transaction of the same session answers, NO_REQUEST or
     UNKNOWN. All requests before that position are syncs, which the transaction completes too.
 
-    `requests`: xid and opcode of those in flight, the oldest first. `kind`: of the transaction."""
+    `requests`: xid and opcode of the forwarded requests, the oldest first. `kind`: the type of the
+    transaction. If the transaction has the error SESSIONMOVED, also inside a multi, the caller
+    closes the connection in place of the reply."""
     if kind == Op.CREATE_SESSION:
         return NO_REQUEST
     skipped = False
