@@ -273,14 +273,17 @@ class Network:
         self.switch.ip(f"link set port{sid} nomaster")
         self.switch.ip(f"link set {far} master bridge1 up")
         self.switch.ip(f"link set {near} up")
-        self.relays[sid] = subprocess.Popen(
-            [*self.switch.prefix, sys.executable, "-m", "tests.harness.relay",
-             f"port{sid}", near, str(ms)],
+        self._relay(sid, f"port{sid}", near, str(ms))
+
+    def _relay(self, number: int, *arguments: str) -> None:
+        """Start relay.py in the namespace of the switch."""
+        self.relays[number] = subprocess.Popen(
+            [*self.switch.prefix, sys.executable, "-m", "tests.harness.relay", *arguments],
             cwd=ROOT, env=os.environ | {"PYTHONPATH": str(ROOT)},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, preexec_fn=die_with_parent,
             start_new_session=True,
         )  # fmt: skip
-        said = self.relays[sid].stdout
+        said = self.relays[number].stdout
         assert said is not None
         with said:
             if said.readline() != b"ready\n":

@@ -1,13 +1,16 @@
 """Passes Ethernet frames on between two interfaces, in both directions, each after a delay.
 
-    python -m tests.harness.relay INTERFACE INTERFACE MILLISECONDS
+    python -m tests.harness.relay INTERFACE INTERFACE MILLISECONDS [BITS_PER_SECOND]
 
+With a rate, each direction has a queue of QUEUE_S, and frames that do not fit are dropped.
 Says "ready" once it does. The frames keep what the kernel notes beside them (checksums still to be
 made, segments still to be cut: packet(7), PACKET_VNET_HDR), so that links need no change for it.
 """
 
 from __future__ import annotations
 
+import contextlib
+import math
 import select
 import socket
 import sys
@@ -18,7 +21,9 @@ _SOL_PACKET = 263
 _PACKET_VNET_HDR = 15
 _PACKET_IGNORE_OUTGOING = 23
 _ETH_P_ALL = 3
-_FRAME_MAX = 10 + 14 + 65536
+_NOTE_BYTES = 10
+_FRAME_MAX = _NOTE_BYTES + 14 + 65536
+QUEUE_S = 0.2
 
 
 def _open(interface: str) -> socket.socket:
@@ -31,29 +36,32 @@ def _open(interface: str) -> socket.socket:
     return wire
 
 
-def run(one: str, other: str, delay_s: float) -> None:
+def run(one: str, other: str, delay_s: float, bits_per_s: float = math.inf) -> None:
     """Pass frames on for ever."""
     wires = [_open(one), _open(other)]
     across = {wires[0]: wires[1], wires[1]: wires[0]}
-    late: deque[tuple[float, socket.socket, bytes]] = deque()
+    late: dict[socket.socket, deque[tuple[float, bytes]]] = {wire: deque() for wire in wires}
+    free_at = dict.fromkeys(wires, 0.0)
     print("ready", flush=True)
     while True:
-        wait = max(late[0][0] - time.monotonic(), 0) if late else None
+        due = [frames[0][0] for frames in late.values() if frames]
+        wait = max(min(due) - time.monotonic(), 0) if due else None
         readable, _, _ = select.select(wires, [], [], wait)
         now = time.monotonic()
         for wire in readable:
-            try:
+            with contextlib.suppress(BlockingIOError):
                 while True:
-                    late.append((now + delay_s, across[wire], wire.recv(_FRAME_MAX)))
-            except BlockingIOError:
-                pass
-        while late and late[0][0] <= now:
-            _, wire, frame = late.popleft()
-            try:
-                wire.send(frame)
-            except OSError:
-                pass  # a full queue or a link that is down: the frame is lost, as on any network
+                    frame = wire.recv(_FRAME_MAX)
+                    if free_at[wire] - now <= QUEUE_S:
+                        takes_s = 8 * (len(frame) - _NOTE_BYTES) / bits_per_s
+                        free_at[wire] = max(free_at[wire], now) + takes_s
+                        late[wire].append((free_at[wire] + delay_s, frame))
+        for wire, frames in late.items():
+            while frames and frames[0][0] <= now:
+                # A full queue or a link that is down: the frame is lost, as on any network.
+                with contextlib.suppress(OSError):
+                    across[wire].send(frames.popleft()[1])
 
 
 if __name__ == "__main__":
-    run(sys.argv[1], sys.argv[2], float(sys.argv[3]) / 1000)
+    run(sys.argv[1], sys.argv[2], float(sys.argv[3]) / 1000, *map(float, sys.argv[4:]))

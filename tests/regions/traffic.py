@@ -1,0 +1,117 @@
+"""The bytes that writes cause on the line, and the time in which an empty observer gets a tree."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+from tests.harness import wire
+from tests.harness.mixed_ensemble import MixedEnsemble
+from tests.regions.line import HOME, RegionLine, regions
+from tests.regions.values import json_values, random_values
+
+TREE_BYTES = 100_000_000
+"""The sum of all values in the tree."""
+STREAMED, SINGLE = 5000, 200
+"""The number of writes that are sent 100 at a time, and one at a time."""
+SINGLE_PAUSE_S = 0.02
+UNDER_WAY = 100
+LEADER, OBSERVER = 3, 4
+WITHIN_S = 600.0
+SETTINGS = {"initLimit": "150"}
+"""Apache ZooKeeper needs an initLimit that covers the whole transfer."""
+TARGETS = {
+    "JSON: bytes per write, streamed": ("a third", lambda zkd, apache: zkd <= apache / 3),
+    "JSON: seconds from empty": ("half", lambda zkd, apache: zkd <= apache / 2),
+}
+
+
+def connect(members: MixedEnsemble, sid: int) -> wire.Client:
+    host, port = members.address(sid)
+    return wire.Client(port, WITHIN_S, host)
+
+
+def write(client: wire.Client, requests: Iterable[tuple[int, bytes]]) -> None:
+    """Send the requests, UNDER_WAY at a time."""
+    waiting = 0
+    for op, body in requests:
+        client.begin(op, body)
+        waiting += 1
+        if waiting == UNDER_WAY:
+            assert client.next().err == 0
+            waiting -= 1
+    for _ in range(waiting):
+        assert client.next().err == 0
+
+
+def path_of(number: int) -> str:
+    return f"/group-{number % 100}/item-{number}"
+
+
+def fill(members: MixedEnsemble, values: Iterator[bytes], size: int) -> int:
+    """Create znodes until their values have `size` bytes; their number."""
+    count = 0
+
+    def creates() -> Iterator[tuple[int, bytes]]:
+        nonlocal count, size
+        while size > 0:
+            batch = list(enumerate(islice(values, 50), count))
+            count += len(batch)
+            size -= sum(len(value) for _, value in batch)
+            bodies = [wire.create(path_of(number), value, wire.OPEN, 0) for number, value in batch]
+            yield wire.MULTI, wire.multi((wire.CREATE, body) for body in bodies)
+
+    with connect(members, LEADER) as client:
+        for group in range(100):
+            client.ask(wire.CREATE, wire.create(f"/group-{group}", b"", wire.OPEN, 0))
+        write(client, creates())
+        client.close()
+    return count
+
+
+def bytes_per_write(
+    members: MixedEnsemble, line: RegionLine, values: Iterator[bytes], nodes: int
+) -> dict[str, float]:
+    """Set values at home, and count the bytes on the line until the observer has them."""
+    figures = {}
+    for name, count in (("streamed", STREAMED), ("one at a time", SINGLE)):
+        written = [(path_of(n * 7919 % nodes), next(values)) for n in range(count)]
+        requests = [(wire.SET_DATA, wire.set_data(path, value, -1)) for path, value in written]
+        with connect(members, LEADER) as home, connect(members, OBSERVER) as away:
+            before = line.carried()
+            if count == STREAMED:
+                write(home, requests)
+            else:
+                for request in requests:
+                    home.ask(*request)
+                    time.sleep(SINGLE_PAUSE_S)
+            path, value = written[-1]
+            while away.ask(wire.GET_DATA, wire.watched(path)).buffer() != value:
+                time.sleep(0.01)
+            figures[f"bytes per write, {name}"] = round((line.carried() - before) / count)
+            home.close()
+            away.close()
+        figures.setdefault("bytes per value", sum(len(value) for _, value in written) // count)
+    return figures
+
+
+async def measure(kind: str, scale: float) -> dict[str, float]:
+    figures = {}
+    for name, values in (("JSON", json_values()), ("random", random_values())):
+        async with regions(kind, settings=SETTINGS) as (members, line):
+            await members.start(*HOME[1:])  # so that LEADER is elected
+            await members.start(HOME[0])
+            nodes = await asyncio.to_thread(fill, members, values, int(TREE_BYTES * scale))
+            await members.caught_up(*HOME)
+            before, began = line.carried(), time.monotonic()
+            members.spawn(OBSERVER)
+            await members.serving(OBSERVER, within_s=WITHIN_S)
+            found = {
+                "seconds from empty": round(time.monotonic() - began, 1),
+                "MB from empty": (line.carried() - before) / 1e6,
+            }
+            found |= await asyncio.to_thread(bytes_per_write, members, line, values, nodes)
+            figures |= {f"{name}: {what}": figure for what, figure in found.items()}
+    return figures
