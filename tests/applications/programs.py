@@ -84,10 +84,20 @@ class Program:
 
     def ask(self, *words: object, within_s: float = WITHIN_S) -> str:
         """Send a command. The answer must begin with `ok`; the rest of its line is returned."""
-        process, command = self._process, " ".join(map(str, words))
-        if process is None or process.stdin is None or process.stdout is None:
+        self.send(*words)
+        return self.answer(" ".join(map(str, words)), within_s)
+
+    def send(self, *words: object) -> None:
+        """The first half of `ask`."""
+        if self._process is None or self._process.stdin is None:
             raise AssertionError(f"{self.name} takes no commands")
-        process.stdin.write(f"{command}\n".encode())
+        self._process.stdin.write(f"{' '.join(map(str, words))}\n".encode())
+
+    def answer(self, command: str, within_s: float = WITHIN_S) -> str:
+        """The second half of `ask`. A failure names `command`."""
+        process = self._process
+        assert process is not None
+        assert process.stdout is not None
         ready = select.select([process.stdout], [], [], within_s)[0]
         assert ready, f"{command}: no answer within {within_s:g} s\n{self.tail()}"
         status, _, rest = process.stdout.readline().decode().strip().partition(" ")

@@ -41,7 +41,7 @@ class Members(MixedEnsemble):
     def membership(self) -> dict[str, str]:
         """The lines with client addresses. Without them Solr assumes one port for all members."""
         return {
-            f"server.{sid}": f"{place.line};{place.host}:{place.client_port}"
+            f"server.{sid}": f"{place.line};{_joined([self.address(sid)])}"
             for sid, place in self.places.items()
         }
 

@@ -1,0 +1,1 @@
+"""What clients notice of elections: docs/development/tests.md."""
