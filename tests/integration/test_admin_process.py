@@ -285,9 +285,13 @@ def test_purged_rows_are_told_as_such(tmp_path: Path) -> None:
     writer.purge(4, 10)
     with pytest.raises(LogPurged) as purged:
         log.read(2, 3)
-    assert purged.value.upto == 4
+    assert (purged.value.upto, purged.value.by_snapshot) == (4, False)
     assert [zxid for zxid, _ in log.read(4, 10)] == [5, 6, 7]
     assert log.history() == writer.meta.id.hex()
+    writer.replace(2, 20, None)
+    with pytest.raises(LogPurged) as purged:
+        log.read(7, 3)
+    assert (purged.value.upto, purged.value.by_snapshot) == (20, True)
     writer.close()
 
 

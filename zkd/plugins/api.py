@@ -329,8 +329,9 @@ class CommitObserver(ABC):
         """Handle the loss of the transactions after `after_zxid`, up to `upto_zxid`.
 
         A gap occurs if the log was purged past the observer's position, if a transaction cannot be
-        decoded, or if a restore replaced the server's history. Delivery continues after
-        `upto_zxid`, which may be lower than `after_zxid`. Read the tree to get the current state.
+        decoded, if the server caught up from a snapshot, or if a restore replaced the server's
+        history. Delivery continues after `upto_zxid`, which may be lower than `after_zxid`. Read
+        the tree to get the current state.
         """
         return None
 

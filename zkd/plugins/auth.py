@@ -23,6 +23,7 @@ Except for `authenticate` and `step`, methods must be called from the process's 
 
 from __future__ import annotations
 
+import logging
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
@@ -201,7 +202,8 @@ class _Slot:
         answer = call()
         took = time.perf_counter() - begin
         if took > self._limit_s:
-            self._faults.report(self.source, "late", f"took {took:.3f} s in {what}")
+            text = f"took {took:.3f} s in {what}; its result was used"
+            self._faults.report(self.source, "late", text, level=logging.WARNING)
         return answer
 
     def _count_late(self, what: str, late: Late) -> None:

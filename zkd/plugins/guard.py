@@ -94,7 +94,13 @@ class Faults:
         return True
 
     def report(
-        self, source: Provenance, what: str, text: str, error: BaseException | None = None
+        self,
+        source: Provenance,
+        what: str,
+        text: str,
+        error: BaseException | None = None,
+        *,
+        level: int = logging.ERROR,
     ) -> None:
         with self._lock:
             key = (source.plugin, what)
@@ -106,7 +112,7 @@ class Faults:
             return
         detail = f": {described(error)}" if error is not None else ""
         times = f" ({n} times)" if n > 1 else ""
-        log.error("%s %s%s%s", source, text, detail, times, exc_info=error if n == 1 else None)
+        log.log(level, "%s %s%s%s", source, text, detail, times, exc_info=error if n == 1 else None)
 
 
 @dataclass(slots=True)

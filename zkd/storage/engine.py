@@ -72,8 +72,6 @@ __all__ = [
 
 ROOM_BYTES = 1 << 20
 """Least room beside the reserve with which a server goes on whose disk was full."""
-NEEDED_BYTES_MAX = 2 << 30
-"""A log of more bytes is purged also of rows that the history has not got yet."""
 FOLD: Final = 64
 """Transactions folded between two looks at the clock; fewer if they have many effects."""
 FOLD_EFFECTS: Final = 256
@@ -508,6 +506,7 @@ class Engine:
         self._alive()
         deadline = time.monotonic() + budget_s
         try:
+            self.keeper.weigh(self.needed_above)
             self.keeper.purge(self._purgeable(), quiet=False)
             if self._fold(deadline):
                 return True
@@ -534,7 +533,7 @@ class Engine:
 
     def _purgeable(self) -> int:
         """The last zxid that the log may lose. The history cannot hold a large or full log."""
-        if self.full or self.keeper.used_bytes > NEEDED_BYTES_MAX:
+        if self.full or self.keeper.used_bytes > self.keeper.hold_bytes:
             return self.tree.synced
         return min(self.tree.synced, self.needed_above)
 

@@ -12,12 +12,17 @@ So when the WAL has twice its size, appends wait until all of it is copied.
 
 A member of an ensemble begins each step in its own slot (stagger.py), unless the WAL has grown by
 half its size since the step was due.
+
+The purge keeps `log_retain` rows, and fewer if they exceed `log_retain_bytes`. It also keeps the
+rows that the history has not copied, but only while the log is below `hold_bytes`.
 """
 
 from __future__ import annotations
 
+import os
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 
 import apsw
 
@@ -33,6 +38,12 @@ next append's fsync has to wait for that."""
 PURGE_SLACK = 64
 """In quiet moments the log is purged when it is longer than allowed by 1/PURGE_SLACK. Otherwise it
 may get twice as long."""
+HOLD_BYTES_MAX = 2 << 30
+HOLD_SHARE = 10
+"""The purge waits for the history while the log is below HOLD_BYTES_MAX, and below 1/HOLD_SHARE of
+the disk space that would be free without the log."""
+WEIGH_S = 0.25
+"""How often the size of the log is measured."""
 STEP_BYTES = 4 << 20
 """How much of the WAL the thread copies at a time, if there is not more already."""
 TAIL_BYTES = 1 << 20
@@ -61,7 +72,14 @@ class LogKeeper:
         self.checkpoints = 0
         """How often the WAL became free to begin again."""
         self.used_bytes = 0
-        """The size of the log's content when its WAL last began again."""
+        """The size of the log's content when it was last measured."""
+        self.backlog_bytes = 0
+        """An estimate of how much of that content the history has not copied."""
+        self.hold_bytes = HOLD_BYTES_MAX
+        """The size of the log above which the purge does not wait for the history."""
+        self._weigh_at = 0.0
+        self._opened_end = log.end
+        """Earlier rows count as no backlog: after a start, the history has not reported yet."""
         self._allowed = settings.log_retain
         self._purging = False
         self._frame_bytes = database.FRAME_HEADER_BYTES + log.page_bytes
@@ -128,7 +146,6 @@ class LogKeeper:
                 self.checkpoints += 1
                 self._next, self._step_at = self._at, self._step
                 self._overdue_at = self._at + self._grace
-                self._weigh()
                 return
             if self._copied > before:
                 self._step_at = self._copied + self._step
@@ -180,14 +197,25 @@ class LogKeeper:
         self.log.sync_main(pages, self._patience)  # SQLite does it only if nothing was appended
         return copied
 
-    def _weigh(self) -> None:
-        """How many rows the log may keep, by number and by bytes."""
+    def weigh(self, needed_above: int) -> None:
+        """At intervals, measure the log and derive its limits. The history has not copied the rows
+        above `needed_above`."""
+        now = time.monotonic()
+        if now < self._weigh_at:
+            return
+        self._weigh_at = now + WEIGH_S
         settings = self.settings
         used = self.used_bytes = self.log.used_bytes()
         allowed = settings.log_retain
         if used > settings.log_retain_bytes:
             allowed = min(allowed, self.rows * settings.log_retain_bytes // used)
         self._allowed = allowed
+        waiting = self.log.count(max(needed_above, self._opened_end))
+        self.backlog_bytes = used * waiting // max(1, self.rows)
+        with suppress(OSError):  # the engine notices a removed file
+            disk = os.statvfs(self.log.path)
+            available = disk.f_bavail * disk.f_frsize + self.log.path.stat().st_size
+            self.hold_bytes = min(HOLD_BYTES_MAX, available // HOLD_SHARE)
 
     def purge(self, upto: int, *, quiet: bool) -> None:
         """One slice of old rows, none above `upto`. More of them are no reason to hurry: what is

@@ -228,6 +228,34 @@ def test_an_observer_is_told_what_the_purge_has_taken_from_it(run: Run) -> None:
     assert observer.gaps == [(0, 6, "the log was purged")]
 
 
+def test_a_lagging_observer_is_logged_once_with_a_remedy(run: Run, caplog) -> None:
+    class Overtaken(Recorder):
+        def on_gap(self, after_zxid: int, upto_zxid: int, reason: str) -> None:
+            super().on_gap(after_zxid, upto_zxid, reason)
+            log.purged = max(log.purged, min(6, upto_zxid + 2))
+
+    log, observer = Log(7, 8, 11), Overtaken()
+    log.purged = 2
+    runner = run(log, observer, upto=8)
+    await_(lambda: observer.seen == [7, 8])
+    assert [gap[:2] for gap in observer.gaps] == [(0, 2), (2, 4), (4, 6)]
+    [record] = caplog.records
+    assert (record.levelname, "raise log.retain" in record.message) == ("ERROR", True)
+    log.purged = 10
+    runner.committed(11)
+    await_(lambda: observer.seen == [7, 8, 11])
+    assert len(caplog.records) == 2, "it had caught up in between"
+
+
+def test_a_snapshot_is_not_called_a_purge(run: Run, caplog) -> None:
+    log, observer = Log(7), Recorder()
+    log.fail = LogPurged(6, by_snapshot=True)
+    run(log, observer, upto=7)
+    await_(lambda: observer.seen == [7])
+    assert observer.gaps == [(0, 6, "the server received them as part of a snapshot")]
+    assert [record.levelname for record in caplog.records] == ["WARNING"]
+
+
 def test_a_cursor_of_another_history_is_not_used(run: Run, tmp_path: Path) -> None:
     run(Log(1, 2, 3), Recorder(), history="a").committed(3)
     await_(lambda: cursor(tmp_path) == Cursor(3, "a"))

@@ -277,7 +277,9 @@ def test_late_calls_far_apart_do_not_put_a_provider_off(
     assert "off" not in faults(schemes)
 
 
-def test_the_answer_of_a_shipped_provider_counts_also_when_it_is_late(third_party: Make) -> None:
+def test_the_answer_of_a_shipped_provider_counts_also_when_it_is_late(
+    third_party: Make, caplog: pytest.LogCaptureFixture
+) -> None:
     """Three ACLs of a megabyte, or a process that stood still, put digest off for everybody."""
 
     def slow() -> bool:
@@ -291,6 +293,7 @@ def test_the_answer_of_a_shipped_provider_counts_also_when_it_is_late(third_part
         assert schemes.is_valid("token", f"id{n}")
     assert "off" not in faults(schemes)
     assert faults(schemes)["late"] == LATE_MAX
+    assert {record.levelname for record in caplog.records} == {"WARNING"}
 
 
 def test_answers_of_third_parties_are_kept(third_party: Make) -> None:

@@ -155,9 +155,9 @@ class BasicSettings:
         "txnLogSizeLimitInKb",
         KILOBYTES,
         -1,
-        "Size limit of the transaction log; -1 means no limit.",
-        note="Purging keeps transactions.db below this size. Apache ZooKeeper starts a new log "
-        "file instead.",
+        "Size to which purging reduces the transaction log; -1 means 1 GB.",
+        note="Under load, the log can be twice as large, and a lagging history delays purging. "
+        "Apache ZooKeeper starts a new log file instead.",
         java=Java.LONG,
     )
     commit_log_count: int = setting(

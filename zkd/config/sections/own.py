@@ -113,8 +113,10 @@ class OwnSettings:
         "log.retain",
         INT,
         100_000,
-        "Number of transactions that purging keeps in the transaction log. Under load, the log can "
-        "hold up to twice as many.",
+        "Number of transactions that purging keeps in the transaction log, unless they exceed "
+        "txnLogSizeLimitInKb (1 GB by default).",
+        note="Under load, the log can hold twice as many. Purging also waits for the history, "
+        "until the log reaches 2 GB or a tenth of the available disk space.",
         minimum=0,
         reloadable=True,
     )
@@ -149,7 +151,7 @@ class OwnSettings:
         "flush.interval",
         duration(),
         2000,
-        "Maximum time before a committed change is flushed to the tree database.",
+        "Maximum time before a committed change is flushed to the tree database; at least 10 ms.",
         minimum=10,
         reloadable=True,
     )

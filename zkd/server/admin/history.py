@@ -51,6 +51,10 @@ SNAPSHOT_PAUSE: Final = 50
 """The shortest pause after a snapshot, as a multiple of the time that the snapshot took."""
 SLOT_S: Final = 10.0
 """The length of each member's slot for snapshots (zkd/storage/stagger.py)."""
+GAP_MEND: Final = (
+    "the log was purged before the history had copied it; correct the cause of an earlier "
+    "history.lags or history.failed, or raise log.retain"
+)
 
 
 class Recorder:
@@ -162,11 +166,11 @@ class Recorder:
         return self._config.history_retain.time_ms / 1000 / PERIODS
 
     def _record(self, timeline: ServerTimeline, settled: int) -> None:
-        if 0 < self._recorded < timeline.meta.purged_to:
-            fields = {"after": hex(self._recorded), "upto": hex(timeline.meta.purged_to)}
-            self._log.warning("history.gap", **fields)
         self._segment_at = math.inf
         for file in recording.record(timeline, origin_of(self._config), settled):
+            if 0 < self._recorded < file.after:
+                fields = {"after": hex(self._recorded), "upto": hex(file.after)}
+                self._log.warning("history.gap", **fields, mend=GAP_MEND)
             self._recorded = self.needed_above = file.last
             self._allowance -= (self._store.path / file.name).stat().st_size
             if self._ending.is_set() or self._allowance <= 0:
@@ -236,13 +240,19 @@ class Recorder:
         """Warn when moments within history.retain can no longer be restored."""
         timeline.list_again(self._store.names())
         earlier = [one for one in timelines(self._store) if one.name != timeline.name]
-        lost_ms = shortfall_ms([*earlier, timeline], time.time() * 1000 - limits.time_ms)
+        found, horizon_ms = [*earlier, timeline], time.time() * 1000 - limits.time_ms
+        lost_ms = shortfall_ms(found, horizon_ms)
+        if timeline.log.meta().generation != timeline.meta.generation:
+            return  # a snapshot has replaced the log meanwhile; the next timeline is measured
         if lost_ms and not self._shortfall_s:
+            mend = "raise the size or lower the time in history.retain, or free disk space"
+            if not shortfall_ms((one for one in found if len(one.spans()) < 2), horizon_ms):
+                mend = "the history has a gap, and its size is not the cause; see history.gap"
             self._log.warning(
                 "history.short",
                 reach_s=round(max(0, limits.time_ms - lost_ms) / 1000),
                 configured_s=limits.time_ms // 1000,
                 room_bytes=limits.room,
-                mend="raise the size or lower the time in history.retain, or free disk space",
+                mend=mend,
             )
         self._shortfall_s = lost_ms / 1000

@@ -51,11 +51,12 @@ class ObservedLog:
                 if len(rows) >= limit or size >= BATCH_BYTES:
                     break
         except LogCorrupt as error:
-            purged_to = self._open().meta().purged_to
-            if purged_to <= error.good:
+            meta = self._open().meta()
+            if meta.purged_to <= error.good:
                 raise
             if not rows:
-                raise LogPurged(purged_to) from None
+                # A snapshot starts a new chain of checksums; a purge continues the chain.
+                raise LogPurged(meta.purged_to, by_snapshot=meta.chain_base == 0) from None
         except BaseException:
             self.close()
             raise

@@ -41,6 +41,10 @@ BACK_OFF_MAX_S: Final = 30.0
 METRICS_LIMIT_S: Final = 0.5
 METRICS_PAUSE_S: Final = 10.0
 """An observer whose metrics are late is not asked for them again before this."""
+LAG_ADVICE: Final = (
+    "; raise log.retain or txnLogSizeLimitInKb, or disable the plugin. Further purges are not "
+    "logged until the observer has caught up"
+)
 
 ReadLog = Callable[[int, int], list[tuple[int, bytes]]]
 """(after_zxid, limit) -> at most `limit` rows (zxid, body), fewer if they are large, the oldest
@@ -48,11 +52,13 @@ first; raises LogPurged. After any other exception it is asked again later."""
 
 
 class LogPurged(Exception):
-    """Rows after the zxid asked for are gone: all up to `upto` are."""
+    """Rows after the zxid asked for are gone: all up to `upto` are. `by_snapshot`: the log begins
+    at a snapshot, and was not purged since."""
 
-    def __init__(self, upto: int) -> None:
+    def __init__(self, upto: int, *, by_snapshot: bool = False) -> None:
         super().__init__(f"the log was purged up to {upto:#x}")
         self.upto = upto
+        self.by_snapshot = by_snapshot
 
 
 def pages_of(observers: Sequence[Loaded[CommitObserver]], faults: Faults) -> dict[str, Page]:
@@ -157,6 +163,8 @@ class _Task:
         self._saved: Cursor | None = None
         self._saved_at = 0.0
         self._metrics_at = 0.0
+        self._lags = False
+        """Whether the purge has overtaken the observer since it last caught up."""
 
     def start(self, committed: int) -> None:
         self._committed = committed
@@ -272,7 +280,13 @@ class _Task:
         try:
             rows = self._read_batch(self.zxid)
         except LogPurged as purged:
-            self._gap(self.zxid, purged.upto, "the log was purged")
+            if purged.by_snapshot:
+                reason = "the server received them as part of a snapshot"
+                self._gap(self.zxid, purged.upto, reason, logging.WARNING)
+            else:
+                level = logging.DEBUG if self._lags else logging.ERROR
+                self._lags = True
+                self._gap(self.zxid, purged.upto, "the log was purged", level, LAG_ADVICE)
             self.zxid = max(self.zxid, purged.upto)
             return
         rows = [row for row in rows if self.zxid < row[0] <= upto]
@@ -291,6 +305,8 @@ class _Task:
                 break
         if self._hand_over(batch):
             self.zxid = batch[-1].zxid
+            if self.zxid >= upto:
+                self._lags = False
             if time.monotonic() - self._saved_at >= CURSOR_INTERVAL_S:
                 self._save()
 
@@ -307,13 +323,17 @@ class _Task:
             pause = min(pause * 2, BACK_OFF_MAX_S)
         return True
 
-    def _gap(self, after: int, upto: int, reason: str) -> None:
-        log.error(
-            "observer %s misses the transactions after %#x up to %#x: %s",
+    def _gap(
+        self, after: int, upto: int, reason: str, level: int = logging.ERROR, advice: str = ""
+    ) -> None:
+        log.log(
+            level,
+            "observer %s misses the transactions after %#x up to %#x: %s%s",
             self.name,
             after,
             upto,
             reason,
+            advice,
         )
         self._faults.attempt(
             self._source, "on_gap", lambda: self._observer.on_gap(after, upto, reason)

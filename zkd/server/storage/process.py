@@ -233,6 +233,7 @@ class Storage:
             if made := engine.check_files():
                 self.log.warning("storage.files_made_again", files=[str(path) for path in made])
             self.warnings.look(now, engine.tree.counters.highest())
+            self.warnings.history(engine.keeper.backlog_bytes, engine.keeper.hold_bytes)
         if now >= self.times_at:
             self.times_at = now + TIMES_EVERY_S
             engine.keep_young()

@@ -2,7 +2,8 @@
 
 A disk that gets full, and a znode whose counter of sequential names nears 2147483647, behind which
 clients see negative numbers. Each is logged when it becomes worse, not all the time; the metrics
-`zkd_disk_free_bytes` and `zkd_sequence_highest` have the numbers (conf/alerts.yaml).
+`zkd_disk_free_bytes` and `zkd_sequence_highest` have the numbers (conf/alerts.yaml). A history that
+falls behind the log is reported here too, because its own thread may get no CPU time.
 """
 
 from __future__ import annotations
@@ -25,6 +26,10 @@ LOW_BYTES_MAX = 1 << 30
 """A disk is low when less than this share of it is free, and less than this many bytes."""
 ENOUGH = 1.2
 """A low disk has enough room again with this many times the limit."""
+LAG_BYTES = 128 << 20
+"""The history lags when it is this far behind, or half as far as the purge waits for it."""
+CAUGHT_UP = 4
+"""The history has caught up when its backlog is this many times smaller than a lag."""
 
 
 def low_water(total: int) -> int:
@@ -42,6 +47,7 @@ class EarlyWarnings:
         self._exposed = exposed
         self._low = dict.fromkeys(folders, False)
         self._last_step: tuple[str, int] = ("", 0)
+        self._lags = False
         self._next = 0.0
 
     def look(self, now: float, counter: tuple[str, int]) -> None:
@@ -65,6 +71,20 @@ class EarlyWarnings:
                 mend="create sequential znodes under another parent before the counter overflows",
             )  # fmt: skip
         self._last_step = (path, step)
+
+    def history(self, backlog: int, limit: int) -> None:
+        """Log once that the history lags by `backlog` bytes, until it has caught up. The purge
+        waits for the history while the log is smaller than `limit`."""
+        mark = min(LAG_BYTES, limit // 2)
+        if not self._lags and backlog > mark:
+            self._lags = True
+            self._log.warning(
+                "history.lags", backlog_bytes=backlog, limit_bytes=limit,
+                mend="add CPU capacity or disk space, write less, or set history.retain=off; when "
+                "the log exceeds limit_bytes, the history can get a gap",
+            )  # fmt: skip
+        elif backlog <= mark // CAUGHT_UP:
+            self._lags = False
 
     def disk(self, folder: Path, free: int, total: int) -> None:
         """Log when a disk becomes low, and when it has enough room again."""
