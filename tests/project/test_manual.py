@@ -33,7 +33,7 @@ HEADLINE_CASES = {
     "Writes, 64 clients": "set 64x1",
     "Multis, 64 clients": "multi 64x1",
     "Pipelined writes, 8 clients": "set 8x100",
-    "Kafka's request mix": "Kafka",
+    "Synthetic load with Kafka's request mix": "Kafka",
     "Writes of 200 kB": "set 16x1, 200 kB, 200 znodes",
 }
 
