@@ -144,6 +144,7 @@ zkd/zab/disputes.py
 zkd/zab/election.py
 zkd/zab/establish.py
 zkd/zab/handover.py
+zkd/zab/heartbeats.py
 zkd/zab/history.py
 zkd/zab/inputs.py
 zkd/zab/invariants.py

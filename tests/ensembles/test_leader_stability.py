@@ -82,7 +82,8 @@ def test_a_server_that_comes_and_goes_unseats_nobody(kinds: str) -> None:
     a leader that stands still for a moment lose its place."""
 
     async def work() -> None:
-        async with ensemble(kinds, settings={"tickTime": "500", "syncLimit": "8"}) as members:
+        settings = {"tickTime": "500", "syncLimit": "8", "heartbeat.timeout": "2s"}
+        async with ensemble(kinds, settings=settings) as members:
             await members.start_led_by(3)
             async with clients(members) as load:
                 await load.served()
@@ -102,7 +103,7 @@ def test_a_server_that_comes_and_goes_unseats_nobody(kinds: str) -> None:
                         members.thaw(1)
                         await members.serving(1)
                     members.freeze(3)
-                    await asyncio.sleep(0.5)  # shorter than syncLimit: how long it stands still
+                    await asyncio.sleep(0.5)  # below the timeout: how long it stands still
                     members.thaw(3)
                     await load.served()
                 assert await members.leader() == 3

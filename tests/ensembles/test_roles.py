@@ -50,7 +50,7 @@ def test_restarts_and_kills_of_every_member_lose_nothing(kinds: str) -> None:
 
 @cases("AAA", "AAZ", "ZZA", "ZZZ", slow=("AAZ", "ZZA"))
 def test_a_stopped_leader_that_goes_on_has_lost_its_place_and_catches_up(kinds: str) -> None:
-    """SIGSTOP for longer than syncLimit: the others elect another, which it must then follow."""
+    """SIGSTOP until it is given up: the others elect another, which it must then follow."""
     need(kinds)
 
     async def work() -> None:

@@ -15,7 +15,15 @@ from zkd.zab import inputs, outputs, settings
 
 _LATER = {
     inputs: ("Report",),
-    outputs: ("Confirmed", "ConnectSide", "PutAside", "SaveIdentity", "Stranger"),
+    outputs: (
+        "Confirmed",
+        "ConnectSide",
+        "PutAside",
+        "SaveIdentity",
+        "Stranger",
+        "SendDoubt",
+        "Suspected",
+    ),
 }
 """The inputs and outputs that the driver names, and that this core never uses."""
 

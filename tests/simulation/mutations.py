@@ -16,6 +16,7 @@ from tests.zab.disk import Disk
 from tests.zab.node import Node
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
+from zkd.jute.election import SILENT, Doubt
 from zkd.jute.quorum import Packet
 from zkd.zab import admission, electorate, empty_voters
 from zkd.zab import leader as leading
@@ -35,6 +36,7 @@ from zkd.zab.leases import NEVER, Leases
 from zkd.zab.lists import established
 from zkd.zab.sides import Sides
 from zkd.zab.state import State
+from zkd.zab.suspicion import Suspicion
 
 Patch = tuple[Any, str, Any]
 
@@ -313,6 +315,19 @@ def _overlook_a_stalled_disk() -> list[Patch]:
     return [(DiskWatch, "tick", lambda self, state, blocked: None)]
 
 
+def _never_suspect_the_leader() -> list[Patch]:
+    return [(Learner, "suspects", lambda self: False)]
+
+
+def _agree_with_every_suspicion() -> list[Patch]:
+    """A voter that hears the leader says that it does not."""
+
+    def answer(self: Suspicion, sid: int, doubt: Doubt, role: object, serves: bool) -> None:
+        self._send((sid,), doubt._replace(kind=SILENT))
+
+    return [(Suspicion, "_answer", answer)]
+
+
 MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
     make.__name__.lstrip("_").replace("_", " "): make
     for make in (
@@ -346,6 +361,8 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _confirm_without_a_quorum,
         _offer_no_side_connection,
         _overlook_a_stalled_disk,
+        _never_suspect_the_leader,
+        _agree_with_every_suspicion,
     )
 }
 

@@ -7,6 +7,7 @@ world with one kind of fault shows, and what only a storm shows, both get their 
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import random
 from dataclasses import dataclass
 
@@ -26,6 +27,8 @@ and one has edited lists."""
 OPERATED = 40_000
 """From this seed on lives of all three kinds also have wiped, foreign and old volumes, recoveries,
 restores, stalled disks, saturated links and holders of locks, and `guarantees.py` is checked."""
+BEATING = 60_000
+"""From this seed on some servers or all use heartbeats and short elections."""
 
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
 """Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
@@ -97,6 +100,7 @@ class Plan:
     leases: bool = False  # each session is served only under its own lease
     side_connections: bool = False
     holders: tuple[int, ...] = ()  # the session timeout of each holder of a lock
+    beating: tuple[int, ...] = ()  # the least heartbeat timeout of each server in turn; 0: none
     trial: str = ""  # what the healed ensemble has to bear at the end (`trials.py`)
 
     def group(self) -> Group:
@@ -119,6 +123,8 @@ class Plan:
         group.guarantees.checked = self.seed >= OPERATED
         if self.identities:
             group.identifying = set(group.nodes)
+        timeouts = zip(group.nodes, itertools.cycle(self.beating))
+        group.beating = {sid: timeout_ms for sid, timeout_ms in timeouts if timeout_ms}
         group.snapshot_ms = self.snapshot_ms
         group.flush_chance, group.purge_chance = self.flush, self.purge
         group.disk_ms = dict.fromkeys(group.nodes, self.disk_ms)
@@ -156,6 +162,18 @@ def grouped(members: Membership) -> Membership:
 
 
 def plan(seed: int) -> Plan:
+    the_plan = _with_operations(seed)
+    if seed < BEATING:
+        return the_plan
+    dice = random.Random(f"heartbeats {seed}")
+    if dice.random() < 0.4:
+        mixed = tuple(dice.choices((0, 0, 200, 300, 600), k=7))
+        return dataclasses.replace(the_plan, side_connections=True, beating=mixed)
+    trial = the_plan.trial and dice.choice((the_plan.trial, "frozen_leader", "bad_link"))
+    return dataclasses.replace(the_plan, side_connections=True, beating=(300,), trial=trial)
+
+
+def _with_operations(seed: int) -> Plan:
     the_plan = _with_members(seed)
     if seed < OPERATED:
         return the_plan

@@ -76,6 +76,8 @@ CASES = [
     case("confirm without a quorum", "locks", seeds=(40002, 40022, 40029)),
     case("offer no side connection", "heartbeats", seeds=(40003, 40056, 40087)),
     case("overlook a stalled disk", "stalled disk", seeds=(40012, 40016, 40035)),
+    case("never suspect the leader", "silence", seeds=(60001, 60008, 60000)),
+    case("agree with every suspicion", "silence", seeds=(60009, 60014, 60027)),
 ]
 
 

@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 
 from tests.harness.variants import slow
-from tests.simulation.plan import EDITED, FLUSHED, OPERATED, RECONFIGURED, plan
+from tests.simulation.plan import BEATING, EDITED, FLUSHED, OPERATED, RECONFIGURED, plan
 from tests.simulation.run import Result, run
 
 SEEDS = range(300)
@@ -87,6 +87,16 @@ def test_the_guarantees_hold_while_operators_change_volumes() -> None:
         *("stalled disks", "saturated links", "strangers refused", "expiries checked"),
         *("leases ended", "side connections"),
     )
+    assert [what for what in met if not counts[what]] == []
+
+
+def test_some_servers_or_all_use_heartbeats() -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(BEATING, BEATING + 10):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    met = ("silent leaders left", "trials:frozen leader", "trials:bad link")
     assert [what for what in met if not counts[what]] == []
 
 

@@ -4,6 +4,8 @@
                   commit a write without it
     heartbeats    the session of a living client does not expire because a link is saturated;
                   at an observer with a side connection the client also keeps its connection
+    silence       with heartbeats, the voters leave a frozen leader well before syncLimit, and a
+                  learner that alone does not hear the leader stays
 
 `cut_off` demands nothing itself: it leads to the moment at which the rule `locks` is checked.
 """
@@ -26,6 +28,8 @@ STEP_BACK_MS = 3000
 GO_ON_MS = 10_000
 SATURATED_MS = 3000
 TXN_MS = 200
+EARLY_MS = 700
+"""More than twice the least heartbeat timeout, and less than syncLimit."""
 
 
 def saturate(group: Group, conn: Conn, ms: int) -> None:
@@ -156,3 +160,56 @@ def cut_off(group: Group) -> None:
     group.run(3500)
     group.heal()
     _release(group, holders)
+
+
+def _calm_leader(group: Group) -> Node | None:
+    """A dispensable leader whose learners have measured no fault, and with whom all agree on the
+    members. Each server has heard the others since its start."""
+    group.network.delay_ms = (1, 10)
+    for node in group.nodes.values():
+        node.crash()
+    group.start()
+    group.run(GO_ON_MS, group.all_serve)
+    group.run(500)
+    leader = group.leader()
+    if not group.all_serve() or leader not in _dispensable(group):
+        return None
+    return leader
+
+
+def _roles(group: Group) -> dict[int, object]:
+    return {sid: node.peer and node.peer.role for sid, node in group.nodes.items()}
+
+
+def frozen_leader(group: Group) -> None:
+    leader = _calm_leader(group)
+    if leader is None:
+        return
+    group.count("trials:frozen leader")
+    group.log(leader.sid, "is frozen", None)
+    before = _roles(group)
+    leader.stall(STEP_BACK_MS)
+    group.run(EARLY_MS)
+    stay = [sid for sid, role in _roles(group).items() if role is before[sid]]
+    stay = [sid for sid in stay if sid != leader.sid and sid in leader.members.servers]
+    what = f"servers {stay} follow a leader that has been frozen for {EARLY_MS} ms"
+    group.checks.demand(not stay, "silence", what)
+    group.run(STEP_BACK_MS)
+
+
+def bad_link(group: Group) -> None:
+    leader = _calm_leader(group)
+    learners = [node.sid for node in _dispensable(group) if node is not leader]
+    if leader is None or not learners:
+        return
+    sid = group.random.choice(learners)
+    group.count("trials:bad link")
+    group.log(sid, "does not hear the leader", None)
+    before = _roles(group)
+    group.network.cut_links |= {(sid, leader.sid), (leader.sid, sid)}
+    group.run(EARLY_MS)
+    left = [one for one, role in _roles(group).items() if role is not before[one]]
+    what = f"servers {left} leave their roles because server {sid} does not hear the leader"
+    group.checks.demand(not left, "silence", what)
+    group.heal()
+    group.run(STEP_BACK_MS)

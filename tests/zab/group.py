@@ -111,6 +111,9 @@ class Group:
         self.identifying: set[int] = set()
         """The servers that know identities from their next start on. The others behave as earlier
         releases do."""
+        self.beating: dict[int, int] = {}
+        """The servers that use heartbeats and short elections from their next start on, each with
+        its least timeout. The others behave as earlier releases do."""
         self.timeline = 0
         """The number of recoveries and restores so far."""
         self.removed: list[tuple[int, Disk]] = []

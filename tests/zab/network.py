@@ -129,7 +129,10 @@ class Network:
     # ---- the election
 
     def notify(self, from_sid: int, output: o.Notify) -> None:
-        to = self.group.nodes[output.to_sid]
+        self.tell(from_sid, output.to_sid, i.Notified(from_sid, output.notification))
+
+    def tell(self, from_sid: int, to_sid: int, message: i.Input) -> None:
+        to = self.group.nodes[to_sid]
         link = (from_sid, to.sid)
         if not (to.finds(from_sid) or self.group.nodes[from_sid].finds(to.sid)):
             return
@@ -141,7 +144,7 @@ class Network:
 
         def arrive() -> None:
             if to.life == life and link not in self.cut_links:
-                to.feed(i.Notified(from_sid, output.notification))
+                to.feed(message)
 
         self.group.at(when, arrive)
         if self.repeats and self.group.random.random() < self.repeats:

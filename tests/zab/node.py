@@ -68,6 +68,7 @@ class Node:
         self.skew_ms = 0
         self._clock_ms = 0
         self.stalled_until_ms = 0
+        self._period_ms = 0
         self._roles = 0
         self._voted = True
         """Since it has looked for a leader last."""
@@ -132,6 +133,11 @@ class Node:
         settings = group.settings
         if self.sid in group.by_master:
             settings = replace(settings, behind_master=True)
+        if self.sid in group.beating:
+            election = replace(settings.election, brief_ms=settings.election.finalize_ms // 10)
+            timeout_ms = group.beating[self.sid]
+            settings = replace(settings, heartbeat_timeout_ms=timeout_ms, election=election)
+        self._period_ms = settings.period_ms if self.sid in group.beating else settings.tick_ms // 4
         self.peer = Peer(standing, settings, disk, self.members, disk.seen, disk.lists)
         self.delivered, self.applied = disk.tree_zxid, list(disk.tree)
         self.front.replaced(self.applied)
@@ -174,7 +180,7 @@ class Node:
             return
         self.feed(i.Tick())
         self.front.expire()
-        group.after(group.settings.tick_ms // 4, lambda: self._tick(life))
+        group.after(self._period_ms, lambda: self._tick(life))
 
     def feed(self, *events: i.Input) -> None:
         self._events.extend(events)
@@ -234,6 +240,11 @@ class Node:
             group.log(self.sid, f"votes (to {output.to_sid})", output.notification)
             group.checks.notifies(self, output.to_sid, output.notification)
             group.network.notify(self.sid, output)
+        elif isinstance(output, o.SendDoubt):
+            group.log(self.sid, f"doubts (to {output.to_sid})", output.doubt)
+            group.network.tell(self.sid, output.to_sid, i.Doubted(self.sid, output.doubt))
+        elif isinstance(output, o.Suspected):
+            group.count("suspicions")
         elif isinstance(output, o.Connect):
             if self.finds(output.sid) or output.line is not None:
                 self._connect(output.sid, (self.life, self._roles), tries=10)
@@ -293,6 +304,10 @@ class Node:
             group.log(self.sid, "warns", output.text)
             if "takes over" in output.text:
                 group.count("hand-overs")
+            elif "does not hear the leader" in output.text:
+                group.count("silent leaders left")
+            elif "stopped sending heartbeats" in output.text:
+                group.count("leaders cut off")
         else:
             self._send(output)
 

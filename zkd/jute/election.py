@@ -36,6 +36,13 @@ FOLLOWING: Final = 1
 LEADING: Final = 2
 OBSERVING: Final = 3
 
+QUESTION: Final = 1
+SILENT: Final = 2
+OVER: Final = 3
+"""The kinds of a `Doubt`."""
+
+_DOUBT = Struct(">4sBqiq")
+_DOUBT_MARK = b"lead"
 _WILDCARDS = ("", "0.0.0.0", "::")
 _INITIAL = Struct(">qqi")
 _VOTE = Struct(">iqqqq")
@@ -140,6 +147,28 @@ class Notification(NamedTuple):
         if not 0 <= length <= size - _HEAD_BYTES:
             return None
         return cls(*vote, version, text(data[_HEAD_BYTES : _HEAD_BYTES + length]))
+
+
+class Doubt(NamedTuple):
+    """zkd's message about a silent leader (`zkd/zab/suspicion.py`). It is shorter than any
+    notification, so servers that do not know it drop it."""
+
+    kind: int
+    leader: int
+    epoch: int
+    asked_ms: int
+    """The time of the question by the asker's clock. The answer repeats it."""
+
+    def encode(self) -> bytes:
+        """Without the length in front."""
+        return _DOUBT.pack(_DOUBT_MARK, *self)
+
+    @classmethod
+    def read(cls, data: bytes) -> Doubt | None:
+        """From a message without its length; None if it is another message."""
+        if len(data) != _DOUBT.size or not data.startswith(_DOUBT_MARK):
+            return None
+        return cls(*_DOUBT.unpack(data)[1:])
 
 
 def frame(message: bytes) -> bytes:

@@ -55,6 +55,7 @@ class Kind:
     SIDE: Final = 0x7A10
     QUESTION: Final = 0x7A11
     IDENTITY: Final = 0x7A12
+    BEAT: Final = 0x7A20
 
 
 NAMES: Final[dict[int, str]] = {
@@ -71,6 +72,7 @@ ENCODED_IDS: Final = 256
 _LEARNER_INFO = Struct(">qiq")
 _TOUCH = Struct(">qi")
 _VALID = Struct(">q?")
+_BEAT = Struct(">q?")
 _VOTE = Struct(">qqqq")
 _HEAD_BYTES: Final = 16
 """Type, zxid, length of the data."""
@@ -322,6 +324,19 @@ def read_long(data: bytes | None, what: str) -> int:
     if data is None or len(data) < 8:
         raise Malformed(f"{what} without its number")
     return int(LONG.unpack_from(data)[0])
+
+
+def beat(echo_ms: int, busy: bool) -> bytes:
+    """The data of BEAT: the receiver's time as the sender knows it, or -1; whether it is busy."""
+    return _BEAT.pack(echo_ms, busy)
+
+
+def read_beat(data: bytes) -> tuple[int, bool]:
+    """The reverse of `beat`. Later versions may append fields."""
+    if len(data) < _BEAT.size:
+        raise Malformed(f"BEAT with {len(data)} bytes")
+    echo_ms, busy = _BEAT.unpack_from(data)
+    return int(echo_ms), bool(busy)
 
 
 def touches(table: Mapping[int, int]) -> bytes:

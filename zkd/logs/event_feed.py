@@ -20,7 +20,7 @@ KINDS: Final[Mapping[str, str]] = {
         "server": "server.ready server.stopping server.stopped server.begins_anew",
         "process": "process.died process.failed process.killed process.not_started "
         "process.refused process.restarted process.silent",
-        "election": "election.finished role.ended leader.move leader.move_refused",
+        "election": "election.finished role.ended leader.move leader.move_refused leader.silent",
         "member": "member.joined member.left member.cannot_follow member.diverged "
         "member.divergence_over member.halted member.must_synchronise member.read_only "
         "member.slow_sync member.without_vote election.duplicate_id "

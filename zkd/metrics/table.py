@@ -237,6 +237,8 @@ _OWN: Final = (
          "bytes by which a follower or observer is behind the leader", label="sid"),
     Spec("zkd_replication_lag_seconds", Kind.GAUGE, "p",
          "time by which this follower or observer is known to be behind its leader"),
+    Spec("zkd_leader_timeout_seconds", Kind.GAUGE, "p",
+         "silence after which this follower or observer suspects its leader"),
     Spec("zkd_history_bytes", Kind.GAUGE, "a", "size of the history on disk"),
     Spec("zkd_history_reach_seconds", Kind.GAUGE, "a",
          "age of the oldest transaction in the history"),

@@ -38,6 +38,7 @@ _TEXTS: Final = {
     "after {ms} ms without service (cause: {reason})",
     "role.ended": "stopped {role}: {reason}",
     "leader.move": "transferring leadership to server {to}",
+    "leader.silent": "has not heard leader {leader} for {ms} ms",
     "leader.move_refused": "kept the leadership: {reason}",
     "member.joined": "server {sid} joined this leader",
     "member.left": "server {sid} left this leader",

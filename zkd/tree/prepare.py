@@ -48,6 +48,7 @@ __all__ = ["Prepared", "Preparer", "QuotaExceeded", "TooLarge"]
 Prepared = tuple[int, bytes, list[Effect], list[int] | None]
 """err, transaction, effects, results of a multi (RESULTS in zkd/bus/txns.py)."""
 
+LONG_CHANGES: Final = 1000
 TRUSTED: Final[Identity] = (acls.SUPER, "")
 """Who may send a REWRITE."""
 
@@ -63,6 +64,8 @@ class Preparer(Operations):
         self._ask = Ask()
         self.on_defect: Callable[[BaseException, int, int], None] | None = None
         """Gets the exception, the opcode and the session. None: the exception is raised."""
+        self.on_long_work: Callable[[int], None] | None = None
+        """Gets the zxid of a transaction before LONG_CHANGES or more changes are made for it."""
         self._subs: dict[int, SubPreparer] = {
             Op.CREATE: self._create,
             Op.CREATE2: self._create,
@@ -174,7 +177,10 @@ class Preparer(Operations):
         """Delete all ephemerals of the session. A list too large for the wire is left out."""
         state = self.state
         effects: list[Effect] = []
-        paths = sorted(state.ephemerals(session))
+        owned = state.ephemerals(session)
+        if len(owned) >= LONG_CHANGES and self.on_long_work is not None:
+            self.on_long_work(zxid)
+        paths = sorted(owned)
         record = int_(len(paths)) + b"".join(map(string, paths))
         state.close_session(session, paths, zxid, effects)
         effects = settled(effects)
@@ -190,6 +196,8 @@ class Preparer(Operations):
         state = self.state
         effects: list[Effect] = []
         self._check_session(ask)
+        if body and self.on_long_work is not None:
+            self.on_long_work(ask.zxid)
         state.begin()
         try:
             kind, parts = rewrite.prepare(state, body, ask, effects)
@@ -208,6 +216,8 @@ class Preparer(Operations):
     def _multi(self, body: bytes, xid: int, ask: Ask) -> Prepared:
         """All operations or none; a failed one leaves a transaction that says which."""
         ops = multi.split(body)
+        if len(ops) >= LONG_CHANGES and self.on_long_work is not None:
+            self.on_long_work(ask.zxid)
         state = self.state
         effects: list[Effect] = []
         results: list[int] = []

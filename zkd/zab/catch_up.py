@@ -490,7 +490,7 @@ class CatchUp:
         limit_ms = settings.sync_ms if self.phase is Phase.BROADCAST else settings.init_ms
         awaited = self.phase in _HEARING or self.phase is Phase.CONNECTING
         if awaited and silent_ms > limit_ms:
-            self._lose(f"the leader is silent in phase {self.phase.name}")
+            self.abandon(f"the leader is silent in phase {self.phase.name}")
 
     def _enter(self, phase: Phase) -> None:
         self.phase = phase
@@ -500,13 +500,17 @@ class CatchUp:
         assert self.conn is not None
         self.state.out.append(SendPackets(self.conn, packets))
 
-    def _lose(self, reason: str) -> None:
+    def abandon(self, reason: str) -> None:
+        """Leave a leader that is taken for dead."""
+        self._lose(reason, dead=True)
+
+    def _lose(self, reason: str, *, dead: bool = False) -> None:
         self.over = reason
         self.phase = Phase.OVER
         if self.master is not None:
             self.master.close(reason)
         if self.conn is not None:
-            self.state.out.append(Close(self.conn, reason))
+            self.state.out.append(Close(self.conn, reason, dead))
             self.conn = None
 
     def _stop(self, reason: str) -> None:

@@ -33,7 +33,7 @@ from zkd.zab.electorate import Electorate
 from zkd.zab.identities import Claims
 from zkd.zab.lists import Served, lists_in
 from zkd.zab.quorum import OracleMajority, Tracker, verifier_of, voters_of
-from zkd.zab.votes import NOBODY, Notification, ServerState, Vote
+from zkd.zab.votes import NOBODY, Notification, ServerState, Vote, same
 from zkd.zab.zxid import LOWEST
 
 MUST_NOT_VOTE: Final = -1
@@ -62,6 +62,7 @@ class ElectionSettings:
     min_interval_ms: int = 200  # the first poll; doubled by each that stays empty
     max_interval_ms: int = 60_000
     finalize_ms: int = 200  # silence after a quorum agreed
+    brief_ms: int | None = None  # the same if only the lost leader is absent; None: no shortcuts
     reconfig_enabled: bool = False
     founding_ms: int = 0  # after its start an empty server waits so long for voters that it misses
 
@@ -221,6 +222,10 @@ class Election:
         """How many have ended since the search began."""
         self._reached: set[int] = set()
         """The servers that have been heard since the search began."""
+        self._greeted: set[int] = set()
+        """The servers that got the proposal again with their first vote of this search."""
+        self._lost: int | None = None
+        """The leader under which this server has served until this search."""
         self._cut_off = False
         """This voter has reached others, but no quorum: it cannot lead, and cannot see a quorum."""
 
@@ -289,10 +294,12 @@ class Election:
         *,
         candidate: bool = True,
         empty: bool = False,
+        lost: int | None = None,
     ) -> list[Output]:
         """Look for a leader, in a new round. `last_zxid`: the last one logged. `candidate`: False
         for a server that must not lead; it votes for the best of those that are not behind it.
-        `empty`: the rule for empty voters applies to this server."""
+        `empty`: the rule for empty voters applies to this server. `lost`: its last leader."""
+        self._lost = lost
         self._held = last_zxid, current_epoch
         self._empty = empty
         if self._founds_at_ms is None:
@@ -309,6 +316,7 @@ class Election:
         self._ensemble_exists = False
         self._polls = 0
         self._reached = {self.sid}
+        self._greeted.clear()
         self._cut_off = False
         self._begin_poll(now_ms, self.settings.min_interval_ms)
         outputs = self._forget_superseded()
@@ -359,6 +367,14 @@ class Election:
         self._answered.clear()
         self._votes.clear()
         self._settled_votes.clear()
+
+    def misses(self, leader: int) -> bool:
+        """Whether this server could help to replace `leader`, which has not claimed to lead for a
+        whole poll. A server that has just started has not had the time to hear it."""
+        said = self._settled_votes.get(leader)
+        leads = said is not None and said.state is ServerState.LEADING
+        votes = not self._empty and self._held[0] != MUST_NOT_VOTE
+        return self.searching and votes and self._polls > 0 and not leads
 
     # ---- polls
 
@@ -413,7 +429,7 @@ class Election:
         votes come one after the other: the end of a poll is put off, but not for ever, because the
         server with the best vote may be the one that is silent meanwhile."""
         if self._finalizing:
-            self.deadline_ms = now_ms + self.settings.finalize_ms
+            self.deadline_ms = now_ms + self._finalize_ms()
         else:
             self.deadline_ms = min(now_ms + self._interval_ms, self._poll_by_ms)
 
@@ -504,11 +520,25 @@ class Election:
                 outputs += self._stand_again()
             if looking and theirs.round < self.round and self.sid in self.electorate.voters:
                 outputs.append(SendNotification(from_sid, self._notification(self._proposal)))
+            elif looking and theirs.round == self.round:
+                outputs += self._greet(from_sid)
             outputs += self._count(from_sid, theirs, now_ms)
         if self.searching:
             self._look_for_quorum(now_ms)
         self._check()
         return outputs
+
+    def _greet(self, sid: int) -> list[Output]:
+        """Repeat the proposal to a voter that has just begun to search. If it noticed the end of
+        the leader later than this server, it has dropped the first notification."""
+        if sid in self._greeted or self.sid not in self.voters or not self.is_prompt(sid):
+            return []
+        self._greeted.add(sid)
+        return [SendNotification(sid, self._notification(self._proposal))]
+
+    def is_prompt(self, sid: int) -> bool:
+        """Whether shortcuts apply to another server. Apache ZooKeeper states no identity."""
+        return self.settings.brief_ms is not None and self.claims.of(sid) is not None
 
     def answer_outsider(self, to_sid: int) -> list[Output]:
         """Two servers that do not vote for each other would exchange answers without end. So one
@@ -590,6 +620,10 @@ class Election:
         self._look_for_ensemble(from_sid, theirs)
         if theirs.leader not in self.electorate.known:
             return self._count_undecided(theirs)
+        if self._finalizing and self.is_prompt(from_sid):
+            vote = Vote(theirs.leader, theirs.zxid, theirs.round, theirs.peer_epoch, theirs.state)
+            if theirs.state is not ServerState.OBSERVING and same(vote, self._proposal):
+                self._votes[from_sid] = vote
         self._put_off(now_ms)
         if self._finalizing:
             # A supporter that started earlier waits less, and gives up on a leader that is late.
@@ -738,7 +772,18 @@ class Election:
         """If there is one, wait for a better vote until nothing comes any more."""
         if not self._finalizing and self._agreed():
             self._finalizing = True
-            self.deadline_ms = now_ms + self.settings.finalize_ms
+            self.deadline_ms = now_ms + self._finalize_ms()
+
+    def _finalize_ms(self) -> int:
+        """How long a better vote is awaited. None is expected if all voters agree, or all except
+        the lost leader, which has not been heard since."""
+        settings, lost = self.settings, self._lost
+        if settings.brief_ms is None or lost is None:
+            return settings.finalize_ms
+        others = self.electorate.known - {self.sid} - ({lost} - self._reached)
+        agreed = others <= self.electorate.supporters(self._votes, self._proposal).acked
+        brief = agreed and all(self.is_prompt(sid) for sid in others)
+        return settings.brief_ms if brief else settings.finalize_ms
 
     def _count_anew(self) -> None:
         """Who counts has changed: what was a quorum may be none any more."""

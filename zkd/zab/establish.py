@@ -426,7 +426,7 @@ class Establishing:
             self.state.identify(identities.best((own, theirs)))
         for other in list(self.links.values()):
             if other.sid == sid:
-                self._drop(other, f"server {sid} has reconnected")
+                self._drop(other, f"server {sid} has reconnected", dead=True)
         link.sid = sid
         link.observer = kind == Kind.OBSERVER_INFO
         link.empty = epoch_of(zxid) == 0
@@ -470,20 +470,20 @@ class Establishing:
     def _warn(self, link: LearnerLink, what: str) -> None:
         self.state.out.append(Warned(f"learner {link.sid}: {what}"))
 
-    def _drop(self, link: LearnerLink, reason: str) -> None:
+    def _drop(self, link: LearnerLink, reason: str, *, dead: bool = False) -> None:
         self._forget(link)
-        self.state.out.append(Close(link.conn, reason))
+        self.state.out.append(Close(link.conn, reason, dead))
 
     def _forget(self, link: LearnerLink) -> None:
         del self.links[link.conn]
         if link.phase is LinkPhase.LIVE and link.sid is not None and not link.observer:
             self._acks.pop(link.sid, None)
 
-    def _end(self, reason: str) -> None:
+    def _end(self, reason: str, *, dead: bool = False) -> None:
         self.over = reason
         self.phase = Phase.OVER
         for link in list(self.links.values()):
-            self._drop(link, reason)
+            self._drop(link, reason, dead=dead)
 
     # ---- what the leader that serves makes of it
 

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from zkd.config.servers import Membership
+from zkd.jute.election import Doubt
 from zkd.jute.quorum import Packet
 from zkd.zab.votes import Notification
 
@@ -22,7 +23,7 @@ Txn = tuple[int, bytes]
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """Time has passed: at least every tickTime/4, and when `Peer.deadline_ms` has come.
+    """Time has passed: at least every `Settings.period_ms`, and when `Peer.deadline_ms` has come.
 
     `delivered`: of the election's messages, those to one server at least have been sent.
     """
@@ -39,6 +40,14 @@ class Notified:
 
     from_sid: int
     notification: Notification
+
+
+@dataclass(frozen=True, slots=True)
+class Doubted:
+    """A message of the election port about a silent leader."""
+
+    from_sid: int
+    doubt: Doubt
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +158,13 @@ class Propose:
 
 
 @dataclass(frozen=True, slots=True)
+class Busy:
+    """Preparing the transaction at this zxid may take longer than the heartbeats allow."""
+
+    zxid: int
+
+
+@dataclass(frozen=True, slots=True)
 class SnapshotStarted:
     """SNAP with this zxid and the snapshot's stream have been queued on the connection, as
     `SendSnapshot` asked. The zxid is delivered here, and no row above it has left the log."""
@@ -255,6 +271,7 @@ class Configured:
 Input = (
     Tick
     | Notified
+    | Doubted
     | Connected
     | ConnectFailed
     | Accepted
@@ -268,6 +285,7 @@ Input = (
     | SnapshotFailed
     | SnapshotInstalled
     | Propose
+    | Busy
     | SnapshotStarted
     | Sent
     | LearnerSync

@@ -62,6 +62,8 @@ MOVE_WITHIN_MS = 1000
 """The next leader, and who goes along, have a tickTime to answer, and so long at least."""
 STOP_WITHIN_MS = 500
 """A leader that stops waits no longer for a successor."""
+CUT_OFF_TIMEOUTS = 2
+"""A leader waits this many heartbeat timeouts for a quorum. The others do not wait for it."""
 
 
 class Leader(Establishing):
@@ -78,6 +80,12 @@ class Leader(Establishing):
     _handing: HandOver | None = None
     _steps_back: str | None = None
     """Why it must leave, also if no successor is found."""
+    _beat_ms = 0
+    """When heartbeats are sent even if no tick has come."""
+    _busy = False
+    """Long work has been announced, and no tick has come since."""
+    _long_zxid = 0
+    """The last transaction that was announced as long work. Followers need as long to apply it."""
 
     def _serve(self) -> None:
         state = self.state
@@ -143,6 +151,8 @@ class Leader(Establishing):
                 for link in followers:
                     link.sent_upto(last, now)
             state.append(batch)  # behind them: their way is longer than that to the own disk
+            if state.now_ms >= self._beat_ms:
+                self._beat()
         if exhausted:
             self._end("the epoch has run out of zxids")
 
@@ -349,6 +359,10 @@ class Leader(Establishing):
         if link.phase is LinkPhase.LIVE:
             link.heard_ms = now
             link.reply_ms = now + settings.sync_ms
+            if link.heartbeats is not None:
+                link.heartbeats.heard(now)
+            if now >= self._beat_ms:
+                self._beat()
             sid = link.sid
             if sid is not None and not link.observer and link.acked > self._acks[sid]:
                 self._acks[sid] = link.acked
@@ -445,10 +459,11 @@ class Leader(Establishing):
         self._steps_back, self._handing = reason, None
         if self.phase is Phase.BROADCAST:
             self.hand_over(None, round_, stays=False, heirs=heirs)
-        if not self._is_handing_over():
+        if not self.is_handing_over():
             self._end(reason)
 
-    def _is_handing_over(self) -> bool:
+    def is_handing_over(self) -> bool:
+        """Whether the next answer of a follower may end this role."""
         return self._handing is not None
 
     def blocks_others(self) -> bool:
@@ -481,7 +496,7 @@ class Leader(Establishing):
         vote = Vote(leader, self.proposed, handing.round, self.epoch)
         vote_data = appoint(vote.leader, vote.zxid, vote.round, vote.peer_epoch)
         for one in self._in_phase(LinkPhase.LIVE):
-            if one.sid in handing.willing:
+            if one.sid in handing.willing or one.heartbeats is not None:
                 packet = (Kind.HAND_OVER, 0, vote_data, None)
                 self.state.out.append(SendPackets(one.conn, (packet,)))
         self.appointed = vote if handing.stays else None
@@ -495,6 +510,47 @@ class Leader(Establishing):
         link = self.links.get(conn)
         if link is not None:
             self._forget(link)
+
+    # ---- heartbeats
+
+    def _beat(self) -> None:
+        """Ticks call this, and so do other steps: a long series of steps delays the next tick."""
+        self._beat_ms = self.state.now_ms + self.state.settings.period_ms
+        self.sides.beat(busy=self._busy)
+
+    def busy(self, zxid: int) -> None:
+        """Announce that the learners may hear nothing while this transaction is prepared."""
+        self._long_zxid = zxid
+        if not self._busy:
+            self._busy = True
+            self._beat()
+
+    def _tick_heartbeats(self) -> None:
+        now = self.state.now_ms
+        for link in self.links.values():
+            if link.heartbeats is not None:
+                link.heartbeats.tick(now)
+        self._busy = False
+        self._beat()
+
+    def is_cut_off(self) -> bool:
+        """Whether the followers whose heartbeats have stopped could elect another leader."""
+        state = self.state
+        silent = {
+            link.sid
+            for link in self.links.values()
+            if link.sid is not None
+            and not link.observer
+            and link.heartbeats is not None
+            and link.heartbeats.overdue(state.now_ms, CUT_OFF_TIMEOUTS)
+        }
+        if not silent or self.committed < self._long_zxid:
+            return False
+        return all(verifier.contains_quorum(silent) for verifier in state.verifiers)
+
+    def abandon(self, reason: str) -> None:
+        """Leave the role, because the followers have left or cannot be reached."""
+        self._end(reason, dead=True)
 
     # ---- time
 
@@ -516,9 +572,10 @@ class Leader(Establishing):
             return
         for link in list(self.links.values()):
             if link.overdue(now):
-                self._drop(link, f"timed out in phase {link.phase.name}")
+                self._drop(link, f"timed out in phase {link.phase.name}", dead=True)
         if self.phase is not Phase.BROADCAST:
             return
+        self._tick_heartbeats()
         if self._handing is not None and now > self._handing.deadline_ms:
             if self._steps_back is not None:
                 self._end(self._steps_back)
@@ -536,7 +593,7 @@ class Leader(Establishing):
             )
             verifiers = self._oracled(state.verifiers)
             if not all(verifier.contains_quorum(synced) for verifier in verifiers):
-                self._end("not enough followers are synced")
+                self.abandon("not enough followers are synced")
                 return
             if state.oracle is not None:
                 self._try_to_commit()  # what the oracle alone is waited for
@@ -550,7 +607,7 @@ class Leader(Establishing):
         packet = (Kind.PING, self.proposed, None, None)
         for link in links:
             if link.slow(self.state.now_ms, self.state.settings.sync_ms):
-                self._drop(link, "a proposal was not acknowledged within syncLimit")
+                self._drop(link, "a proposal was not acknowledged within syncLimit", dead=True)
             else:
                 link.pinged(self._question, self.state.now_ms)
                 self.state.out.append(SendPackets(link.conn, (packet,)))

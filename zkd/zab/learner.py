@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from zkd.config.servers import OBSERVER, ServerLine
+from zkd.jute.codec import Malformed
 from zkd.jute.quorum import (
     Authinfo,
     Kind,
@@ -29,11 +30,13 @@ from zkd.jute.quorum import (
 )
 from zkd.zab.catch_up import CatchUp, Phase
 from zkd.zab.faults import DriverFault, PeerFault
+from zkd.zab.heartbeats import OPENING, Heartbeats
 from zkd.zab.observer_master import ObserverMaster
 from zkd.zab.outputs import (
     ReconfigCommitted,
     Revalidated,
     SendAcks,
+    SendPackets,
     Synced,
     Warned,
 )
@@ -62,6 +65,10 @@ class Learner(CatchUp):
         """From the time that this server serves."""
         self._answered_ms = state.now_ms
         """When the leader last got a sign of life that it can count on."""
+        self.heartbeats: Heartbeats | None = None
+        """From the leader's first heartbeat."""
+        self._beat_ms = 0
+        """When a heartbeat is sent even if no tick has come."""
 
     def _serve(self, offer: bytes | None) -> None:
         """The proposals under way are not delivered yet, and go to the observers then."""
@@ -212,6 +219,8 @@ class Learner(CatchUp):
     def connected(self, conn: int) -> None:
         if self.reports is not None and self.reports.connecting:
             self.reports.connected(conn)
+            if self.state.settings.heartbeat_timeout_ms:
+                self.state.out.append(SendPackets(conn, (OPENING,)))
         else:
             super().connected(conn)
 
@@ -225,12 +234,16 @@ class Learner(CatchUp):
     def received(self, conn: int, packets: Sequence[Packet]) -> None:
         if self.reports is not None and conn == self.reports.side:
             self.reports.received(conn, packets)
-        else:
-            super().received(conn, packets)
+            self._take_beats(packets)
+            return
+        if conn == self.conn:
+            self._heard()
+        super().received(conn, packets)
 
     def receiving(self, conn: int) -> None:
         if conn == self.conn:
             self.heard_ms = self.state.now_ms
+            self._heard()
         elif self.master is not None:
             self.master.receiving(conn)
 
@@ -246,13 +259,51 @@ class Learner(CatchUp):
             return
         reports, now, settings = self._reports(), self.state.now_ms, self.state.settings
         if reports.side_lost_ms is not None and now - reports.side_lost_ms > settings.tick_ms:
-            self._lose("the side connection has ended")  # the main one had time for its last words
+            self.abandon("the side connection has ended")  # the main one had time for last words
             return
         reports.tick()
+        if self.heartbeats is not None:
+            self.heartbeats.tick(now)
+            self._beat(self.heartbeats)
         if self.heard_ms - self._answered_ms >= min(settings.tick_ms, settings.sync_ms // 2):
             # Data arrive, and the PINGs wait behind them. Every leader ignores this ACK.
             self._answered_ms = now
             self._send((Kind.ACK, self.epoch << 32, None, None))
+
+    # ---- heartbeats
+
+    def _take_beats(self, packets: Sequence[Packet]) -> None:
+        state = self.state
+        try:
+            for packet in packets:
+                if packet[0] == Kind.BEAT:
+                    if self.heartbeats is None:
+                        self.heartbeats = Heartbeats(state.settings, state.now_ms)
+                        self._beat(self.heartbeats)
+                    self.heartbeats.received(packet, state.now_ms)
+        except Malformed as fault:
+            self._lose(str(fault))
+
+    def _heard(self) -> None:
+        if self.heartbeats is not None:
+            self.heartbeats.heard(self.state.now_ms)
+            if self.state.now_ms >= self._beat_ms:
+                self._beat(self.heartbeats)
+
+    def _beat(self, heartbeats: Heartbeats) -> None:
+        """Ticks call this, and so do data: a long series of packets delays the next tick."""
+        state = self.state
+        if self.reports is None or self.reports.side is None:
+            return
+        self._beat_ms = state.now_ms + state.settings.period_ms
+        state.out.append(SendPackets(self.reports.side, (heartbeats.packet(state.now_ms),)))
+
+    def suspects(self) -> bool:
+        """Whether the leader's heartbeats are overdue."""
+        heartbeats = self.heartbeats
+        return (
+            self.over is None and heartbeats is not None and heartbeats.overdue(self.state.now_ms)
+        )
 
     # ---- observers of this follower
 

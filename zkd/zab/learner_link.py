@@ -22,6 +22,7 @@ from typing import Final
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.jute.quorum import Kind, name
 from zkd.zab.faults import PeerFault
+from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.zxid import text
 
 
@@ -51,6 +52,7 @@ class LearnerLink:
         "conn",
         "empty",
         "heard_ms",
+        "heartbeats",
         "identity",
         "last_zxid",
         "newest",
@@ -96,6 +98,8 @@ class LearnerLink:
         """The last question that is."""
         self.side: int | None = None
         """Its side connection (`sides.py`)."""
+        self.heartbeats: Heartbeats | None = None
+        """From the time that the learner has asked its leader for heartbeats."""
         self.read = 0
         """It is known to have received everything up to this zxid."""
         self.timed = False

@@ -247,7 +247,7 @@ class ObserverMaster:
         now = self.state.now_ms
         for link in list(self.links.values()):
             if link.overdue(now):
-                self._drop(link, f"timed out in phase {link.phase.name}")
+                self._drop(link, f"timed out in phase {link.phase.name}", dead=True)
         if now >= self._next_ping_ms:
             self._next_ping_ms = now + self.state.settings.tick_ms // 2
             for link in self.links.values():
@@ -262,6 +262,6 @@ class ObserverMaster:
     def _send(self, link: LearnerLink, packet: Packet) -> None:
         self.state.out.append(SendPackets(link.conn, (packet,)))
 
-    def _drop(self, link: LearnerLink, reason: str) -> None:
+    def _drop(self, link: LearnerLink, reason: str, *, dead: bool = False) -> None:
         del self.links[link.conn]
-        self.state.out.append(Close(link.conn, reason))
+        self.state.out.append(Close(link.conn, reason, dead))

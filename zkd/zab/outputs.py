@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership, ServerLine
+from zkd.jute.election import Doubt
 from zkd.jute.quorum import Authinfo, Packet
 from zkd.zab.inputs import Txn
 from zkd.zab.lists import Served
@@ -114,6 +115,15 @@ class Notify:
 
 
 @dataclass(frozen=True, slots=True)
+class SendDoubt:
+    """Send on the election port, beside the notifications. Without a connection the message is
+    dropped, and a connection is opened for the next one."""
+
+    to_sid: int
+    doubt: Doubt
+
+
+@dataclass(frozen=True, slots=True)
 class ConnectAll:
     """Open a connection for elections to every voter to whom there is none."""
 
@@ -140,6 +150,8 @@ class Close:
 
     conn: int
     reason: str
+    dead: bool = False
+    """The other side is given up: what has not been sent yet must not arrive later."""
 
 
 @dataclass(init=False, slots=True)
@@ -357,6 +369,14 @@ class Warned:
 
 
 @dataclass(frozen=True, slots=True)
+class Suspected:
+    """The leader's heartbeats are overdue, and this server has begun to ask the voters."""
+
+    leader: int
+    silent_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class LeaderBelow:
     """This server has accepted a higher epoch than the leader's epoch: it cannot follow.
     It leaves, looks again, and is sent to the same leader again."""
@@ -411,6 +431,7 @@ Output = (
     | SaveIdentity
     | PutAside
     | Notify
+    | SendDoubt
     | ConnectAll
     | Connect
     | ConnectSide
@@ -436,6 +457,7 @@ Output = (
     | ConfigurationActivated
     | ReconfigCommitted
     | Warned
+    | Suspected
     | LeaderBelow
     | Stranger
     | HandOverAsked

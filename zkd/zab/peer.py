@@ -41,6 +41,7 @@ from zkd.zab.outputs import (
 )
 from zkd.zab.settings import Settings, Standing
 from zkd.zab.state import State
+from zkd.zab.suspicion import Suspicion
 from zkd.zab.votes import Notification, ServerState, Vote
 
 SPREAD = (0.6180339887, 0.4142135624)
@@ -50,6 +51,9 @@ SPREAD = (0.6180339887, 0.4142135624)
 RETIRES_EVERY_MS = 60_000
 """A leader that its own list does not name hands over no more often. Those who have not heard whom
 it named may elect it again, or another one like it."""
+
+ASKED_WITHIN_MS = 2000
+"""An observer that has asked for the leader this recently is sent the result of an election."""
 
 
 class Peer:
@@ -69,6 +73,11 @@ class Peer:
         )
         self.role: Leader | Learner | None = None
         self.disk = DiskWatch()
+        self._suspicion = Suspicion(state, self.election)
+        self._lost: int | None = None
+        """The leader of the last role, if this server has served in that role."""
+        self._asked_ms: dict[int, int] = {}
+        """When each observer has last asked for the leader."""
         self.halted: str | None = None
         self._appointed: Vote | None = None
         """The last leader has named the next one."""
@@ -154,6 +163,7 @@ class Peer:
         elif isinstance(event, i.Tick):
             if role is not None:
                 role.tick()
+            self._suspicion.tick(role)
             self._watch_disk()
             if isinstance(role, Leader) and role.retires and state.now_ms >= self._retires_at_ms:
                 role.retire(self.election.round + 1, self.election.heirs())
@@ -162,6 +172,8 @@ class Peer:
             if role is None and self.disk.stalled:
                 return  # an answer would name the role that this server has left
             self._notified(event.from_sid, event.notification)
+        elif isinstance(event, i.Doubted):
+            self._suspicion.received(event.from_sid, event.doubt, role, self.serving)
         elif isinstance(event, i.Oracle):
             self._heard_oracle(event.said)
         elif isinstance(event, i.Configured):
@@ -218,6 +230,8 @@ class Peer:
                 role.sent(event.conn)
             elif isinstance(event, i.LearnerSync):
                 role.learner_sync(event.conn)
+            elif isinstance(event, i.Busy):
+                role.busy(event.zxid)
             elif isinstance(event, i.RevalidateAnswer):
                 role.revalidate_answer(event.conn, event.session, event.valid)
         elif isinstance(role, Learner):
@@ -257,6 +271,8 @@ class Peer:
         self._elect(election.received(sid, said, state.now_ms))
         if said.state is not ServerState.LOOKING:
             self._agree_among_learners()
+        elif sid not in election.voters and election.is_prompt(sid):
+            self._asked_ms[sid] = state.now_ms
 
     def _agree_among_learners(self) -> None:
         """Under a leader that knows no identities, take the best identity of its other learners.
@@ -352,10 +368,12 @@ class Peer:
                 self._halt(role.halt, log_is_good=False)
                 return
             self._appointed = role.appointed
+            leader = role.leader if isinstance(role, Learner) else state.sid
+            self._lost = leader if self._established else None
             if isinstance(role, Leader) and role.retires and role.appointed is not None:
                 self._retires_at_ms = state.now_ms + RETIRES_EVERY_MS
             state.out.append(RoleChanged(ServerState.LOOKING))
-            if isinstance(role, Learner) and role.observer:
+            if isinstance(role, Learner) and role.observer and role.appointed is None:
                 self._look_at_ms = state.now_ms + self._pause_ms()
         if self._outvoted is not None:
             self._leave_outvoted(self._outvoted)
@@ -369,6 +387,7 @@ class Peer:
             assert self.role is not None
             state.doubts = None
             state.abstention.end()
+            self._suspicion.begin()
             self.election.established(self.role.epoch)
             self._agree_among_learners()
         self._established = self.serving
@@ -418,7 +437,7 @@ class Peer:
         self._abstained = self.abstains()
         own = (MUST_NOT_VOTE if self._abstained else state.last_zxid, state.current, state.now_ms)
         empty = state.identity is not None and state.current == 0
-        self._elect(self.election.start(*own, candidate=state.sound, empty=empty))
+        self._elect(self.election.start(*own, candidate=state.sound, empty=empty, lost=self._lost))
 
     def _elect(self, outputs: list[electing.Output]) -> None:
         out, state = self.state.out, self.state
@@ -457,6 +476,10 @@ class Peer:
             observer = decided.state is ServerState.OBSERVING
             line = self.election.line_of(leader)
             self.role = Learner(state, leader, observer=observer, line=line)
+        asked, self._asked_ms = self._asked_ms, {}
+        for sid, asked_ms in asked.items():
+            if state.now_ms - asked_ms <= ASKED_WITHIN_MS:
+                self._elect(self.election.answer_outsider(sid))
 
 
 def _missing(awaited: electing.Awaited) -> str:

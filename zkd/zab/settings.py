@@ -11,6 +11,9 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.election import ElectionSettings
 from zkd.zab.synchronise import Limits
 
+BEAT_MS = 200
+"""The period of heartbeats, unless a quarter of tickTime is shorter."""
+
 
 @dataclass(frozen=True, slots=True)
 class Settings:
@@ -39,10 +42,18 @@ class Settings:
     """The servers of this server's region, itself included; empty if it has no region."""
     side_connections: bool = False
     """Offer and open side connections (`sides.py`); the driver carries out `ConnectSide`."""
+    heartbeat_timeout_ms: int = 0
+    """The shortest silence that is suspicious (`heartbeats.py`); 0: no heartbeats."""
     observer_delay_ms: int = 0
     """An observer that has lost its leader waits up to so long before it looks for another, each
     observer another time (`zookeeper.observer.election.DelayMs`)."""
     election: ElectionSettings = field(default_factory=ElectionSettings)
+
+    @property
+    def period_ms(self) -> int:
+        """The longest time between two `Tick` inputs."""
+        quarter_ms = max(1, self.tick_ms // 4)
+        return min(quarter_ms, BEAT_MS) if self.heartbeat_timeout_ms else quarter_ms
 
     @property
     def init_ms(self) -> int:

@@ -7,6 +7,7 @@ its data, which other learners ignore; the learner repeats the offer in SIDE, it
     PING(number, touch table)                   SYNC(number): confirmed; not for the number 0
     QUESTION(number): it still follows          QUESTION(number)
     ACK(the last zxid received)                 COMMIT(the last zxid committed), twice a tick
+    BEAT (`heartbeats.py`)                      BEAT, from a leader
 
 The end of a side connection does not end the main one, whose last packets may be still to come.
 The learner's part is in `reports.py`.
@@ -18,6 +19,7 @@ from collections.abc import Callable, Sequence
 
 from zkd.jute.codec import Malformed
 from zkd.jute.quorum import Kind, Packet, read_touches
+from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.learner_link import LearnerLink, LinkPhase
 from zkd.zab.outputs import Close, SendPackets, Touched
 from zkd.zab.state import State
@@ -82,6 +84,17 @@ class Sides:
             main.answered = max(main.answered, zxid)
         elif kind == Kind.ACK:
             main.read = max(main.read, zxid)
+        elif kind == Kind.BEAT and self.state.settings.heartbeat_timeout_ms:
+            if main.heartbeats is None:
+                main.heartbeats = Heartbeats(self.state.settings, self.state.now_ms)
+            main.heartbeats.received(packet, self.state.now_ms)
+
+    def beat(self, *, busy: bool) -> None:
+        """Send a heartbeat to each learner that has asked for heartbeats."""
+        for conn, main in self.mains.items():
+            if main.heartbeats is not None and main.conn in self._links:
+                packet = main.heartbeats.packet(self.state.now_ms, busy=busy)
+                self.state.out.append(SendPackets(conn, (packet,)))
 
     def announce(self, committed: int) -> None:
         """Send the last committed zxid. Close the side connections of learners that have left."""

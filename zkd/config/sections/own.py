@@ -84,6 +84,14 @@ class OwnSettings:
         minimum=0,
         reloadable=True,
     )
+    heartbeat_timeout: int = own(
+        "heartbeat.timeout",
+        duration("ms"),
+        1000,
+        "The shortest silence after which a member suspects its leader. The timeout grows on a "
+        "slow network or a busy machine, up to syncLimit. 0 turns heartbeats off.",
+        minimum=0,
+    )
     leader_preferred: tuple[int, ...] = own(
         "leader.preferred",
         SERVER_NUMBERS,

@@ -114,7 +114,7 @@ class Member:
             held=lambda: len(self.service.held),
         )
         self.metrics = MemberMetrics(parts.metrics, parts.metrics.marks)
-        self.driver = Driver(loop, self.config.tick_time)
+        self.driver = Driver(loop)
         self.service = Service(
             loop,
             self.driver,

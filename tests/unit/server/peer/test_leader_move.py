@@ -19,7 +19,7 @@ class Place:
     def __init__(self, *, leads: bool) -> None:
         self.loop: Any = Loop()
         self.stopped = 0
-        driver = Driver(self.loop, 2000)
+        driver = Driver(self.loop)
         move = LeaderMove(self.loop, logs.get("peer"), driver, lambda: leads, self._stop)
         carriers = Carriers()
         carriers[o.HandOverRefused] = move.came_to_nothing

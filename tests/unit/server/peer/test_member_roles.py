@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -17,8 +18,10 @@ from zkd.jute import codec, quorum
 from zkd.jute.protocol import Err, Op
 from zkd.jute.quorum import Kind
 from zkd.server.peer.member.pacing import FULL_BATCH
+from zkd.tree.prepare import LONG_CHANGES
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.heartbeats import OPENING
 
 NODE = wire.create("/a", b"1", wire.OPEN, 0)
 EPHEMERAL = wire.create("/e", b"1", wire.OPEN, 1)
@@ -111,6 +114,57 @@ def test_a_leader_collects_what_comes_while_a_batch_is_on_its_way(member: Member
         acks = [(Kind.ACK, EPOCH + n, None, None) for n in range(1, last + 1)]
         member.driver.feed(i.Received(conn, acks))
     assert proposed() == [[last + 1]], "a quorum has them, its own disk does not"
+
+
+def test_a_leader_that_hands_over_has_proposed_all_that_it_has_prepared(member: Member) -> None:
+    """Otherwise its tree would have to be loaded again."""
+    member.lead()
+    session = 3 << 56 | 5
+
+    def asks(cxid: int, op: int, body: bytes) -> None:
+        member.packets((Kind.REQUEST, -1, quorum.request(session, cxid, op, body), ()))
+
+    asks(0, Op.CREATE_SESSION, (10000).to_bytes(4, "big"))
+    asks(1, Op.CREATE, NODE)
+    assert member.parts.validator.batch
+    member.driver.feed(i.HandOver(3))
+    assert not member.parts.validator.batch
+    asks(2, Op.CREATE, NODE)
+    assert not member.parts.validator.batch
+    assert not member.service.prepared
+
+
+def test_a_leader_tells_its_learners_before_it_begins_long_work(member: Member) -> None:
+    state = member.hand.peer.state
+    state.settings = replace(state.settings, side_connections=True, heartbeat_timeout_ms=1000)
+    member.lead()
+    member.driver.feed(i.Accepted(2), i.Received(2, [(Kind.SIDE, 0, b"side 1 3 1", None), OPENING]))
+    tree, session = member.parts.validator.tree, 3 << 56 | 5
+    assert tree is not None
+    seen = []
+
+    def sent(output: o.SendPackets) -> None:
+        kind, _, data, _ = output.packets[0]
+        if kind == Kind.BEAT and data is not None and quorum.read_beat(data)[1]:
+            seen.append(len(tree.ephemerals(session)))
+
+    def asks(op: int, body: bytes) -> None:
+        member.driver.feed(i.Tick())
+        member.packets((Kind.REQUEST, -1, quorum.request(session, 0, op, body), ()))
+
+    def creates(count: int) -> bytes:
+        paths = (f"/{count}-{number}" for number in range(count))
+        return wire.multi((Op.CREATE, wire.create(path, b"", wire.OPEN, 1)) for path in paths)
+
+    member.carriers[o.SendPackets] = sent
+    asks(Op.CREATE_SESSION, (10000).to_bytes(4, "big"))
+    asks(Op.MULTI, creates(10))
+    assert not seen
+    asks(Op.MULTI, creates(LONG_CHANGES))
+    assert seen[0] == 10
+    seen.clear()
+    asks(Op.CLOSE_SESSION, b"")
+    assert seen[0] == 10 + LONG_CHANGES
 
 
 def test_a_local_session_that_makes_an_ephemeral_becomes_the_ensembles(tmp_path: Path) -> None:

@@ -69,7 +69,7 @@ def test_a_follower_says_how_far_it_is_and_how_it_came_there() -> None:
     found = status.statistics(hand.peer)
     assert (found["mode"], found["state"]) == ("follower", "following - broadcast")
     assert (found["leader_id"], found["leader_address"]) == (3, "s3")
-    assert gauges(hand) == {"quorum_size": 3}
+    assert gauges(hand) == {"quorum_size": 3, "zkd_leader_timeout_seconds": 5.0}
 
 
 def test_a_follower_that_serves_observers_counts_them() -> None:
@@ -81,4 +81,8 @@ def test_a_follower_that_serves_observers_counts_them() -> None:
     hand.packets(1, bare(Kind.DIFF, z("1:2")), new_leader(2))
     hand.disk()
     hand.packets(1, bare(Kind.UP_TO_DATE))
-    assert gauges(hand) == {"quorum_size": 3, "synced_observers": 0}
+    assert gauges(hand) == {
+        "quorum_size": 3,
+        "synced_observers": 0,
+        "zkd_leader_timeout_seconds": 5.0,
+    }

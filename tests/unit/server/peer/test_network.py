@@ -111,6 +111,19 @@ def test_a_connection_that_has_ended_is_nobodys(leading: Leading) -> None:
     assert number not in network.links, "a number is never given twice"
 
 
+def test_the_older_connection_of_a_server_is_reset(leading: Leading) -> None:
+    network, old, new = leading.network, Learner(leading, "two"), Learner(leading, "two")
+    closes: list[o.Close] = []
+    leading.member.carriers[o.Close] = closes.append
+    for learner in (old, new):
+        network.on_learner(learner.link)
+        network.on_packets(learner.link, [info(2)])
+    assert closes == [o.Close(1, "server 2 has reconnected", dead=True)]
+    network.close(closes[0])
+    assert list(network.links.values()) == [new.link]
+    assert old.link.closed
+
+
 def test_connections_end_with_the_role(leading: Leading) -> None:
     network, two, three = leading.network, Learner(leading, "two"), Learner(leading, "three")
     network.on_learner(two.link)

@@ -42,9 +42,8 @@ def nothing() -> None:
 class Driver:
     """The core of this server, and what waits to be fed to it."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, tick_ms: int) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._tick_ms = tick_ms
         self.core: Peer | None = None
         """None until storage has begun an incarnation."""
         self.stepping = False
@@ -101,16 +100,23 @@ class Driver:
         self._settled()
         self._arm()
 
+    def busy(self, zxid: int) -> None:
+        """Have the learners told at once that this transaction may take long. The input does not
+        wait in the queue: learners' requests are prepared between two steps."""
+        if self.core is not None and self.core.next_zxid is not None:
+            for output in self.core.step(i.Busy(zxid), now_ms()):
+                self._carriers[type(output)](output)
+
     # -- time ----------------------------------------------------------------------------------
 
     def _arm(self) -> None:
-        """The next tick: four in a tickTime, and when the election wants one."""
+        """The next tick: one in each period, and when the election wants one."""
         if self.core is None:
             return
         deadline_ms = self.core.deadline_ms
         if deadline_ms is None and self._timer is not None:
             return
-        due = monotonic() + self._tick_ms / 4000
+        due = monotonic() + self.core.state.settings.period_ms / 1000
         if deadline_ms is not None:
             due = min(due, (deadline_ms + 1) / 1000)
         if self._timer is not None:

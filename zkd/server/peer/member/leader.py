@@ -88,6 +88,7 @@ class Leader(Primary):
         assert tree is not None
         self.validator.zxid = self._first
         self.validator.preparer.next_configuration = self._next_configuration
+        self.validator.preparer.on_long_work = self._driver.busy
         self._sessions.lead(tree.sessions, monotonic())
         if (self._first >> 32) - (self._service.committed >> 32) > EPOCH_JUMP:
             self.begin_renewed_epoch()

@@ -166,7 +166,11 @@ class Network:
     # -- elections -----------------------------------------------------------------------------
 
     def on_message(self, sid: int, message: bytes) -> None:
-        """A notification."""
+        """A notification, or a message about a silent leader."""
+        doubt = votes.Doubt.read(message)
+        if doubt is not None:
+            self._driver.feed(i.Doubted(sid, doubt))
+            return
         said = votes.Notification.read(message)
         if said is None or said.state not in STATES:
             return
@@ -190,6 +194,9 @@ class Network:
         config = identities.before(said.config, said.identity)
         message = votes.Notification(*vote, said.version, config).encode()
         self.election.send(output.to_sid, message)
+
+    def doubt(self, output: o.SendDoubt) -> None:
+        self.election.say(output.to_sid, output.doubt.encode())
 
     # -- connections ---------------------------------------------------------------------------
 
@@ -337,7 +344,10 @@ class Network:
             tell = log.debug if logged else log.warning if self._service.leads else log.info
             tell("quorum.closed", peer=link.where, reason=output.reason)
             self._closing[link] = monotonic()
-            link.close(output.reason)
+            if output.dead:
+                link.reset(output.reason)
+            else:
+                link.close(output.reason)
 
     # -- learners that lag ---------------------------------------------------------------------
 

@@ -104,7 +104,7 @@ class MemberProcess:
         sessions.known = self._sessions_of_tree
         self.metrics = parts.metrics
         self.member_metrics = MemberMetrics(parts.metrics, parts.metrics.marks)
-        self.driver = Driver(loop, config.tick_time)
+        self.driver = Driver(loop)
         self.service = Service(
             loop,
             self.driver,
@@ -369,6 +369,7 @@ class MemberProcess:
             o.InstallSnapshot: self._install,
             o.ReceiveSnapshot: network.receive,
             o.Notify: network.notify,
+            o.SendDoubt: network.doubt,
             o.ConnectAll: lambda _: network.election.connect_all(),
             o.Connect: network.connect,
             o.ConnectSide: network.connect_side,
@@ -394,6 +395,7 @@ class MemberProcess:
             o.ConfigurationActivated: self._activated,
             o.ReconfigCommitted: self._reconfigured,
             o.Warned: self._warned,
+            o.Suspected: self._suspected,
             o.LeaderBelow: self._leader_below,
             o.HandOverAsked: self.leader_move.asked,
             o.HandOverRefused: self.leader_move.came_to_nothing,
@@ -424,6 +426,9 @@ class MemberProcess:
         tell("quorum.warning", what=output.text)
         if output.role_over is not None and not self.refusal.repeats:
             logs.note("warning", "member.role_over", reason=output.role_over)
+
+    def _suspected(self, output: o.Suspected) -> None:
+        self.log.warning("leader.silent", leader=output.leader, ms=output.silent_ms)
 
     def _leader_below(self, output: o.LeaderBelow) -> None:
         self.refusal.found(output)

@@ -232,6 +232,8 @@ class Service:
         size, core = len(self._validator.batch), self._driver.core
         if not size or core is None or not isinstance(core.role, Leader):
             return False
+        if core.role.is_handing_over():  # a batch that is never proposed costs a reload of the tree
+            return False
         return self._pacing.waits(size, self._storage.durable, core.role.committed)
 
     def hand_on(self) -> None:

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from zkd.config.servers import ServerLine
 
 QUORUM_QUEUE_BYTES_MAX = 256 << 20
+BRIEF_FINALIZE_MS: Final = 20
+"""A leader that has left its role and still runs has this long to vote."""
 CONNECT_S_MAX: Final = 130.0
 """After this Linux gives up a connection that is not answered: the limit with cnxTimeout=0."""
 
@@ -49,8 +51,10 @@ def core_settings(config: Config) -> Settings:
         behind_master=config.observer_master_port > 0 and is_observer(config),
         region=frozenset(config.regions.get(config.region_of(config.my_id or 0), ())),
         side_connections=True,
+        heartbeat_timeout_ms=config.heartbeat_timeout,
         observer_delay_ms=config.observer_election_delay,
         election=election.ElectionSettings(
+            brief_ms=BRIEF_FINALIZE_MS,
             founding_ms=2 * config.tick_time,
             min_interval_ms=config.fastleader_min_notification_interval,
             max_interval_ms=config.fastleader_max_notification_interval,

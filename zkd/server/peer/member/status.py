@@ -171,6 +171,14 @@ class Followers:
         return role.pending_syncs if isinstance(role, Leader) else None
 
 
+def _leader_timeout_s(core: Peer | None) -> float | None:
+    """After how much silence this learner suspects its leader; None if it does not serve as one."""
+    if core is None or not core.serving or not isinstance(core.role, Learner):
+        return None
+    heartbeats = core.role.heartbeats
+    return (core.state.settings.sync_ms if heartbeats is None else heartbeats.timeout_ms) / 1000
+
+
 def register(
     metrics: Metrics, core: Callable[[], Peer | None], led_ms: Callable[[], int | None]
 ) -> None:
@@ -186,4 +194,5 @@ def register(
     metrics.gauge("synced_observers", of(lambda peer: Followers(peer).synced_observers))
     metrics.gauge("pending_syncs", of(lambda peer: Followers(peer).pending_syncs))
     metrics.gauge("leader_uptime", led_ms)
+    metrics.gauge("zkd_leader_timeout_seconds", lambda: _leader_timeout_s(core()))
     metrics.gauge("quorum_size", of(lambda peer: len(peer.state.committed.voters())))

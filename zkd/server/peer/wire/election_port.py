@@ -122,6 +122,15 @@ class ElectionNet:
         else:
             self._connect(peer)
 
+    def say(self, sid: int, message: bytes) -> None:
+        """Send a message that is no notification. Without a connection it is dropped, and one
+        attempt is made to connect."""
+        peer = self._peer(sid)
+        if peer.connection is not None:
+            peer.connection.say(message)
+        else:
+            self._connect(peer)
+
     def delivered(self) -> bool:
         """Whether at least one peer has nothing waiting: then the other side is slow, or there is
         nobody, and the election sends again; otherwise it connects to all."""

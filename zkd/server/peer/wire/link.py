@@ -28,7 +28,7 @@ from zkd.jute import quorum
 from zkd.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.jute.quorum import Kind, Packet, PacketDecoder
 from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
-from zkd.server.peer.wire.sockets import Address, Exchange, log
+from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
 
 QUEUE_BYTES_MAX = 256 << 20
 WRITE_BYTES = 1 << 20
@@ -167,7 +167,7 @@ class Link(asyncio.Protocol):
         self._queue.append(data)
         self._queued += len(data)
         if self._queued > self._queue_max:
-            self.abort(f"too slow: {self._queued} bytes are waiting for the peer to read them")
+            self.reset(f"too slow: {self._queued} bytes are waiting for the peer to read them")
 
     def produce(self, producer: Producer) -> None:
         """Queue a producer; what is sent after this call follows what it writes."""
@@ -266,7 +266,7 @@ class Link(asyncio.Protocol):
             self._heard += late  # this process has stood still: what has come is not read yet
         left = self._heard + self._timeout - now
         if left <= 0:
-            self.abort(f"no data for {self._timeout:g} s")
+            self.reset(f"no data for {self._timeout:g} s")
         else:
             self._check_after(left)
 
@@ -335,7 +335,7 @@ class Link(asyncio.Protocol):
             transport.resume_reading()
         else:
             transport.close()  # TLS says goodbye in both directions by itself
-        self.loop.call_later(CLOSE_WITHIN_S, transport.abort)
+        self.loop.call_later(CLOSE_WITHIN_S, self.reset, reason)
 
     async def works(self, within_s: float) -> bool:
         """Whether the machine at the other end still knows this connection."""
@@ -351,6 +351,12 @@ class Link(asyncio.Protocol):
         self._end()
         if self._transport is not None:
             self._transport.abort()
+
+    def reset(self, reason: str) -> None:
+        """End a link that is taken for dead. After `abort` the kernel keeps sending its bytes."""
+        if self._transport is not None and not self._transport.is_closing():
+            discard_unsent(self._transport)
+        self.abort(reason)
 
     def _end(self) -> None:
         self.closed = True

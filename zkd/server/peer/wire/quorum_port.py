@@ -30,6 +30,8 @@ from zkd.server.peer.wire.sockets import Address, log
 LINKS_MAX = 1024
 UNKNOWN_MAX = 128
 """Connections that have not sent their first packet."""
+REDIAL_S = 0.005
+"""The pause before a port that does not listen yet is dialed again, in the first attempt."""
 
 
 @dataclass(frozen=True)
@@ -241,28 +243,48 @@ async def connect(
 ) -> Link:
     """Connect to a leader (or observer master) at one of its addresses. A link that is ready for
     the first packet; OSError if there is none after `tries` attempts, `pause_s` apart, or
-    `within_s`."""
+    `within_s`. An attempt that finds no listener dials again until the next one is due."""
     end = loop.time() + within_s
     for attempt in range(1, tries + 1):
+        next_at = loop.time() + (pause_s if attempt < tries else 0.0)
         try:
             async with asyncio.timeout_at(end):
-                return await _connect_once(loop, addresses, settings, events, end - loop.time())
+                redial_s = attempt * REDIAL_S
+                sock, address = await _dial(loop, addresses, settings, redial_s, next_at, end)
+                return await _link(loop, sock, address, settings, events)
         except OSError as e:
             log.info("learner.connect-failed", attempt=attempt, reason=str(e) or "it timed out")
-            if attempt == tries or loop.time() + pause_s >= end:
+            if attempt == tries or max(next_at, loop.time()) >= end:
                 raise
-        await asyncio.sleep(pause_s)
+        await asyncio.sleep(next_at - loop.time())
     raise AssertionError("unreachable")
 
 
-async def _connect_once(
+async def _dial(
     loop: asyncio.AbstractEventLoop,
     addresses: Sequence[Address],
     settings: LinkSettings,
+    redial_s: float,
+    again_until: float,
+    end: float,
+) -> tuple[socket.socket, Address]:
+    """A new leader begins to listen at about the time when its learners begin to dial."""
+    while True:
+        try:
+            return await sockets.dial(loop, addresses, end - loop.time(), settings.options)
+        except OSError:
+            if loop.time() + 2 * redial_s >= min(again_until, end):
+                raise
+        await asyncio.sleep(redial_s)
+
+
+async def _link(
+    loop: asyncio.AbstractEventLoop,
+    sock: socket.socket,
+    address: Address,
+    settings: LinkSettings,
     events: LinkEvents,
-    timeout_s: float,
 ) -> Link:
-    sock, address = await sockets.dial(loop, addresses, timeout_s, settings.options)
     host = address[0]
     make = settings.security.client_exchange
     inner = _Connecting(events)

@@ -11,6 +11,7 @@ import asyncio
 import errno
 import socket
 import ssl
+import struct
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol
@@ -123,6 +124,14 @@ def other_side(sock: socket.socket) -> str:
         return show(sock.getpeername())
     except OSError:
         return "gone"
+
+
+def discard_unsent(transport: asyncio.BaseTransport) -> None:
+    """Make the closing of this socket a reset, which drops what the kernel has not delivered
+    (SO_LINGER with a time of 0, socket(7))."""
+    sock = transport.get_extra_info("socket")
+    if sock is not None and sock.fileno() >= 0:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
 # -- connecting --------------------------------------------------------------------------------

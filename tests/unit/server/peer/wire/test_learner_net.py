@@ -122,6 +122,25 @@ def test_what_was_sent_before_the_end_is_read_by_a_peer_that_is_writing(on_loop:
     on_loop(work())
 
 
+def test_what_the_kernel_still_holds_for_a_dead_link_never_arrives(on_loop: OnLoop) -> None:
+    async def work() -> None:
+        async with Pair() as pair:
+            packet = encode(Kind.REQUEST, -1, bytes(10_000))
+            pair.leader.pause_reading()
+            handed = 0
+            while not pair.learner.queued_bytes:
+                pair.learner.send(packet)
+                pair.learner.flush()
+                handed += 1
+            pair.learner.reset("it is silent")
+            await until(lambda: pair.at_learner.closed)
+            pair.leader.resume_reading()
+            await until(lambda: pair.at_leader.closed)
+            assert len(pair.at_leader.packets) < handed / 2
+
+    on_loop(work())
+
+
 def test_a_producer_writes_before_what_was_queued_after_it(on_loop: OnLoop) -> None:
     async def work() -> None:
         async with Pair() as pair:
@@ -336,6 +355,20 @@ def test_a_learner_waits_for_the_leader_to_listen(on_loop: OnLoop) -> None:
         link.abort("over")
         await listener.close("over")
         await until(lambda: events.closed)
+
+    on_loop(work())
+
+
+def test_a_leader_that_begins_to_listen_is_found_before_the_next_attempt(on_loop: OnLoop) -> None:
+    async def work() -> None:
+        loop, address = asyncio.get_running_loop(), (LOCAL, free_port())
+        dialing = connect(loop, [address], LinkSettings(), Events(), within_s=600, pause_s=100)
+        connected = loop.create_task(dialing)
+        await asyncio.sleep(0.05)
+        listener = LearnerListener(loop, LinkSettings(), Events())
+        await listener.start([address])
+        (await asyncio.wait_for(connected, 30)).abort("the test is over")
+        await listener.close("the test is over")
 
     on_loop(work())
 
