@@ -28,7 +28,7 @@ _ENDS = ("home", "away")
 class RegionLine(Network):
     """A network in which the members `far` are behind one slow line."""
 
-    def __init__(self, count: int, far: Collection[int]) -> None:
+    def __init__(self, count: int, far: Collection[int], bits_per_s: int = BITS_PER_S) -> None:
         super().__init__(count)
         self.far = far
         try:
@@ -39,7 +39,7 @@ class RegionLine(Network):
                 self.switch.ip(f"link add {end} type veth peer name {end}-line")
                 self.switch.ip(f"link set {end} master bridge{number} up")
                 self.switch.ip(f"link set {end}-line up")
-            self._relay(0, "home-line", "away-line", str(ROUND_TRIP_MS / 2), str(BITS_PER_S))
+            self._relay(0, "home-line", "away-line", str(ROUND_TRIP_MS / 2), str(bits_per_s))
         except BaseException:
             self.close()
             raise

@@ -88,7 +88,9 @@ def bytes_per_write(
                     home.ask(*request)
                     time.sleep(SINGLE_PAUSE_S)
             path, value = written[-1]
-            while away.ask(wire.GET_DATA, wire.watched(path)).buffer() != value:
+            while not away.ask(wire.GET_DATA, wire.watched(path)).data.startswith(
+                wire.buffer(value)
+            ):
                 time.sleep(0.01)
             figures[f"bytes per write, {name}"] = round((line.carried() - before) / count)
             home.close()

@@ -56,6 +56,9 @@ class Kind:
     QUESTION: Final = 0x7A11
     IDENTITY: Final = 0x7A12
     BEAT: Final = 0x7A20
+    SNAP_BEGIN: Final = 0x7A30
+    SNAP_PART: Final = 0x7A31
+    SNAP_PROGRESS: Final = 0x7A32
 
 
 NAMES: Final[dict[int, str]] = {

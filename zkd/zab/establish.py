@@ -328,6 +328,13 @@ class Establishing:
         if link is not None:
             link.all_sent(self.state.now_ms, self.state.settings.init_ms)
 
+    def _progresses(self, link: LearnerLink) -> None:
+        """A transfer that makes progress extends the learner's time, and the wait for a quorum."""
+        now, init_ms = self.state.now_ms, self.state.settings.init_ms
+        waits = self.phase is Phase.SYNCHRONIZATION and not link.observer
+        if link.progresses(now, init_ms) and waits:
+            self._deadline_ms = now + init_ms
+
     def _go_on_from(self, link: LearnerLink, after: int) -> None:
         """History above `after`, NEWLEADER, and what is under way."""
         state, conn = self.state, link.conn

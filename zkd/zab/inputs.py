@@ -86,7 +86,8 @@ class Received:
 
 @dataclass(frozen=True, slots=True)
 class Receiving:
-    """Part of a packet has come: the other side is not silent."""
+    """Part of a packet has come, or a learner has taken more of its snapshot or history: the other
+    side is not silent."""
 
     conn: int
 

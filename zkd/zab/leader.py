@@ -372,6 +372,8 @@ class Leader(Establishing):
         link = self.links.get(conn)
         if link is not None and link.phase is LinkPhase.LIVE:
             self.received(conn, ())
+        elif link is not None:
+            self._progresses(link)
 
     def _live(self, link: LearnerLink, packet: Packet) -> None:
         kind, zxid, data, authinfo = packet

@@ -117,6 +117,13 @@ class LearnerLink:
         if self.phase is LinkPhase.SYNC:
             self.enter(LinkPhase.SYNC, now_ms, init_ms)
 
+    def progresses(self, now_ms: int, init_ms: int) -> bool:
+        """The learner has taken more of its snapshot or history, so the time for its answer begins
+        again. False if it is not being brought up to date."""
+        if self.phase is LinkPhase.SYNC:
+            self.enter(LinkPhase.SYNC, now_ms, init_ms)
+        return self.phase is LinkPhase.SYNC
+
     def sent_upto(self, zxid: int, now_ms: int) -> None:
         """Proposals up to this one are queued."""
         self.sent = zxid

@@ -145,6 +145,8 @@ class ObserverMaster:
         link = self.links.get(conn)
         if link is not None and link.phase is LinkPhase.LIVE:
             link.reply_ms = self.state.now_ms + self.state.settings.sync_ms
+        elif link is not None:
+            link.progresses(self.state.now_ms, self.state.settings.init_ms)
 
     def _handshake(self, link: LearnerLink, packet: Packet) -> None:
         kind, zxid, data, _ = packet

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Protocol
 
 from zkd.jute.quorum import Kind
 from zkd.zab.history import History
@@ -125,7 +126,13 @@ def _within(history: History, after: int, upto: int, limits: Limits) -> bool:
     return count_rows(history, after, upto, affordable) <= affordable
 
 
-def count_rows(history: History, after: int, upto: int, limit: int) -> int:
+class Rows(Protocol):
+    """The part of `History` that is needed to count rows."""
+
+    def floor(self, zxid: int) -> int | None: ...
+
+
+def count_rows(history: Rows, after: int, upto: int, limit: int) -> int:
     """How many rows are above `after` up to the row `upto`; any number above `limit` if more.
 
     Epoch by epoch: within one the counters have no gap and begin at 1.

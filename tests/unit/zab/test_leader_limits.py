@@ -64,6 +64,26 @@ def test_a_snapshot_takes_no_place_of_a_diff() -> None:
     assert of(joins(hand, 13, 0), o.Close)
 
 
+@pytest.mark.parametrize("kind", [Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO])
+def test_a_snapshot_that_makes_progress_outlasts_init_limit(kind: int) -> None:
+    """Only a follower's progress extends the wait for a quorum."""
+    settings = dataclasses.replace(SETTINGS, force_snapshot=True)
+    hand = Hand(3, rows("1:5-6"), accepted=1, current=1, settings=settings)
+    hand.lead()
+    for conn, role in ((1, Kind.FOLLOWER_INFO), (2, kind)):
+        hand.join(conn, conn, accepted=1, kind=role)
+        hand.disk()
+        hand.packets(conn, ack_epoch(z("1:5"), 1))
+        hand.disk()
+    hand.feed(i.SnapshotStarted(2, z("1:6")))
+    hand.feed(i.Sent(2))
+    outputs: list[o.Output] = []
+    for _ in range(3):
+        outputs += hand.tick(settings.init_ms - 1) + hand.feed(i.Receiving(2))
+    assert bool(of(outputs, o.Close)) == (kind == Kind.OBSERVER_INFO)
+    assert of(outputs + hand.tick(settings.init_ms + 1), o.RoleChanged)
+
+
 def test_twenty_observers_that_come_at_once_get_their_snapshots_in_turn() -> None:
     """Ten at a time; who is sent away comes again."""
     hand = Hand(3, rows("1:5-6"), accepted=1, current=1)

@@ -117,6 +117,12 @@ class OwnSettings:
         default_text="none",
         own=True,
     )
+    quorum_compression: bool = own(
+        "quorum.compression",
+        BOOL,
+        True,
+        "Compress connections between servers of different regions, if both servers enable it.",
+    )
     log_retain: int = own(
         "log.retain",
         INT,

@@ -58,7 +58,7 @@ class Side:
 def test_a_tree_goes_from_one_server_to_the_other(tmp_path: Path) -> None:
     here, there = configured(tmp_path / "1"), configured(tmp_path / "2")
     sender = Side(send, here.data_dir)
-    assert sender.hears() == {"zxid": 0}
+    assert sender.hears() == {"zxid": 0, "generation": 1}
     receiver = Side(receive, there.data_dir, zxid=5, limit=LIMIT)
     out, into = socket.socketpair()
     receiver.hand(into, rest=0)

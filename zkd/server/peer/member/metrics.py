@@ -42,6 +42,8 @@ class MemberMetrics:
         self._revalidated = metrics.counter("revalidate_count")
         self._connections_revalidated = metrics.counter("connection_revalidate_count")
         self._leaderless = metrics.counter("zkd_leaderless_seconds_total")
+        self._plain = metrics.counter("zkd_compression_input_bytes_total")
+        self._compressed = metrics.counter("zkd_compression_output_bytes_total")
         self._elections = metrics.histogram("zkd_election_seconds")
         self._acked = metrics.summary("quorum_ack_latency")
         self._forwarded = metrics.summary("learner_request_processor_queue_size")
@@ -60,6 +62,11 @@ class MemberMetrics:
         self._committed = 0
         self._left = 0
         self._serves: ServerState | None = None
+
+    def compressed(self, before: int, after: int) -> None:
+        """Count the bytes of packets for another region."""
+        self._plain.value += before
+        self._compressed.value += after
 
     # -- roles ---------------------------------------------------------------------------------
 

@@ -14,6 +14,7 @@ import contextlib
 import itertools
 import random
 from collections.abc import Callable, Coroutine, Iterable, Iterator
+from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -32,8 +33,10 @@ from zkd.server.peer.member.retry_delay import RetryDelay
 from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.history import history
 from zkd.server.peer.wire.link import Link, Sink
+from zkd.server.peer.wire.progress import Progress
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.server.peer.wire.reachability import Connection, Watch
+from zkd.server.peer.wire.remote import GREETINGS, Remote
 from zkd.server.peer.wire.snapshots import STALL_S, receive_snapshot, send_snapshot
 from zkd.server.peer.wire.sockets import Address
 from zkd.storage.generation import remove_tree
@@ -130,6 +133,8 @@ class Network:
         self.link_settings = settings.link_settings(config, security)
         self._stall_s = max(STALL_S, init_s)
         """How long the stream of a snapshot may stand still."""
+        remote = settings.remote_settings(config, tree_settings, self._stall_s)
+        self.remote = Remote(remote, metrics.compressed)
         self.election = ElectionNet(
             self._loop,
             settings.election_settings(config, security),
@@ -208,6 +213,8 @@ class Network:
 
     def on_learner(self, link: Link) -> None:
         """A learner has connected here."""
+        if self._config.regions:
+            self.remote.opened(link)
         self._driver.feed(i.Accepted(self._number(link)))
 
     def on_packets(self, link: Link, packets: list[Packet]) -> None:
@@ -217,6 +224,10 @@ class Network:
             return
         if self._tracker is not None:
             self._tracker.received(link, packets)
+        if link in self.remote.opening:
+            packets = self.remote.received(link, packets)
+            if not packets:
+                return
         held = self._held.get(number)
         if held is not None:
             held.append(packets)
@@ -291,6 +302,8 @@ class Network:
         else:
             self.retry_delay.connected(sid)
             self.learner_master = servers[link.dialed]
+            if config.regions:
+                self.remote.opened(link, self.learner_master)
             self._driver.feed(i.Connected(self._number(link)))
 
     def connect_side(self, output: o.ConnectSide) -> None:
@@ -470,6 +483,8 @@ class Network:
         for link in links:
             link.abort("the role has ended")
         self.drop_snapshot()
+        if self._driver.core is None:  # storage begins anew, and removes unfinished trees
+            self.remote.clear()
         listening, self._listening = self._listening, None
         if listening is not None:
             self._listening = self.spawn(self._unlisten(listening))
@@ -486,6 +501,7 @@ class Network:
             self._watch.stop()
         self.role_over()
         await self._parted()
+        await asyncio.gather(*self.remote.clear(), return_exceptions=True)
         await self.election.close()
         for task in list(self._tasks):
             task.cancel()
@@ -528,8 +544,14 @@ class Network:
             self._unflushed.pop().flush()
 
     def packets(self, output: o.SendPackets) -> None:
-        if output.packets[0][0] in _DIFFS:
+        kind = output.packets[0][0]
+        if kind in _DIFFS:
             self._metrics.diff(self._under_way(Kind.DIFF))
+        elif kind in GREETINGS:
+            link = self.links.get(output.conn)
+            if link is not None and link in self.remote.opening:
+                self.remote.greet(link, output.packets[0], partial(self._send, (output.conn,)))
+                return
         self._send((output.conn,), quorum.encode_all(output.packets))
 
     def proposals(self, output: o.SendProposals) -> None:
@@ -563,9 +585,11 @@ class Network:
 
     def _tell_sent(self, link: Link, conn: int) -> None:
         """Say when all that is queued is written."""
+        progress = Progress(link)
 
         async def written(sink: Sink) -> None:
             await sink.drained()
+            progress.written()
             if self.links.get(conn) is link:
                 self._driver.feed(i.Sent(conn))
 
@@ -587,9 +611,12 @@ class Network:
     async def _snapshot(self, link: Link, conn: int) -> None:
         config = self._config
         try:
-            zxid = await send_snapshot(
-                link, config.data_dir, config.data_log_dir, stall_s=self._stall_s
-            )
+            if link in self.remote.opening:
+                zxid = await self.remote.send_snapshot(link)
+            else:
+                zxid = await send_snapshot(
+                    link, config.data_dir, config.data_log_dir, stall_s=self._stall_s
+                )
         except (OSError, OperatorError, apsw.Error) as e:
             link.abort(f"the snapshot cannot be sent: {e}")
             return
@@ -616,10 +643,18 @@ class Network:
         limit = self.link_settings.limit
         outcome: i.SnapshotReceived | i.SnapshotFailed = i.SnapshotReceived(zxid)
         try:
-            received = await receive_snapshot(
-                link, zxid, *folders, self._tree_settings, limit=limit, stall_s=self._stall_s
-            )
-            self._received = received.generation
+            if link.closed:
+                raise ConnectionError(link.reason)
+            if link in self.remote.opening:
+                following = await self.remote.receive_snapshot(link)
+                if following:
+                    self._held[conn].append(following)
+            else:
+                self.remote.discard_received()
+                received = await receive_snapshot(
+                    link, zxid, *folders, self._tree_settings, limit=limit, stall_s=self._stall_s
+                )
+                self._received = received.generation
         except (OSError, OperatorError, apsw.Error) as e:
             outcome = i.SnapshotFailed(str(e))
         held = self._held.pop(conn)
@@ -631,6 +666,7 @@ class Network:
     def installing(self) -> None:
         """The snapshot is storage's from now on."""
         self._received = None
+        self.remote.installing()
 
     def drop_snapshot(self) -> None:
         """It was received, and is not wanted any more."""

@@ -536,7 +536,9 @@ class MemberProcess:
         self.disk.put_aside = ""
         self.refusal.over()
         self.divergence.serves(self.service.committed)
-        settings.tell_slow_sync(self.member_metrics.serving(output.role), self.config)
+        took_ms = self.member_metrics.serving(output.role)
+        if not self.network.remote.agreed:  # between regions, progress extends initLimit
+            settings.tell_slow_sync(took_ms, self.config)
         self.network.retry_delay.kept()
         self.log.info("member.serving", role=output.role.name.lower(), epoch=output.epoch)
         if output.role is ServerState.LEADING:

@@ -14,6 +14,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.derived import is_observer, own_addresses, reachable, serves_observers
 from zkd.server.peer.wire import election_port
 from zkd.server.peer.wire.quorum_port import LinkSettings
+from zkd.server.peer.wire.remote import RemoteSettings
 from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
 from zkd.storage.identity import new_id
 from zkd.system import textfiles
@@ -26,6 +27,7 @@ from zkd.zab.synchronise import Limits
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.config.servers import ServerLine
+    from zkd.tree.settings import TreeSettings
 
 QUORUM_QUEUE_BYTES_MAX = 256 << 20
 BRIEF_FINALIZE_MS: Final = 20
@@ -199,6 +201,20 @@ def link_settings(config: Config, secured: Security) -> LinkSettings:
         read_timeout_s=ticks * config.tick_time / 1000,
         options=_options(config, ticks),
         security=secured,
+    )
+
+
+def remote_settings(config: Config, tree: TreeSettings, stall_s: float) -> RemoteSettings:
+    """The connections to other regions. The servers without a region count as one region."""
+    own = config.region_of(config.my_id or 0)
+    return RemoteSettings(
+        is_remote=lambda sid: config.region_of(sid) != own,
+        compress=config.quorum_compression,
+        data_dir=config.data_dir,
+        log_dir=config.data_log_dir,
+        tree=tree,
+        limit=config.jute_maxbuffer + config.jute_maxbuffer_extrasize,
+        stall_s=stall_s,
     )
 
 

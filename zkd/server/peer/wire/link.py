@@ -11,6 +11,9 @@ Receiving: packets as they come, whole batches of what one read gave. Behind a S
 to read: `begin_stream` hands the socket, or the bytes, to somebody else until `end_stream`.
 A peer that says nothing for the read timeout is taken for dead; the time that this side did not
 want to read, was itself writing by a producer, or stood still, does not count.
+
+After `compress` both directions are frames (compression.py). A round of the loop compresses or
+inflates about WRITE_BYTES at most.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Protocol, cast
+from typing import Any, Protocol, cast
 
 import apsw
 
@@ -27,6 +30,7 @@ from zkd.base.errors import OperatorError
 from zkd.jute import quorum
 from zkd.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.jute.quorum import Kind, Packet, PacketDecoder
+from zkd.server.peer.wire.compression import Deflater, Inflater, stored
 from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
 from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
 
@@ -54,7 +58,7 @@ class LinkEvents(Protocol):
 class Sink(Protocol):
     """Where a producer writes."""
 
-    async def write(self, data: bytes) -> None:
+    async def write(self, data: bytes, *, compressible: bool = True) -> None:
         """Send bytes; returns when there is room for more. OSError: the link has ended."""
 
     async def drained(self) -> None:
@@ -121,7 +125,8 @@ class Link(asyncio.Protocol):
         self.dialed: Address = ("", 0)
         """The address to which this server has connected, if it has."""
         self.unfinished = False
-        """Bytes have come that completed no packet. Whoever looks at it resets it."""
+        """Bytes have come that completed no packet, or see `progressed`. Whoever looks at it resets
+        it."""
         self.traffic = Traffic()
         self._limit = limit
         self._learner_first = learner_first
@@ -141,6 +146,25 @@ class Link(asyncio.Protocol):
         self._timeout = read_timeout_s
         self._timer: asyncio.TimerHandle | None = None
         self._heard = self._due = 0.0
+        self._deflater: Deflater | None = None
+        self._counted: Callable[[int, int], None] | None = None
+        self._inflater: Inflater | None = None
+        self._inflating = False
+        """A call of `_inflate` is scheduled."""
+
+    def compress(self, counted: Callable[[int, int], None]) -> None:
+        """Use frames in both directions from now on; nothing may be queued. `counted` gets the
+        number of bytes before and after each compression."""
+        self._deflater, self._inflater, self._counted = Deflater(), Inflater(), counted
+
+    def _encoded(self, data: bytes, *, compressible: bool = True) -> bytes:
+        if self._deflater is None or self._counted is None:
+            return data
+        if not compressible:
+            return stored(data)
+        frames = self._deflater.frames(data)
+        self._counted(len(data), len(frames))
+        return frames
 
     # -- sending -------------------------------------------------------------------------------
 
@@ -200,7 +224,14 @@ class Link(asyncio.Protocol):
                 size += len(item)
             if batch:
                 self._queued -= size
-                transport.write(batch[0] if len(batch) == 1 else b"".join(batch))
+                data = batch[0] if len(batch) == 1 else b"".join(batch)
+                if self._deflater is None:
+                    transport.write(data)
+                    continue
+                transport.write(self._encoded(data))
+                if queue:
+                    self._flush_soon()
+                return
             else:
                 producer = queue.popleft()
                 assert not isinstance(producer, bytes)
@@ -237,8 +268,15 @@ class Link(asyncio.Protocol):
         """Read again."""
         self._read_paused = False
         self._heard = self.loop.time()
-        if self._transport is not None and not self.closed and not self._decoder.stopped:
+        if self._inflater is not None:
+            self._inflate_soon()
+        elif self._transport is not None and not self.closed and not self._decoder.stopped:
             self._transport.resume_reading()
+
+    def progressed(self) -> None:
+        """The peer has taken more of a snapshot or a history: it is not silent."""
+        self._heard = self.loop.time()
+        self.unfinished = True
 
     def set_read_timeout(self, seconds: float | None) -> None:
         """How long the peer may say nothing, from now on."""
@@ -306,6 +344,12 @@ class Link(asyncio.Protocol):
         """Whether the bytes on the socket differ from the protocol's bytes."""
         assert self._transport is not None
         return self._transport.get_extra_info("sslcontext") is not None
+
+    def socket(self) -> Any:
+        """The socket, for reading its options; None if the link has ended."""
+        if self.closed or self._transport is None or self._transport.is_closing():
+            return None
+        return self._transport.get_extra_info("socket")
 
     def _fileno(self) -> int:
         assert self._transport is not None
@@ -403,6 +447,13 @@ class Link(asyncio.Protocol):
         if self._stream is not None:
             self._stream(data)
             return
+        if self._inflater is not None:
+            self._inflater.feed(data)
+            if not self._inflater.ready:
+                self.unfinished = True
+            elif not self._inflating:
+                self._inflate()
+            return
         try:
             if self._exchange is not None:
                 data = self._give_exchange(self._exchange, data)
@@ -410,6 +461,35 @@ class Link(asyncio.Protocol):
                 self._received(data)
         except Malformed as e:
             self.abort(str(e))
+
+    def _inflate_soon(self) -> None:
+        if not self._inflating:
+            self._inflating = True
+            self.loop.call_soon(self._inflate)
+
+    def _inflate(self) -> None:
+        """Take a slice of the frames that have come. Nothing is read while further ones wait."""
+        self._inflating = False
+        inflater, transport = self._inflater, self._transport
+        if inflater is None or transport is None or not self._reads():
+            return
+        try:
+            data = inflater.take(WRITE_BYTES)
+        except Malformed as e:
+            self.abort(str(e))
+            return
+        if data:
+            self._received(data)
+        if not self._reads():
+            return
+        if inflater.ready:
+            transport.pause_reading()
+            self._inflate_soon()
+        else:
+            transport.resume_reading()
+
+    def _reads(self) -> bool:
+        return not (self.closed or self._read_paused or self._decoder.stopped)
 
     def _exchange_woken(self) -> None:
         self.data_received(b"")
@@ -485,8 +565,8 @@ class _Sink:
             raise ConnectionError(link.reason or "closed")
         return link._transport
 
-    async def write(self, data: bytes) -> None:
-        self._transport().write(data)
+    async def write(self, data: bytes, *, compressible: bool = True) -> None:
+        self._transport().write(self._link._encoded(data, compressible=compressible))
         await self._link._writable.wait()
         self._transport()
 

@@ -2,7 +2,7 @@
 
 It lives for one SNAP. Its only argument is JSON; it talks with its parent over a Unix socket:
 
-    sending     child: {"zxid": T}       it holds the tree at T in a read transaction
+    sending     child: {"zxid": T, "generation": n}   it holds that tree in a read transaction
                 parent: {"go": true} and the descriptor to write to
                 child: {"nodes": n, "bytes": n, "peak": n}
     receiving   parent: {"rest": n}, the descriptor to read from, and n bytes from it that the
@@ -15,11 +15,13 @@ Messages are lines; `peak` is the memory that this process has needed, in bytes.
 a socket that others use too (non-blocking, so it is polled), or under TLS a pipe to the parent.
 With `drain` it is read up to its end, so that nothing is lost; of the peer's own socket only what
 one read gave beyond the stream comes back as rest.
+With `framed` the descriptor is a file or a pipe, and has the form of snapshot_frames.py.
 It ends when its parent ends, and when nothing moves for `stall_s`.
 """
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import resource
@@ -35,6 +37,7 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.server.child import SupervisorGone, die_with_parent
+from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
 from zkd.storage.apache_format import FormatError
 from zkd.storage.generation import GenerationWriter
 from zkd.storage.log import LOG_NAME, LogReader
@@ -56,18 +59,20 @@ class Job:
     parent: int
     data_dir: str
     log_dir: str
-    stall_s: float
+    stall_s: float | None
     zxid: int = 0
     """Receiving: the SNAP's."""
     limit: int = 0
     drain: bool = False
     settings: dict[str, Any] | None = None
+    framed: bool = False
+    compress: bool = False
 
 
 class Descriptor:
     """Reads and writes a descriptor that may be non-blocking, with a limit on standing still."""
 
-    def __init__(self, fd: int, stall_s: float, before: bytes = b"") -> None:
+    def __init__(self, fd: int, stall_s: float | None, before: bytes = b"") -> None:
         self.fd = fd
         self.moved = 0
         self._stall_s = stall_s
@@ -76,7 +81,7 @@ class Descriptor:
 
     def _wait(self, event: int) -> None:
         self._poll.register(self.fd, event)
-        if not self._poll.poll(self._stall_s * 1000):
+        if not self._poll.poll(None if self._stall_s is None else self._stall_s * 1000):
             raise OperatorError(f"no data was transferred for {self._stall_s:g} s")
 
     def read(self, size: int, /) -> bytes:
@@ -109,6 +114,8 @@ class Descriptor:
 
 
 def _ended(error: OSError) -> OperatorError:
+    if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
+        return OperatorError(f"the spool file in dataDir cannot be written: {error.strerror}")
     return OperatorError(f"the connection was closed: {error.strerror}")
 
 
@@ -137,10 +144,13 @@ def send(job: Job, control: Control) -> None:
     """Write the tree to the descriptor that comes."""
     reader = open_tree(Path(job.data_dir), Path(job.log_dir), cache_bytes=CACHE_BYTES)
     with closing(reader):
-        control.say(zxid=reader.zxid)
+        control.say(zxid=reader.zxid, generation=reader.generation)
         _, fd, _ = control.hear()
         out = Descriptor(fd, job.stall_s)
-        nodes = write_stream(out, reader)
+        frames = FrameWriter(out, reader.zxid, compress=job.compress) if job.framed else None
+        nodes = write_stream(frames or out, reader)
+        if frames is not None:
+            frames.seal()
         os.close(fd)
         control.say(nodes=nodes, bytes=out.moved, peak=_peak())
 
@@ -159,8 +169,12 @@ def receive(job: Job, control: Control) -> None:
     settings = TreeSettings(**(job.settings or {}))
     writer = GenerationWriter(Path(job.data_dir), meta.generation + 1, meta.id, settings)
     try:
-        end = read_stream(file, writer, limit=job.limit)
+        frames = FrameReader(file, job.zxid) if job.framed else None
+        end = read_stream(frames or file, writer, limit=job.limit)
         rest = end.rest
+        if frames is not None:
+            frames.verify(rest)
+            rest = b""
         if job.drain:
             control.say(end=True)
             while part := file.read(1 << 16):

@@ -56,7 +56,7 @@ async def send_snapshot(
     """Queue SNAP and the tree as it is on disk now; its zxid T. What is sent to the link from then
     on follows the stream. OperatorError or OSError if the tree cannot be read; an error that
     comes later, while the stream is written, ends the link with its text."""
-    child = await _Child.start(link.loop, True, data_dir, log_dir, stall_s)
+    child = await Child.start(link.loop, True, data_dir, log_dir, stall_s)
     try:
         zxid: int = (await child.hear())["zxid"]
         if link.closed:
@@ -74,7 +74,7 @@ async def send_snapshot(
 class _Stream:
     """The producer of a snapshot's bytes."""
 
-    def __init__(self, child: _Child, where: str, zxid: int) -> None:
+    def __init__(self, child: Child, where: str, zxid: int) -> None:
         self.child, self.where, self.zxid = child, where, zxid
         self._begun = False
         self._stopping: asyncio.Task[None] | None = None
@@ -127,10 +127,10 @@ async def receive_snapshot(
     that makes no sense) or OSError: the link is ended, there is no new file, nothing is changed."""
     drain, began = link.under_tls, link.loop.time()
     more = {"zxid": zxid, "limit": limit, "drain": drain, "settings": asdict(settings)}
-    generation = _generation(log_dir) + 1
-    child: _Child | None = None
+    generation = generation_of(log_dir) + 1
+    child: Child | None = None
     try:
-        child = await _Child.start(link.loop, False, data_dir, log_dir, stall_s, **more)
+        child = await Child.start(link.loop, False, data_dir, log_dir, stall_s, **more)
         if link.closed:
             raise ConnectionError(link.reason)
         made = child
@@ -153,12 +153,13 @@ async def receive_snapshot(
     return Received(zxid, generation, result["digest"], **sizes)
 
 
-def _generation(log_dir: Path) -> int:
+def generation_of(log_dir: Path) -> int:
+    """The generation of the tree that the log names."""
     with contextlib.closing(LogReader(log_dir / LOG_NAME)) as reader:
         return reader.meta().generation
 
 
-async def _from_socket(link: Link, child: _Child) -> tuple[dict[str, Any], bytes]:
+async def _from_socket(link: Link, child: Child) -> tuple[dict[str, Any], bytes]:
     """The child reads the link's socket itself."""
     before, fd = link.begin_stream()
     child.hand_over(fd, rest=len(before))
@@ -168,7 +169,7 @@ async def _from_socket(link: Link, child: _Child) -> tuple[dict[str, Any], bytes
     return result, await child.take(result["rest"])
 
 
-async def _from_tls(link: Link, child: _Child) -> tuple[dict[str, Any], bytes]:
+async def _from_tls(link: Link, child: Child) -> tuple[dict[str, Any], bytes]:
     """What the link reads is given to the child, at the pace at which it takes it."""
     arrived: deque[bytes] = deque()
     more = asyncio.Event()
@@ -217,7 +218,7 @@ def _pair() -> Iterator[tuple[socket.socket, socket.socket]]:
         yield mine, its
 
 
-class _Child:
+class Child:
     """A running child and the socket to it."""
 
     def __init__(
@@ -238,9 +239,9 @@ class _Child:
         send: bool,
         data_dir: Path,
         log_dir: Path,
-        stall_s: float,
+        stall_s: float | None,
         **more: Any,
-    ) -> _Child:
+    ) -> Child:
         mine, its = socket.socketpair()
         mine.setblocking(False)
         with its:

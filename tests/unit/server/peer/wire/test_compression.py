@@ -1,0 +1,152 @@
+"""Frames of a compressed connection: round trips, secrets, damaged input, and links."""
+
+from __future__ import annotations
+
+import random
+import struct
+import zlib
+from itertools import islice
+
+import pytest
+from net_support import until
+from test_learner_net import OnLoop, Pair, on_loop, tls  # noqa: F401  (fixtures)
+
+from tests.regions.values import json_values
+from zkd.jute.codec import Malformed, string
+from zkd.jute.quorum import Kind, encode
+from zkd.server.peer.wire import sockets
+from zkd.server.peer.wire.compression import FRAME_BYTES, Deflater, Inflater, stored
+from zkd.server.peer.wire.link import WRITE_BYTES
+from zkd.server.peer.wire.quorum_port import LinkSettings
+
+SECRET = "ann:R/EI5JD2TeXnofBcRJxpsYqt+FU="
+IDENTITY = string("digest") + string(SECRET)
+
+
+def inflated(frames: bytes, step: int = 1 << 30) -> bytes:
+    inflater, parts = Inflater(), []
+    for at in range(0, len(frames), step):
+        inflater.feed(frames[at : at + step])
+        parts.append(inflater.take(1 << 30))
+    return b"".join(parts)
+
+
+def frame(deflated: bytes, literal: bytes = b"", content: bytes = b"") -> bytes:
+    head = struct.pack(">HHI", len(deflated), len(literal), zlib.crc32(content))
+    return head + deflated + literal
+
+
+def deflate(content: bytes, mode: int = zlib.Z_SYNC_FLUSH) -> bytes:
+    stream = zlib.compressobj(9, zlib.DEFLATED, -15)
+    return (stream.compress(content) + stream.flush(mode)).removesuffix(b"\0\0\xff\xff")
+
+
+@pytest.mark.parametrize("step", [7, 1000, 1 << 30])
+def test_any_bytes_arrive_unchanged(step: int) -> None:
+    rng, deflater = random.Random(step), Deflater()
+    atoms = [IDENTITY, string("digest"), b"\xff" * 4, b"\0" * 3, bytes(9000), rng.randbytes(11000)]
+    writes = [b"".join(rng.choices(atoms, k=rng.randrange(12))) for _ in range(30)]
+    writes += [rng.randbytes(FRAME_BYTES), string("digest") * 8000, IDENTITY * 2000]
+    frames = [rng.choice((deflater.frames, deflater.frames, stored))(data) for data in writes]
+    assert inflated(b"".join(frames), step) == b"".join(writes)
+
+
+def test_small_values_gain_from_the_shared_window() -> None:
+    values, deflater = list(islice(json_values(), 300)), Deflater()
+    shared = sum(len(deflater.frames(value)) for value in values)
+    assert shared < sum(map(len, values)) / 4
+    assert shared < 0.7 * sum(len(Deflater().frames(value)) for value in values)
+
+
+@pytest.mark.parametrize(
+    "before",
+    [b"", bytes(FRAME_BYTES - 30), string("digest"), string("digest") + b"\0\0\0\x10"],
+    ids=["alone", "across two frames", "after an imitation", "within an imitation"],
+)
+def test_a_guessed_password_hash_is_no_shorter_than_a_wrong_one(before: bytes) -> None:
+    def size_of_guess(secret: str, scheme: str) -> int:
+        deflater = Deflater()
+        deflater.frames(before + string(scheme) + string(secret))
+        return len(deflater.frames(SECRET.encode()))
+
+    other = "bob:9f2kQw7LmZp0aVx3HcTy5uNbGd8="
+    assert size_of_guess(SECRET, "digest") == size_of_guess(other, "digest")
+    if not before:
+        assert size_of_guess(SECRET, "public") < size_of_guess(other, "public")
+
+
+@pytest.mark.parametrize(
+    ("frames", "complaint"),
+    [
+        (frame(b"\xff\xff\xff"), "invalid block type"),
+        (frame(deflate(b"abc"), content=b"abd"), "checksum"),
+        (frame(b"", b"abc", b"abd"), "checksum"),
+        (frame(b""), "checksum"),
+        (frame(deflate(bytes(50_000_000))), f"more than {FRAME_BYTES} bytes"),
+        (frame(b"", bytes(FRAME_BYTES + 1), bytes(FRAME_BYTES + 1)), "more than"),
+        (frame(deflate(b"abc", zlib.Z_FINISH), content=b"abc"), "ends the stream"),
+        (frame(deflate(b"abc"), b"\0\0"), "patch is incomplete"),
+        (frame(deflate(b"abc"), b"\0\2\0\2xy"), "does not fit"),
+        (frame(deflate(b"abc"), b"\0\0\0\2x"), "does not fit"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_damaged_frame_is_refused(frames: bytes, complaint: str) -> None:
+    with pytest.raises(Malformed, match=complaint):
+        inflated(frames)
+
+
+def test_no_flipped_bit_changes_the_content() -> None:
+    deflater, writes = Deflater(), [value + IDENTITY for value in islice(json_values(), 3)]
+    frames, refused = b"".join(map(deflater.frames, writes)), 0
+    for at in range(len(frames)):
+        damaged = frames[:at] + bytes([frames[at] ^ 1 << at % 8]) + frames[at + 1 :]
+        try:
+            assert b"".join(writes).startswith(inflated(damaged))
+        except Malformed:
+            refused += 1
+    assert refused > 0.9 * len(frames)
+
+
+@pytest.mark.parametrize("secure", [False, True])
+def test_a_compressed_link_inflates_a_slice_at_a_time(
+    on_loop: OnLoop,  # noqa: F811
+    secure: bool,
+    tls: sockets.Security,  # noqa: F811
+) -> None:
+    """One read of the socket contains 20 MB here."""
+    settings = LinkSettings(security=tls if secure else sockets.PLAIN)
+    counts: list[tuple[int, int]] = []
+
+    async def work() -> None:
+        async with Pair(settings, settings) as pair:
+            pair.leader.compress(lambda *sizes: counts.append(sizes))
+            pair.learner.compress(lambda *_: None)
+            pair.learner.pause_reading()
+            for zxid in range(200):
+                pair.leader.send(encode(Kind.PROPOSAL, zxid, bytes(100_000)))
+            await until(lambda: pair.leader.queued_items == 0)
+            assert not pair.at_learner.packets
+            pair.learner.resume_reading()
+            await until(lambda: len(pair.at_learner.packets) == 200)
+            assert [packet[1] for packet in pair.at_learner.packets] == list(range(200))
+            assert pair.at_learner.batches >= 20_000_000 / (WRITE_BYTES + FRAME_BYTES)
+            pair.learner.send(encode(Kind.REQUEST, -1, b"value", (("digest", SECRET),)))
+            await until(lambda: len(pair.at_leader.packets) == 2)
+            assert pair.at_leader.packets[1] == (Kind.REQUEST, -1, b"value", (("digest", SECRET),))
+
+    on_loop(work())
+    assert sum(before for before, _ in counts) == 200 * 100_020
+    assert sum(after for _, after in counts) < 200_000
+
+
+def test_damaged_input_ends_the_link(on_loop: OnLoop) -> None:  # noqa: F811
+    async def work() -> None:
+        async with Pair() as pair:
+            pair.leader.compress(lambda *_: None)
+            pair.learner.send(frame(deflate(encode(Kind.ACK, 1))))
+            await until(lambda: pair.at_leader.closed)
+            assert "the compressed stream is damaged" in pair.at_leader.closed[0]
+            assert len(pair.at_leader.packets) == 1
+
+    on_loop(work())

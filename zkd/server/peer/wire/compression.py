@@ -1,0 +1,150 @@
+"""Compression of one direction of a connection: frames of a raw deflate stream with one window.
+
+    ushort D   ushort L   uint CRC-32 of the content   D deflated bytes   L literal bytes
+
+If D is 0, the literal bytes are the content. Otherwise they are patches (ushort offset, ushort
+size, bytes), which overwrite parts of the inflated bytes. Patches carry the IDs of the scheme
+`digest`, which contain password hashes. The window has zeros in their place, so the size of a frame
+does not show whether a client has guessed a part of a hash.
+Source: RFC 1951; RFC 7692 7.2.1 for the omitted end of each flush;
+docs/development/quorum-protocol.md 20.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from struct import Struct
+from typing import Final
+
+from zlib_ng import zlib_ng
+
+from zkd.base.checksums import crc32
+from zkd.jute.codec import Malformed
+
+FRAME_BYTES: Final = 32 << 10
+"""The longest content of a frame."""
+LEVEL: Final = 6
+DIGEST_ID_MAX: Final = 1024
+"""The number of bytes of an ID that are kept out of the window."""
+
+_RAW: Final = -15
+_HEAD: Final = Struct(">HHI")
+_PATCH: Final = Struct(">HH")
+_END_OF_FLUSH: Final = b"\0\0\xff\xff"
+_DIGEST: Final = b"\0\0\0\x06digest"
+"""The scheme as it is encoded in ACLs and in authinfo. The length of the ID follows it."""
+
+
+def stored(data: bytes) -> bytes:
+    """Frames that contain `data` uncompressed. They may be mixed with the frames of a Deflater."""
+    pieces = (data[at : at + FRAME_BYTES] for at in range(0, len(data), FRAME_BYTES))
+    return b"".join(_HEAD.pack(0, len(piece), crc32(piece)) + piece for piece in pieces)
+
+
+def _digest_ids(data: bytes) -> deque[tuple[int, int]]:
+    """The start and the end of each digest ID, in order and without overlaps. A value that imitates
+    an ID cannot hide a real one."""
+    spans: deque[tuple[int, int]] = deque()
+    covered, at = 0, data.find(_DIGEST)
+    while at >= 0:
+        start = at + len(_DIGEST) + 4
+        size = min(int.from_bytes(data[start - 4 : start], "big"), DIGEST_ID_MAX)
+        start, end = max(start, covered), min(start + size, len(data))
+        if start < end:
+            spans.append((start, end))
+            covered = end
+        at = data.find(_DIGEST, at + len(_DIGEST))
+    return spans
+
+
+class Deflater:
+    """The sending side."""
+
+    def __init__(self) -> None:
+        self._stream = zlib_ng.compressobj(LEVEL, zlib_ng.DEFLATED, _RAW)
+
+    def frames(self, data: bytes) -> bytes:
+        """The frames of `data`, which must not end within an ACL or an authinfo."""
+        spans = _digest_ids(data)
+        parts: list[bytes | bytearray] = []
+        for first in range(0, len(data), FRAME_BYTES):
+            content = data[first : first + FRAME_BYTES]
+            masked, patches = bytearray(content), bytearray()
+            while spans and spans[0][0] < first + len(content):
+                start, end = spans.popleft()
+                if end > first + len(content):
+                    spans.appendleft((first + len(content), end))
+                hidden = content[start - first : end - first]
+                patches += _PATCH.pack(start - first, len(hidden)) + hidden
+                masked[start - first : end - first] = bytes(len(hidden))
+            deflated = self._stream.compress(masked) + self._stream.flush(zlib_ng.Z_SYNC_FLUSH)
+            deflated = deflated.removesuffix(_END_OF_FLUSH)
+            parts += (_HEAD.pack(len(deflated), len(patches), crc32(content)), deflated, patches)
+        return b"".join(parts)
+
+
+class Inflater:
+    """The receiving side. It inflates only as much as `take` asks for."""
+
+    def __init__(self) -> None:
+        self._stream = zlib_ng.decompressobj(_RAW)
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes) -> None:
+        """Add bytes of frames, in pieces of any size."""
+        self._buffer += data
+
+    @property
+    def ready(self) -> bool:
+        """Whether a complete frame is waiting."""
+        buffer = self._buffer
+        return len(buffer) >= _HEAD.size and (
+            len(buffer) >= _HEAD.size + sum(_HEAD.unpack_from(buffer)[:2])
+        )
+
+    def take(self, size: int) -> bytes:
+        """The content of the complete frames, less than `size` + FRAME_BYTES of it. Raises
+        Malformed, after which the stream is unusable."""
+        parts: list[bytes] = []
+        while size > 0 and self.ready:
+            deflated, literal, checksum = _HEAD.unpack_from(self._buffer)
+            body = bytes(self._buffer[_HEAD.size : _HEAD.size + deflated + literal])
+            del self._buffer[: _HEAD.size + len(body)]
+            content = (
+                _patched(self._inflate(body[:deflated]), body[deflated:]) if deflated else body
+            )
+            if len(content) > FRAME_BYTES:
+                raise _damaged(f"a frame has more than {FRAME_BYTES} bytes")
+            if not content or crc32(content) != checksum:
+                raise _damaged("the checksum of a frame is wrong")
+            parts.append(content)
+            size -= len(content)
+        return b"".join(parts)
+
+    def _inflate(self, deflated: bytes) -> bytes:
+        try:
+            content = self._stream.decompress(deflated + _END_OF_FLUSH, FRAME_BYTES + 1)
+        except zlib_ng.error as e:  # type: ignore[misc]  # the stub declares an instance
+            raise _damaged(str(e)) from e
+        if self._stream.eof:
+            raise _damaged("a frame ends the stream")
+        return content
+
+
+def _patched(inflated: bytes, patches: bytes) -> bytes:
+    if not patches:
+        return inflated
+    content, at = bytearray(inflated), 0
+    while at < len(patches):
+        if at + _PATCH.size > len(patches):
+            raise _damaged("a patch is incomplete")
+        offset, size = _PATCH.unpack_from(patches, at)
+        at += _PATCH.size + size
+        if at > len(patches) or offset + size > len(content):
+            raise _damaged("a patch does not fit its frame")
+        content[offset : offset + size] = patches[at - size : at]
+    return bytes(content)
+
+
+def _damaged(what: str) -> Malformed:
+    return Malformed(f"the compressed stream is damaged: {what}")
