@@ -72,6 +72,7 @@ zkd/server/frontend/reads.py
 zkd/server/frontend/renewals.py
 zkd/server/frontend/replica.py
 zkd/server/frontend/replies.py
+zkd/server/frontend/resumption.py
 zkd/server/frontend/shared.py
 zkd/server/frontend/states.py
 zkd/server/frontend/tenant_meter.py

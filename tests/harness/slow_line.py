@@ -22,8 +22,10 @@ class Line:
     def __init__(self) -> None:
         self.bytes_per_s = 0
         self._cut = False
+        self._one_way = False
         self._sockets: list[socket.socket] = []
         self._callers: list[socket.socket] = []
+        self._lost: set[socket.socket] = set()
         self._free_at = [0.0, 0.0]
         self._lock = threading.Lock()
 
@@ -54,6 +56,18 @@ class Line:
             for one in self._callers:
                 _shut(one)
 
+    def cut_answers(self) -> None:
+        """Nothing passes to the callers any more."""
+        self._one_way = True
+
+    def heal(self) -> None:
+        """New connections pass. The callers notice that the old ones have ended."""
+        callers, self._callers = self._callers, []
+        self._lost.update(callers)
+        self._cut = self._one_way = False
+        for one in callers:
+            _shut(one)
+
     def _accept(self, listener: socket.socket, target: Address) -> None:
         with contextlib.suppress(OSError):
             while True:
@@ -82,6 +96,8 @@ class Line:
     def _pass_on(self, source: socket.socket, target: socket.socket, direction: int) -> None:
         with contextlib.suppress(OSError):
             while (data := source.recv(PIECE_BYTES)) and not self._cut:
+                if direction and self._one_way:
+                    continue
                 if rate := self.bytes_per_s:
                     with self._lock:
                         now = time.monotonic()
@@ -89,7 +105,7 @@ class Line:
                         self._free_at[direction] = at
                     time.sleep(at - now)
                 target.sendall(data)
-        if not self._cut:
+        if not self._cut and source not in self._lost:
             _shut(target)
 
 

@@ -408,6 +408,8 @@ class Client(Wire):
         """Send one request and wait for its reply: its error and its body."""
         xid = self.begin(op, body)
         found = self.next()
+        while found.xid == PING_XID != xid:  # a member sends one to a client that has to wait
+            found = self.next()
         if found.xid != xid:
             raise ValueError(f"reply with xid {found.xid}, expected {xid}")
         return found.err, found.body

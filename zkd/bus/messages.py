@@ -7,12 +7,12 @@ interpreter and trust each other.
 Who sends what to whom:
 
     front-end -> peer      JOIN, REQUESTS, TOUCH, CONN_CLOSED
-                           in an ensemble also CONFIRM
+                           in an ensemble also CONFIRM, CLAIM
     front-end -> storage   JOIN
     peer      -> storage   OPEN, TXNS
                            in an ensemble also COMMITTED, EPOCHS, TRUNCATE, INSTALL
     peer      -> front-end BEGIN, TXNS, ANSWERS, GRANT, CLOSE_CONN, REJOIN
-                           in an ensemble also COMMITTED, CONFIGURED, CONFIRMED
+                           in an ensemble also COMMITTED, CONFIGURED, CONFIRMED, TERM
     storage   -> peer      OPENED, DURABLE, FAILED
                            in an ensemble also SAVED, TRUNCATED, INSTALLED
     storage   -> front-end DURABLE
@@ -60,9 +60,9 @@ ANSWERS: Final = 8
 GRANT: Final = 9
 """(GRANT, incarnation, deadline, writes): serve until this instant of CLOCK_MONOTONIC."""
 NO_GRANT: Final = 0.0
-"""The deadline of a GRANT that ends a role: all clients are closed at once, nothing that is not
-answered will be; nobody is served before the next BEGIN. (A deadline that has merely passed may
-have waited in the inbox behind a better one.)"""
+"""The deadline of a GRANT that ends a role: nothing that is not answered will be. With REFUSE all
+clients are closed at once; with HOLD they may wait for the next BEGIN. (A deadline that has merely
+passed may have waited in the inbox behind a better one.)"""
 REFUSE: Final = 0
 ACCEPT: Final = 1
 HOLD: Final = 2
@@ -132,6 +132,18 @@ before this message (zkd/zab/leases.py). The list has the clients that wait for 
 before their REATTACH: their sessions are touched."""
 CONFIRMED: Final = 51
 """(CONFIRMED, asked_ms, late_ms): the answer, as `Confirmed` in zkd/zab/outputs.py."""
+TERM: Final = 52
+"""(TERM, serial, epoch, relayed, observes, after): the role of the next BEGIN, unless it is
+read-only. relayed: the leader is reached through another member. after: the transaction before the
+pending ones of that BEGIN, some of which may be committed."""
+CLAIM: Final = 53
+"""(CLAIM, life, serial, tag, [(conn, session, timeout_ms, identities, how)]): connections that were
+kept want their sessions in the role of this TERM. The answer is CLAIMED."""
+LOCAL: Final = 1
+REVALIDATE: Final = 2
+REVIVE: Final = 4
+"""The bits of `how`. LOCAL: the session was local. REVALIDATE: the leader has to be asked. REVIVE:
+create the session again if it has expired."""
 
 # For the history.
 CALLERS: Final = 26
@@ -174,6 +186,9 @@ SESSION_CLOSED: Final = 7
 """payload = None: the answer to closeSession of a session that no transaction knows (local)."""
 DENIED: Final = 8
 """payload = error code: not done, and no transaction says so."""
+CLAIMED: Final = 9
+"""For connection 0, with the tag of a CLAIM as xid. payload = for each session its timeout in the
+tree, 0 if it is local, -1 if it is refused."""
 
 _dumps: Final = marshal.dumps
 _loads: Final = marshal.loads

@@ -61,8 +61,8 @@ def of_message(message: tuple[Any, ...]) -> list[tuple[Any, ...]]:
 
 
 def without_bodies(batch: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
-    """Transactions with empty bodies, for front-ends, which do not read them."""
-    return [txn[:BODY] + (b"", txn[EFFECTS], txn[RESULTS]) for txn in batch]
+    """Transactions whose bodies are only the header, for front-ends, which read no more."""
+    return [txn[:BODY] + (txn[BODY][:RECORD], txn[EFFECTS], txn[RESULTS]) for txn in batch]
 
 
 def without_data(batch: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:

@@ -104,3 +104,16 @@ def storage_settings(config: Config) -> StorageSettings:
         flush_interval_s=config.flush_interval / 1000,
         flush_bytes=min(flush_bytes, config.flush_bytes or flush_bytes),
     )
+
+
+def election_wait_s(config: Config) -> float:
+    """How long a member's front-ends go on when its role should have ended. An observer that may
+    serve old data needs a tick for the role to end before the grant does."""
+    return (
+        max(config.election_wait, config.tick_time if config.observer_max_staleness else 0) / 1000
+    )
+
+
+def grant_length_s(config: Config) -> float:
+    """How long a learner's front-ends may serve after it has last heard the leader."""
+    return config.sync_limit * config.tick_time / 1000 + election_wait_s(config)

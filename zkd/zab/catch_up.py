@@ -432,7 +432,7 @@ class CatchUp:
         self._skip_upto = 0
         self._send((Kind.ACK, self.epoch << 32, None, None))
         self._enter(Phase.BROADCAST)
-        state.out.append(Serving(self.role, self.epoch))
+        state.out.append(Serving(self.role, self.epoch, state.settings.behind_master))
         self._serve(offer)
         self._acknowledge()
 

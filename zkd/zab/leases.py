@@ -64,8 +64,9 @@ class Leases:
         self._asked_ms = -1
         self._confirmed_ms = -1
         self._expected = False
-        """The answer to the last `ask` is to come. The end of a role closes all connections, and
-        with them ends the wait."""
+        """The answer to the last `ask` is to come."""
+        self._role_ms = -1
+        """When the present role began."""
 
     def __contains__(self, key: int) -> bool:
         return key in self._leases
@@ -116,9 +117,15 @@ class Leases:
         """When the next confirmation is to be asked for."""
         if not self._timeouts:
             return NEVER
-        if self._waiting and not self._expected:
+        if self._asked_ms == self._role_ms or (self._waiting and not self._expected):
             return self._asked_ms + 1
         return self._asked_ms + max(1, self._shortest_ms // ASKS)
+
+    def role_began(self, now_ms: int) -> None:
+        """The sessions are claimed in a new role. What was reported before may have reached no
+        leader, so only later confirmations count. The next one is due at once."""
+        self._asked_ms = self._role_ms = max(now_ms, self._asked_ms)
+        self._expected = False
 
     def ask(self, now_ms: int) -> None:
         """A confirmation is asked for, not before `ask_ms`."""
@@ -130,6 +137,8 @@ class Leases:
     def confirmed(self, asked_ms: int, late_ms: int, now_ms: int) -> list[int]:
         """Take the answer to `ask(asked_ms)`; signs of life may reach the leader `late_ms` after
         it. Returns the waiting clients that may ask for their sessions now."""
+        if asked_ms <= self._role_ms:
+            return []
         self._confirmed_ms = max(self._confirmed_ms, asked_ms)
         self._expected = self._expected and asked_ms < self._asked_ms
         leases, reported = self._leases, self._reported

@@ -258,6 +258,8 @@ class Serving:
 
     role: ServerState
     epoch: int
+    relayed: bool = False
+    """The leader is reached through another member."""
 
 
 @dataclass(init=False, slots=True)

@@ -27,8 +27,9 @@ from zkd.zab.outputs import Confirmed, ConnectSide, SendPackets, SendPing
 from zkd.zab.state import State
 from zkd.zab.zxid import counter_of
 
-SYNC: Final[Packet] = (Kind.REQUEST, -1, request(0, 0, Op.SYNC, b"\0\0\0\1/"), None)
+SYNC_REQUEST: Final = request(0, 0, Op.SYNC, b"\0\0\0\1/")
 """A sync of no session."""
+SYNC: Final[Packet] = (Kind.REQUEST, -1, SYNC_REQUEST, None)
 
 
 class Reports:

@@ -42,6 +42,9 @@ class Limits:
     size_factor: float = 0.33
     """More of them if they take no more than this share of the tree; 0: whatever they take;
     below 0: none."""
+    least_bytes: int = 0
+    """A learner of zkd gets this many bytes of rows even if a snapshot were smaller: a snapshot
+    costs it connections (docs/development/elections.md)."""
 
 
 class WithBodies:
@@ -106,7 +109,7 @@ def decide(
         return _SNAP
     common = history.floor(peer)
     assert common is not None, "the log begins at or below the learner's zxid"
-    if not _within(history, common, end, limits):
+    if not _within(history, common, end, limits, limits.least_bytes if across_epochs else 0):
         return _SNAP
     if common == peer or is_new_epoch(peer):
         return Decision(Kind.DIFF, end, common)
@@ -115,14 +118,15 @@ def decide(
     return Decision(Kind.TRUNC, common, common)
 
 
-def _within(history: History, after: int, upto: int, limits: Limits) -> bool:
+def _within(history: History, after: int, upto: int, limits: Limits, least_bytes: int) -> bool:
     """Is it cheap enough to send the rows in between?"""
     count, factor = limits.commit_log_count, limits.size_factor
     if count_rows(history, after, upto, count) <= count or factor == 0:
         return True
     if factor < 0:
         return False
-    affordable = int(factor * history.tree_bytes() / max(1, history.row_bytes(after, upto)))
+    budget = max(factor * history.tree_bytes(), least_bytes)
+    affordable = int(budget / max(1, history.row_bytes(after, upto)))
     return count_rows(history, after, upto, affordable) <= affordable
 
 

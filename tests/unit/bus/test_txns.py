@@ -44,10 +44,10 @@ def test_what_is_not_where_most_bodies_have_it_is_sent_as_it_is() -> None:
     assert with_data(without_data(batch)) == batch
 
 
-def test_front_ends_get_no_bodies() -> None:
+def test_front_ends_get_only_the_header_of_a_body() -> None:
     batch = [txn(HEAD + record("/a", VALUE), (CHANGED, "/a", STATS, VALUE))]
     (sent,) = without_bodies(batch)
-    assert sent == (*batch[0][:BODY], b"", *batch[0][BODY + 1 :])
+    assert sent == (*batch[0][:BODY], HEAD, *batch[0][BODY + 1 :])
 
 
 def test_only_large_transactions_are_worth_it() -> None:

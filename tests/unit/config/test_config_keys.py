@@ -47,7 +47,7 @@ def test_a_row_says_all_that_it_must() -> None:
             assert key.attribute, key.name
         else:
             assert key.note, key.name
-        if key.own:
+        if key.own and not key.name.startswith("observer."):  # spelled like Apache ZooKeeper's
             assert re.fullmatch(r"[a-z0-9.]+\*?", key.name), key.name
         assert key.default is not None or key.default_text or key.action is Action.IGNORE, key.name
 

@@ -92,6 +92,15 @@ class OwnSettings:
         "slow network or a busy machine, up to syncLimit. 0 turns heartbeats off.",
         minimum=0,
     )
+    observer_max_staleness: int = own(
+        "observer.maxStaleness",
+        duration("s"),
+        0,
+        "How long an observer that is cut off from the leader continues to answer the reads of "
+        "connected sessions without ephemeral znodes. 0 means no longer than `election.wait`.",
+        minimum=0,
+        reloadable=True,
+    )
     leader_preferred: tuple[int, ...] = own(
         "leader.preferred",
         SERVER_NUMBERS,

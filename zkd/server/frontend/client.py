@@ -24,11 +24,11 @@ class Client(asyncio.Protocol):
     """One client and its connection. Latencies are in ms."""
 
     __slots__ = (
-        "address", "admitted", "backlog", "buffer", "established", "has_read_only", "heard",
-        "identities", "last_latency", "last_op", "last_xid", "last_zxid", "latency_max",
-        "latency_min", "latency_sum", "line_held", "login", "muted", "number", "out", "password",
-        "pending", "read_only", "received", "reported", "returned", "secure", "sent", "session",
-        "state", "timed", "timeout_ms", "transport", "waited_ms", "watching",
+        "address", "admitted", "answered", "backlog", "buffer", "established", "has_read_only",
+        "heard", "identities", "last_latency", "last_op", "last_xid", "last_zxid", "latency_max",
+        "latency_min", "latency_sum", "leased", "line_held", "login", "muted", "number", "out",
+        "password", "pending", "read_only", "received", "reported", "returned", "secure", "sent",
+        "session", "standing", "state", "timed", "timeout_ms", "transport", "waited_ms", "watching",
     )  # fmt: skip
     trusted = False
     """It is the server's own admin process (admin_clients.py)."""
@@ -39,6 +39,9 @@ class Client(asyncio.Protocol):
         self.number = 0
         """Identifies the connection to the peer."""
         self.state = states.NEW
+        self.standing = states.LIVE
+        self.leased = False
+        """Its session is the ensemble's, and has had a lease on this connection."""
         self.session = 0
         self.returned = False
         """Its session has had another connection before."""
@@ -70,6 +73,8 @@ class Client(asyncio.Protocol):
         """HELD until `pending` is empty: its last request takes long."""
         self.heard = 0.0
         """When something came from the client last (monotonic)."""
+        self.answered = 0.0
+        """When something was last sent to it."""
         self.admitted = False
         """It counts among the connections of its address."""
         self.secure = False
@@ -135,6 +140,10 @@ class Client(asyncio.Protocol):
 
     def read_again(self) -> None:
         """Read from the socket again, unless too many bytes wait to be handled."""
+        raise NotImplementedError
+
+    def run_waiting_reads(self) -> None:
+        """Answer the reads that wait for no write any longer."""
         raise NotImplementedError
 
     def busy(self, xid: int, op: int, work: Any) -> None:

@@ -58,9 +58,11 @@ class Clients:
         return self.sent_before + sum(one.sent for one in self.connections.values())
 
     def end_session(self, session: int) -> None:
-        """The session is over: so is its connection."""
+        """The session is over: so is its connection, unless the session will be revived."""
         client = self.sessions.get(session)
-        if client is not None and client.state != states.CLOSED:
+        if client is None or client.standing == states.CUT_OFF:
+            return
+        if client.state != states.CLOSED:
             client.flush()
             client.close("session ended")
 

@@ -25,6 +25,7 @@ from zkd.server.frontend.cache import may_be_prepared
 from zkd.server.frontend.client import NO_OP, Client
 from zkd.server.frontend.long_reads import LongRead
 from zkd.server.frontend.request_metrics import path_of
+from zkd.server.frontend.resumption import PING_AFTER_S
 from zkd.server.frontend.shared import Shared
 
 monotonic: Final = time.monotonic
@@ -344,12 +345,14 @@ class Connection(Client):
         op: int = read_i32_be(frame, 0)
         if op == Op.CREATE_SESSION:
             op = CLIENT_SESSION
-        if (op in reads.WRITES or op == CLIENT_SESSION) and (
-            shared.grant.writes != READ_ONLY or op == Op.CLOSE_SESSION
+        if (
+            (op in reads.WRITES or op == CLIENT_SESSION)
+            and (shared.grant.writes != READ_ONLY or op == Op.CLOSE_SESSION)
+            and self.standing != states.CUT_OFF
         ):
             shared.to_peer.send_write(self, xid, op, frame[4:])
             return
-        if self.pending:
+        if self.pending and not (op == Op.PING and self._is_kept_waiting()):
             login = op in (Op.AUTH, Op.SASL)  # what follows it is asked by somebody else
             if login or (
                 reads.takes_long(shared, self, op, frame)
@@ -363,6 +366,15 @@ class Connection(Client):
             shared.to_peer.hold_back(self)
             return
         reads.run(self.shared, self, xid, op, frame)
+
+    def _is_kept_waiting(self) -> bool:
+        """Whether the oldest request may be waiting for a new leader. A client whose pings waited
+        behind it would give up the connection."""
+        oldest = self.pending[0]
+        if not self.shared.to_peer.resumes or oldest[states.STATE] != states.SENT:
+            return False
+        waited_s: float = self.heard - oldest[states.ARRIVED]
+        return PING_AFTER_S < waited_s < self.timeout_ms / 1000
 
     # -- requests that wait for a tenant's rate ------------------------------------------------
 
@@ -535,7 +547,8 @@ class Connection(Client):
             return
         assert xid == txn[XID], f"reply {txn[XID]} to request {xid}"
         err: int = txn[ERR]
-        if err == Err.SESSION_MOVED:  # as Apache ZooKeeper: no reply
+        if err == Err.SESSION_MOVED or (op == Op.MULTI and _has_moved(txn[RESULTS])):
+            # As Apache ZooKeeper: no reply. A copy that was sent again may still be executed.
             self.close("session moved to another server")
             return
         self.sent += 1
@@ -606,7 +619,6 @@ class Connection(Client):
         self.waited_ms = 0.0
 
     def run_waiting_reads(self) -> None:
-        """Answer the reads that wait for no write any longer."""
         pending = self.pending
         room = AT_ONCE_BYTES
         until = monotonic() + AT_ONCE_S
@@ -654,6 +666,7 @@ class Connection(Client):
             self.out.clear()
             shared.counters.bytes_sent += len(data)
             self.transport.write(data)
+            self.answered = monotonic()
             if self.write_paused:
                 waited = self.transport.get_write_buffer_size() - len(data)
                 if waited > OUT_LIMIT_BYTES:  # without what the client could not have taken yet
@@ -715,6 +728,7 @@ class Connection(Client):
         shared.to_peer.remove(self)
         shared.clients.remove(self)
         shared.renewals.remove(self)
+        shared.resumption.remove(self)
         if self.admitted:
             shared.admission.gone(self.address[0], secure=self.secure)
         shared.request_metrics.disconnected(self)
@@ -725,6 +739,11 @@ class Connection(Client):
         shared.log.debug(
             "client.closed", client=self.peer, session=hex(self.session), reason=reason
         )
+
+
+def _has_moved(results: list[int] | None) -> bool:
+    """Whether a multi has failed because its session has moved."""
+    return bool(results and results[-1] < 0 and Err.SESSION_MOVED in results)
 
 
 def _pieces(arrived: list[bytes]) -> list[bytes]:

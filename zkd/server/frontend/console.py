@@ -95,7 +95,8 @@ def _close_session(shared: Shared, session: int) -> str | None:
     client = shared.clients.sessions.get(session)
     if client is None:
         return None
-    if not shared.serving or shared.grant.writes in (READ_ONLY, REFUSE):
+    refusing = not shared.serving or shared.grant.writes in (READ_ONLY, REFUSE)
+    if refusing or client.standing == states.CUT_OFF:
         return "the server is not accepting writes"
     if client.state == states.CLOSING:
         return ""

@@ -45,10 +45,13 @@ class FromPeer:
         to_peer: ToPeer,
         *,
         apply_ready: Callable[[float], None],
-        begun: Callable[[], None],
+        begun: Callable[[int], None],
+        lost: Callable[[], None],
     ) -> None:
         """`name`, `life`: of this front-end. `apply_ready` applies what is committed, for a number
-        of seconds at most. `begun` is called after each BEGIN: clients may be served."""
+        of seconds at most. `begun` is called after each BEGIN: clients may be served. Its argument
+        is the zxid that was applied before the tree was read from the disk. `lost` is called before
+        this front-end joins again."""
         self.txns: deque[Txn] = deque()
         self.answers: deque[tuple[int, tuple[Any, ...]]] = deque()
         """(zxid that must be applied first, answer)"""
@@ -74,6 +77,7 @@ class FromPeer:
         self._to_peer = to_peer
         self._apply_ready = apply_ready
         self._begun = begun
+        self._lost = lost
         self._announced: dict[int, int] = {}
         """incarnation -> durable zxid, for the latest one that storage has spoken of."""
 
@@ -84,35 +88,40 @@ class FromPeer:
         living = [(one.number, one.session, one.identities) for one in sessions]
         peer.send((JOIN, self._name, self._life, living))
 
-    def begin(self, message: tuple[Any, ...]) -> None:
-        """An incarnation begins for this front-end, or the peer has lost what it had handed out."""
-        _, incarnation, life, committed, seq, alone, deadline, writes, forget, pending = message
+    def is_present(self, begin: tuple[Any, ...]) -> bool:
+        """Whether a BEGIN is from the present life of the peer."""
         peer = self._to_peer.peer
-        if peer is None or life != peer.life:
-            return
+        return peer is not None and begin[2] == peer.life
+
+    def begin(self, message: tuple[Any, ...], after: int = -1) -> None:
+        """An incarnation or a role begins for this front-end, or the peer has lost what it had
+        handed out. `after`: the transaction before the pending ones, if the peer has named it."""
+        _, incarnation, life, committed, seq, alone, deadline, writes, forget, pending = message
         first = pending[0][0] if pending else committed + 1
-        if life != self.peer_life or forget:
+        if not alone:
+            self.answers.clear()
+        elif life != self.peer_life or forget:
             self._clients.close_unanswered("the request may or may not have been applied")
             self._to_peer.forget_in_flight()
             self.answers.clear()
-        elif alone:
+        else:
             # Storage has restarted, and whatever was asked is still answered: here are the peer's
             # answers, which wait for a zxid, and transactions that it does not hold any more.
             self.committed = max(self.committed, min(first - 1, committed))
             self._apply_ready(NO_LIMIT)
-        else:
-            self.answers.clear()
         self.peer_life, self.incarnation, self.alone = life, incarnation, alone
         self.next_seq = seq
         self.txns.clear()
-        self._replica.catch_up(min(first - 1, committed), self._clients.close_watching)
+        before = self._replica.applied
+        upto = after if after >= 0 else min(first - 1, committed)
+        self._replica.catch_up(upto, self._clients.close_watching)
         applied = self._replica.applied
         self.txns.extend(txn for txn in pending if txn[ZXID] > applied)
         announced = self._announced.get(incarnation, 0) if alone else 0
         self.committed = max(committed, announced)
         self._grant.deadline, self._grant.writes = deadline, writes
         self._log.debug("frontend.joined", incarnation=incarnation, applied=hex(applied))
-        self._begun()
+        self._begun(before)
 
     def take_txns(self, message: tuple[Any, ...]) -> None:
         """A batch that the peer has handed out."""
@@ -172,6 +181,7 @@ class FromPeer:
         """Begin anew with the present peer; what it was asked and has not answered is lost."""
         self.incarnation = -1
         self.peer_life = 0
+        self._lost()
         if self._to_peer.peer is not None:
             self.join(self._to_peer.peer)
 

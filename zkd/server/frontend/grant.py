@@ -13,6 +13,8 @@ class Grant:
     def __init__(self) -> None:
         self.deadline = 0.0
         """Until when this front-end may answer clients (CLOCK_MONOTONIC)."""
+        self.heard = 0.0
+        """On a member, when the leader was last heard of, by the last grant."""
         self.leases_due = float("inf")
         """After this time the lease of some client may have ended (renewals.py)."""
         self.writes: int = REFUSE

@@ -24,6 +24,7 @@ from zkd.bus.messages import (
     ANSWERS,
     ATTACHED,
     BEGIN,
+    CLAIMED,
     CLOSE_CONN,
     COMMITTED,
     CONFIGURED,
@@ -33,6 +34,7 @@ from zkd.bus.messages import (
     DENIED,
     DURABLE,
     GRANT,
+    HOLD,
     JOIN,
     MOVED,
     NEW_SESSION,
@@ -44,6 +46,7 @@ from zkd.bus.messages import (
     SESSION_CLOSED,
     SYNCED,
     TENANTS,
+    TERM,
     THROTTLED,
     TXNS,
     UNREADABLE,
@@ -52,6 +55,7 @@ from zkd.bus.messages import (
 from zkd.bus.questions import Questions
 from zkd.bus.sockets import Outbox
 from zkd.bus.txns import CONN, EFFECTS, LIFE, ZXID
+from zkd.config.derived import grant_length_s
 from zkd.jute.protocol import Err
 from zkd.metrics.descriptors import Reserve
 from zkd.plugins import loader
@@ -68,11 +72,12 @@ from zkd.server.frontend import (
 )
 from zkd.server.frontend.admission import Admission
 from zkd.server.frontend.callers import CallerReports
+from zkd.server.frontend.client import Client
 from zkd.server.frontend.clients import Clients
 from zkd.server.frontend.commit_metrics import CommitMetrics
 from zkd.server.frontend.connection import Connection
 from zkd.server.frontend.counters import Counters
-from zkd.server.frontend.from_peer import FromPeer
+from zkd.server.frontend.from_peer import NO_LIMIT, FromPeer
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.limits import ConnectionCounter
 from zkd.server.frontend.listener import Listener
@@ -83,6 +88,7 @@ from zkd.server.frontend.rate_limits import RateLimits
 from zkd.server.frontend.renewals import Renewals
 from zkd.server.frontend.replica import Replica
 from zkd.server.frontend.request_metrics import RequestMetrics
+from zkd.server.frontend.resumption import Resumption, Term
 from zkd.server.frontend.shared import Shared
 from zkd.server.frontend.slow_requests import SlowRequests
 from zkd.server.frontend.tenants import Tenants
@@ -165,8 +171,14 @@ class FrontEnd:
             to_peer,
             apply_ready=self.apply_ready,
             begun=self._on_begun,
+            lost=self._on_lost,
         )
-        self.renewals = Renewals(config, child.life, loop, log, clients, grant, to_peer, metrics)
+        self.renewals = Renewals(
+            config, child.life, loop, log, clients, grant, to_peer, metrics, self._spare
+        )
+        self.resumption = Resumption(
+            config, child.life, loop, log, clients, grant, replica, to_peer, self.renewals, metrics
+        )
         counter = ConnectionCounter(config)
         self.rates = RateLimits(config, counter, loop, clients.touched)
         self.admission = Admission(config, counter, self.rates, Reserve(log))
@@ -186,7 +198,7 @@ class FrontEnd:
         shared.to_peer, shared.from_peer = to_peer, from_peer
         shared.other_frontends, shared.questions = self.other_frontends, self.questions
         shared.counters, shared.metrics, shared.audit = counters, metrics, self.audit
-        shared.renewals = self.renewals
+        shared.renewals, shared.resumption = self.renewals, self.resumption
         shared.callers = self.callers
         shared.tenants = self.tenants
         shared.request_metrics = self.request_metrics = RequestMetrics(
@@ -228,6 +240,9 @@ class FrontEnd:
         """`_unpin` will be called."""
         self._applies_more = False
         """`_apply_more` will be called."""
+        self._term: Term | None = None
+        """The role of the next BEGIN."""
+        self._applied_at_tick = 0
         self._has_begun = False
         """The peer has begun once."""
         self._collect_at = monotonic() + COLLECT_EVERY_S
@@ -238,7 +253,8 @@ class FrontEnd:
             COMMITTED: from_peer.take_committed,
             DURABLE: self._on_durable,
             ANSWERS: from_peer.take_answers,
-            BEGIN: from_peer.begin,
+            TERM: self._on_term,
+            BEGIN: self._on_begin,
             CONFIGURED: lambda message: replica.configured(*message[1:]),
             COUNTS: lambda message: self.admission.others(message[1], message[2]),
             TENANTS: lambda message: self.tenants.reported(message[1], message[2]),
@@ -276,7 +292,8 @@ class FrontEnd:
         if self._now > self.grant.leases_due:
             self.renewals.close_overdue()
         before, done, answered = replica.applied, len(counters.done_ops), 0
-        more = self.from_peer.each_ready(self._apply, self._answer, self._now + within_s)
+        apply = self._apply_to_kept if self.resumption.kept else self._apply
+        more = self.from_peer.each_ready(apply, self._answer, self._now + within_s)
         if more and not self._applies_more:
             self._applies_more = True
             self.loop.call_soon(self._apply_more)
@@ -328,6 +345,10 @@ class FrontEnd:
         self._unpinning = False
         self._unpin()
 
+    def _apply_to_kept(self, txn: tuple[Any, ...]) -> None:
+        """The peer does not know which transactions answer the requests of an earlier role."""
+        self._apply(self.resumption.addressed(txn, self._answer))
+
     def _apply(self, txn: tuple[Any, ...]) -> None:
         """One committed transaction: install it, answer its client."""
         effects: list[tuple[Any, ...]] = txn[EFFECTS]
@@ -376,6 +397,9 @@ class FrontEnd:
     def _answer(self, answer: tuple[Any, ...]) -> None:
         """What the peer answers without a transaction."""
         number, xid, _, kind, payload = answer
+        if kind == CLAIMED:
+            self.resumption.claimed(xid, payload)
+            return
         to_peer = self.to_peer
         conn = self.connections.get(number)
         if kind in (SYNCED, THROTTLED, UNREADABLE, MOVED, SESSION_CLOSED, DENIED):
@@ -436,9 +460,25 @@ class FrontEnd:
         if self.replica.started:
             self.apply_ready()
 
-    def _on_begun(self) -> None:
+    def _on_term(self, message: tuple[Any, ...]) -> None:
+        self._term = Term(message)
+
+    def _on_begin(self, message: tuple[Any, ...]) -> None:
+        term, self._term = self._term, None
+        if not self.from_peer.is_present(message):
+            return
+        if self.resumption.kept:
+            self.apply_ready(NO_LIMIT)
+        self.resumption.begin(term)
+        self.from_peer.begin(message, -1 if term is None else term.after)
+        self._note_grant()
+
+    def _on_begun(self, before: int) -> None:
         """The peer's stream has begun (again): clients may be served."""
-        self.apply_ready()
+        if self.replica.applied != before:
+            self.resumption.jumped(back=self.replica.applied < before)
+        # The snapshot of another server is a state of the tree only with the rows behind it.
+        self.apply_ready(APPLY_S if self.from_peer.alone else NO_LIMIT)
         self.shared.serving = True
         if not self._has_begun and not self.child.stopping:
             self._has_begun = True
@@ -451,18 +491,33 @@ class FrontEnd:
             self._read_newest_tree()
 
     def _on_grant(self, message: tuple[Any, ...]) -> None:
-        self.from_peer.take_grant(message)
-        if self.grant.deadline == NO_GRANT:
-            self._on_role_over()
-        elif not self.shared.serving and self.replica.started:
-            self.shared.serving = not self.grant.lapsed()
+        _, incarnation, deadline, writes = message
+        waits = self.resumption.waits
+        if deadline == NO_GRANT:
+            if waits or incarnation == self.from_peer.incarnation:
+                self._on_role_over(keep=writes == HOLD)
+        elif not waits:
+            self.from_peer.take_grant(message)
+            self._note_grant()
+            if not self.shared.serving and self.replica.started:
+                self.shared.serving = not self.grant.lapsed()
 
-    def _on_role_over(self) -> None:
-        """This server neither leads nor follows now: its clients go to another one."""
-        self.to_peer.forget_requests()
-        self.to_peer.in_flight = 0
-        self.metrics.interrupted()
-        self._stop_serving("role.over")
+    def _note_grant(self) -> None:
+        if self.resumption.term is not None:
+            self.grant.heard = self.grant.deadline - grant_length_s(self.config)
+
+    def _on_role_over(self, *, keep: bool) -> None:
+        """This server neither leads nor follows now. `keep`: its clients may wait until it does."""
+        self.shared.serving = False
+        self.resumption.role_over(keep=keep and self.to_peer.resumes)
+
+    def _on_lost(self) -> None:
+        """The peer's stream has a gap, or the peer does not know this front-end."""
+        if self.config.distributed:
+            self._on_role_over(keep=False)
+
+    def _spare(self, client: Client) -> bool:
+        return self.resumption.cut_off(client)
 
     def _stop_serving(self, why: str) -> None:
         """Close all clients; others are refused from now on."""
@@ -493,6 +548,9 @@ class FrontEnd:
             self.storage.send((JOIN, self.child.name, self.child.life, []))
         self.to_peer.peer, new = self._newer(self.to_peer.peer, "peer", lives)
         if new and self.to_peer.peer is not None:
+            if self.config.distributed and self._has_begun:
+                self.take_messages()  # what the last peer has committed
+                self._on_role_over(keep=True)
             self.from_peer.join(self.to_peer.peer)
         admin = self.callers.admin
         if lives.get("admin", 0) > (0 if admin is None else admin.life):
@@ -525,6 +583,9 @@ class FrontEnd:
         self.renewals.close_overdue()
         if not self.grant.lapsed():
             return False
+        if self.resumption.waits:
+            self.resumption.look(monotonic())
+            return self.grant.lapsed()
         until = monotonic() + GRANT_WAIT_S
         self.take_messages()
         while self.grant.lapsed() and (left := until - monotonic()) > 0:
@@ -544,6 +605,14 @@ class FrontEnd:
         self._tick_due = now + self._tick_s
         if self.shared.serving and self.grant.lapsed():
             self.lapsed()
+        if self.resumption.kept:
+            self.resumption.look(now)
+        stands_still, self._applied_at_tick = (
+            self.replica.applied == self._applied_at_tick,
+            self.replica.applied,
+        )
+        if stands_still and self.to_peer.resumes and self.to_peer.in_flight:
+            self.resumption.reassure(now)
         if self.from_peer.tree_version != self.from_peer.newest_tree_version:
             self._read_newest_tree()
         clients, to_peer = self.clients, self.to_peer

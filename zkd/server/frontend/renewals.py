@@ -41,7 +41,10 @@ class Renewals:
         grant: Grant,
         to_peer: ToPeer,
         metrics: FrontEndMetrics,
+        spare: Callable[[Client], bool],
     ) -> None:
+        """`spare` is asked when a lease has ended: does the connection go on without one?"""
+        self._spare = spare
         self._config = config
         self._life = life
         self._loop = loop
@@ -85,6 +88,7 @@ class Renewals:
     def begin(self, client: Client, asked: float, created_with_ms: int) -> None:
         """The client has a session of the ensemble, which it asked for at `asked`."""
         if not client.trusted:
+            client.leased = True
             self._leases.begin(client.number, client.timeout_ms, int(asked * 1000), created_with_ms)
             self._arm()
 
@@ -92,7 +96,7 @@ class Renewals:
         """A transaction has created this session. If its client is here without a lease, the
         session was local until one of the requests that are under way."""
         client = self._clients.sessions.get(session)
-        if client is None or client.number in self._leases:
+        if client is None or client.leased or client.standing == states.CUT_OFF:
             return
         sent = [one[states.ARRIVED] for one in client.pending if one[states.STATE] == states.SENT]
         self.begin(client, sent[0] if sent else client.heard, timeout_ms)
@@ -101,6 +105,11 @@ class Renewals:
         """The client's connection has ended."""
         self._leases.end(client.number)
         self._returning.pop(client.number, None)
+
+    def role_began(self) -> None:
+        """The member has a new role."""
+        self._leases.role_began(int(monotonic() * 1000))
+        self._arm()
 
     # -- time ----------------------------------------------------------------------------------
 
@@ -116,10 +125,12 @@ class Renewals:
         now = monotonic()
         unconfirmed = 0
         for number in self._leases.overdue(int(now * 1000) + 1):
-            client = self._clients.connections[number]
+            client = self._clients.connections.get(number)
+            if client is None:
+                continue
             if (now - client.heard) * 1000 > client.timeout_ms * 2 / 3:
                 client.close("the client stopped responding")
-            else:
+            elif not self._spare(client):
                 unconfirmed += 1
                 client.close("the leader has not confirmed the session")
         if unconfirmed:

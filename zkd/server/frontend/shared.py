@@ -20,6 +20,7 @@ from zkd.server.frontend.rate_limits import RateLimits
 from zkd.server.frontend.renewals import Renewals
 from zkd.server.frontend.replica import Replica
 from zkd.server.frontend.request_metrics import RequestMetrics
+from zkd.server.frontend.resumption import Resumption
 from zkd.server.frontend.slow_requests import SlowRequests
 from zkd.server.frontend.tenants import Tenants
 from zkd.server.frontend.to_peer import ToPeer
@@ -50,6 +51,7 @@ class Shared:
     clients: Clients
     grant: Grant
     renewals: Renewals
+    resumption: Resumption
     replica: Replica
     to_peer: ToPeer
     from_peer: FromPeer

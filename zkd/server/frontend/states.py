@@ -31,6 +31,13 @@ TRANSITIONS: Final[dict[int, frozenset[int]]] = {
 }
 """State of a connection -> the states that may come next."""
 
+# The standing of a connection's session on a member (resumption.py).
+LIVE: Final = 0
+WAITING: Final = 1
+"""Its writes are kept until the next role has taken the session."""
+CUT_OFF: Final = 2
+"""It has no lease: its reads are answered, its writes are not executed."""
+
 # The places in the tuple of a request in `Client.pending`.
 STATE: Final = 0
 XID: Final = 1
@@ -44,7 +51,7 @@ WORK: Final = 3
 BODY: Final = 4
 """If SENT, and the request is still needed: the request behind the opcode."""
 TAKEN: Final = 5
-"""With BODY: bytes to give back to the budget of large requests."""
+"""With BODY, if the request may be large: bytes to give back to the budget of large requests."""
 
 # The state of a request there.
 SENT: Final = 0

@@ -84,6 +84,8 @@ class ToPeer:
         self._replica = replica
         self._metrics = metrics
         self._keep_requests = keep_requests
+        self.resumes = False
+        """Connections may outlast a role, so a write may have to be sent again."""
         self.importing: dict[int, set[int]] = {}
         """Connections that send large multis -> xids of multis that the peer has handed out."""
         self._ahead = 2 if config.distributed else 1
@@ -100,6 +102,9 @@ class ToPeer:
     def configure(self, config: Config) -> None:
         """Take (new) settings."""
         self.in_flight_max = max(config.global_outstanding_limit // config.frontends, 1)
+        self.resumes = config.distributed and bool(
+            config.election_wait or config.observer_max_staleness
+        )
         self.large.configure(config)
         self.large_above = self.large.threshold if self.large.threshold >= 0 else 1 << 62
         self.throttle.configure(config)
@@ -128,7 +133,8 @@ class ToPeer:
 
     def send_write(self, client: Client, xid: int, op: int, body: bytes) -> None:
         """A client's write (or sync) goes to the peer; its place in the order is kept."""
-        if self._grant.writes == REFUSE:
+        waits = client.standing == states.WAITING
+        if self._grant.writes == REFUSE and not waits:
             client.refuse("server.not_accepting", opcode=op)
             return
         large = len(body) > self.large_above or _is_large_multi(op, body)
@@ -138,13 +144,18 @@ class ToPeer:
                 client.refuse("request.large", opcode=op, bytes=len(body))
                 return
             client.pending.append((states.SENT, xid, op, client.heard, body, taken))
+        elif self.resumes or waits:
+            client.pending.append((states.SENT, xid, op, client.heard, body))
         else:
             client.pending.append((states.SENT, xid, op, client.heard))
         if op == Op.CLOSE_SESSION:
             client.state = states.CLOSING
-        if self._keeps(client, xid, op, body):
+        if waits:
+            self.in_flight += 1
+        elif self._keeps(client, xid, op, body):
             return
-        self._send(client, xid, op, body)
+        else:
+            self._send(client, xid, op, body)
         if self.in_flight > self.in_flight_max or self.throttle.line:
             self.hold_back(client)
 
@@ -158,6 +169,42 @@ class ToPeer:
         self._requests.append((client.number, xid, op, body))
         if len(self._requests) >= SEND_AT or len(body) >= APART_BYTES:
             self.send_requests()
+
+    # -- from one role to the next (resumption.py) ----------------------------------------------
+
+    def send_again(self, client: Client) -> None:
+        """Send the requests of a connection that has waited for this role."""
+        requests = deque(
+            [
+                (entry[states.XID], entry[states.OP], entry[states.BODY])
+                for entry in client.pending
+                if entry[states.STATE] == states.SENT
+            ]
+        )
+        self.in_flight = max(self.in_flight - len(requests), 0)
+        self._kept_writes[client] = requests
+        self._send_kept(client)
+        if requests:
+            self._pause(client)
+
+    def fail_requests(self, client: Client) -> None:
+        """Cut a connection off: its requests in flight get CONNECTIONLOSS, each in its turn."""
+        self._release(client)
+        client.standing = states.CUT_OFF
+        pending = client.pending
+        for place, entry in enumerate(pending):
+            if entry[states.STATE] == states.SENT:
+                pending[place] = (states.DEFERRED, entry[states.XID], entry[states.OP], b"")
+        client.run_waiting_reads()
+        client.flush()
+
+    def _release(self, client: Client) -> None:
+        """Give back what the client's unanswered requests have taken."""
+        for entry in client.pending:
+            if len(entry) > states.TAKEN:
+                self.large.finish(entry[states.TAKEN])
+            if client.standing == states.WAITING and entry[states.STATE] == states.SENT:
+                self.in_flight = max(self.in_flight - 1, 0)
 
     # -- clients that are not read from ---------------------------------------------------------
 
@@ -273,9 +320,7 @@ class ToPeer:
 
     def remove(self, client: Client) -> None:
         """The client's connection has ended: nothing is kept for it."""
-        for entry in client.pending:
-            if len(entry) > states.TAKEN:
-                self.large.finish(entry[states.TAKEN])
+        self._release(client)
         self.paused.discard(client)
         self.sated.discard(client)
         self._kept_writes.pop(client, None)

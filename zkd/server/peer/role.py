@@ -42,7 +42,7 @@ class Role:
         """Refuse requests that have waited too long. What concerns sessions is done all the
         same."""
         for item in items:
-            if item[2] > 0:
+            if item[2] > 0 and item[0] in link.conns:
                 self.answer(link, (item[0], item[1], self.validator.zxid, THROTTLED, None))
             else:
                 self.handle(link, [item])

@@ -37,7 +37,8 @@ def test_an_answer_comes_behind_the_transactions_that_it_has_to_see(front: InOne
         shared.replica,
         shared.to_peer,
         apply_ready=lambda within_s: None,
-        begun=lambda: None,
+        begun=lambda before: None,
+        lost=lambda: None,
     )
     stream.txns.extend([(1,), (2,), (3,)])
     stream.answers.extend([(1, ("behind 1",)), (2, ("behind 2",)), (3, ("behind 3",))])

@@ -28,6 +28,7 @@ from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.parts import Parts
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.votes import ServerState
 
 SERVERS = {f"server.{n}": f"10.0.0.{n}:2888:3888" for n in (1, 2, 3)}
 LIMITS = {"initLimit": "10", "syncLimit": "5"}
@@ -117,12 +118,12 @@ class Member:
         self.driver = Driver(loop)
         self.service = Service(
             loop,
+            self.config,
             self.driver,
             parts.storage,
             parts.frontends,
             parts.validator,
             self.metrics,
-            leader_serves=True,
         )
         self.halted: list[str] = []
         self.fenced: list[Any] = []
@@ -177,7 +178,7 @@ class Member:
         leader = self.roles.leader()
         self.carriers[o.LearnerRequest] = leader.learner_asks
         self.carriers[o.RevalidateAsked] = leader.learner_asks
-        self.service.take(leader)
+        self.service.take(leader, o.Serving(ServerState.LEADING, 1))
         self.bus.take("frontend 1")
         return leader
 
@@ -193,7 +194,7 @@ class Member:
         self._begin()
         learner = self.roles.learner()
         self.carriers[o.Revalidated] = learner.revalidated
-        self.service.take(learner)
+        self.service.take(learner, o.Serving(ServerState.FOLLOWING, 1))
         self.bus.take("frontend 1")
         return learner
 

@@ -69,8 +69,7 @@ def test_a_server_looks_for_a_leader_when_storage_has_told_what_it_has(server: S
     assert found["node_count"] > 0, "the tree is loaded meanwhile"
     assert found["metrics"]["quorum_size"] == 3
     server.hears((bus.JOIN, "frontend 1", FRONT_END, [(1, 77, [])]))
-    seen = server.bus.take("frontend 1")
-    assert seen == [(bus.CLOSE_CONN, 1, "the server has restarted")], "and no BEGIN"
+    assert server.bus.take("frontend 1") == [], "no BEGIN"
 
 
 def test_a_server_whose_disk_is_full_takes_no_part(server: Server) -> None:

@@ -280,8 +280,10 @@ def test_a_learner_answers_a_sync_by_the_leaders_word(member: Member) -> None:
     member.learn()
     session = 3 << 56 | 5
     password = member.sessions.password(session)
+    member.sessions.known = lambda: {session: 10000}
     member.asks((6, 0, bus.REATTACH, (session, password, 10000, [])))
     member.packets((Kind.REVALIDATE, -1, quorum.revalidated(session, True), None))
+    member.packets((Kind.SYNC, 0, None, None))
     member.bus.take("frontend 1")
     member.asks((6, 1, Op.SYNC, b"/"))
     assert not answers(member.bus.take("frontend 1"))
@@ -295,11 +297,13 @@ def test_a_learner_asks_the_leader_about_sessions_that_come_back(member: Member)
     password = member.sessions.password(session)
     member.asks((5, 0, bus.REATTACH, (session, bytes(16), 10000, [])))
     assert answers(member.bus.take("frontend 1"))[0][3] == bus.REFUSED
+    member.sessions.known = lambda: {session: 10000}
     member.asks((6, 0, bus.REATTACH, (session, password, 10000, [])))
-    (asked,) = member.carriers.take(o.SendPackets)
-    assert asked.packets[0][0] == Kind.REVALIDATE
-    assert not answers(member.bus.take("frontend 1"))
+    asked = [sent.packets[0][0] for sent in member.carriers.take(o.SendPackets)]
+    assert asked == [Kind.REVALIDATE, Kind.REQUEST]
     member.packets((Kind.REVALIDATE, -1, quorum.revalidated(session, True), None))
+    assert not answers(member.bus.take("frontend 1")), "earlier writes may have the same xids"
+    member.packets((Kind.SYNC, 0, None, None))
     attached = answers(member.bus.take("frontend 1"))[0]
     assert (attached[0], attached[3]) == (6, bus.ATTACHED)
     assert attached[4] == (session, 10000, password, 10000)
@@ -332,11 +336,11 @@ def test_a_server_without_a_leader_serves_sessions_of_its_own(member: Member) ->
 def test_nobody_is_served_when_the_role_is_over(member: Member) -> None:
     member.lead()
     member.asks((5, 0, bus.NEW_SESSION, (10000, [])))
-    member.service.end()
-    assert member.bus.take("frontend 1")[-1] == (bus.GRANT, 1, bus.NO_GRANT, bus.REFUSE)
+    member.service.end(keep=True)
+    assert member.bus.take("frontend 1")[-1] == (bus.GRANT, 1, bus.NO_GRANT, bus.HOLD)
     assert not member.parts.frontends.links[FRONT_END].conns
-    member.service.join("frontend 2", 12, [(1, 77, [])])
-    assert member.bus.take("frontend 2") == [(bus.CLOSE_CONN, 1, "the server has restarted")]
+    member.service.end(keep=False)
+    assert member.bus.take("frontend 1") == [(bus.GRANT, 1, bus.NO_GRANT, bus.REFUSE)]
 
 
 def test_a_mistake_in_a_validation_costs_a_leader_one_request(

@@ -28,7 +28,9 @@ def member(folder: Path, sid: int = 1, **keys: str) -> Config:
 
 def test_when_a_learner_gets_a_snapshot(tmp_path: Path) -> None:
     core = settings.core_settings(member(tmp_path))
-    assert core.sync_limits == Limits(500, 0.33)
+    assert core.sync_limits == Limits(500, 0.33, 16 << 20)
+    without_wait = settings.core_settings(member(tmp_path, **{"election.wait": "0"}))
+    assert without_wait.sync_limits == Limits(500, 0.33)
     assert (core.snap_syncs_max, core.diff_syncs_max) == (10, 100)
     keys = {"commitLogCount": "9000", "snapshotSizeFactor": "-1"}
     limits = {"leader.maxConcurrentSnapSyncs": "2", "leader.maxConcurrentDiffSyncs": "7"}

@@ -10,6 +10,7 @@ Source: `FollowerRequestProcessor.java`, `CommitProcessor.java`, `Learner.java`.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
@@ -36,6 +37,7 @@ from zkd.tree import effects as fx
 from zkd.tree import screen
 from zkd.zab.inputs import Forward, Revalidate, Sync
 from zkd.zab.outputs import Revalidated, Synced, Touched
+from zkd.zab.reports import SYNC_REQUEST
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -106,10 +108,12 @@ class Learner(Role):
         front-end, answer."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, Waiting]] = {}
         """By tag: front-end, connection, request."""
+        self._barriers: dict[int, Callable[[int], None]] = {}
+        """By tag: what follows a sync of no client."""
         self._last_tag = 0
         self._screens = bool(config.enable_eager_acl_check and not config.skip_acl)
         """Are writes refused here already, if the ACLs that are known here forbid them?"""
-        self._revalidating: dict[int, deque[tuple[FrontEndLink, Conn, int, Conn | None]]] = {}
+        self._revalidating: dict[int, deque[Callable[[bool], None]]] = {}
 
     def begin(self) -> None:
         self._sessions.rest()
@@ -185,7 +189,21 @@ class Learner(Role):
         data = quorum.request(conn.session, xid, Op.SYNC, payload)
         self._driver.feed(Sync(self._last_tag, data, conn.identities))
 
+    def barrier(self, then: Callable[[int], None]) -> None:
+        """Call `then` with a zxid when the leader has done all that this server has asked."""
+        self._send()
+        self._last_tag += 1
+        self._barriers[self._last_tag] = then
+        self._driver.feed(Sync(self._last_tag, SYNC_REQUEST, None))
+
+    def answer_in_order(self, life: int, answer: tuple[Any, ...]) -> None:
+        """Send a front-end an answer behind those that wait for no later transaction."""
+        self._ordered.append((answer[2], life, answer))
+
     def synced(self, output: Synced) -> None:
+        if output.tag in self._barriers:
+            self._barriers.pop(output.tag)(output.zxid)
+            return
         link, conn, waiting = self._syncs.pop(output.tag)
         answer = (conn.number, waiting.xid, output.zxid, SYNCED, None)
         self._ordered.append((output.zxid, link.life, answer))
@@ -240,16 +258,20 @@ class Learner(Role):
             return
         session = conn.session
         if op == local_clients.UPGRADE:
-            sessions.own(session, payload, conn)
-            timeout = payload.to_bytes(4, "big")
-            self._requests.append((quorum.request(session, 0, Op.CREATE_SESSION, timeout), None))
-            self._forwarded.setdefault(session, []).append(Waiting(TXN, 0, 0, 0))
+            self.create_session(conn, payload)
             return
         answer: tuple[int, Any] = (DENIED, Err.EPHEMERAL_ON_LOCAL_SESSION)
         if op == local_clients.END:
             sessions.end_local(session)
             answer = (SESSION_CLOSED, None)
         self._answer_behind(link, session, number, xid, answer)
+
+    def create_session(self, conn: Conn, timeout_ms: int) -> None:
+        """Have the ensemble create the session that a connection has. No client waits for it."""
+        session, timeout = conn.session, timeout_ms.to_bytes(4, "big")
+        self._sessions.own(session, timeout_ms, conn)
+        self._requests.append((quorum.request(session, 0, Op.CREATE_SESSION, timeout), None))
+        self._forwarded.setdefault(session, []).append(Waiting(TXN, 0, 0, 0))
 
     def _answer_behind(
         self, link: FrontEndLink, session: int, number: int, xid: int, answer: tuple[int, Any]
@@ -281,23 +303,33 @@ class Learner(Role):
             self._frontends.attach(link, conn, None)
             return
         timeout_ms = sessions.clamp(timeout_ms)
-        waiting = (link, conn, timeout_ms, old if isinstance(old, Conn) else None)
-        self._revalidating.setdefault(session, deque()).append(waiting)
         self._metrics.connection_asked()
+        previous = old if isinstance(old, Conn) else None
+        # Clients reuse xids, so the writes of the earlier connection have to be through first.
+        answers: list[bool] = []
+        self.revalidate(session, timeout_ms, answers.append)
+        self.barrier(lambda _: self._attach(conn, timeout_ms, previous, valid=answers == [True]))
+
+    def revalidate(self, session: int, timeout_ms: int, then: Callable[[bool], None]) -> None:
+        """Make this server the session's owner. `then` learns whether the session exists."""
+        self._revalidating.setdefault(session, deque()).append(then)
         self._driver.feed(Revalidate(session, timeout_ms))
 
     def revalidated(self, output: Revalidated) -> None:
         """The leader's answer to the oldest question about the session."""
-        sessions, session = self._sessions, output.session
-        line = self._revalidating.get(session)
+        line = self._revalidating.get(output.session)
         if not line:
             return
-        link, conn, timeout_ms, old = line.popleft()
+        then = line.popleft()
         if not line:
-            del self._revalidating[session]
+            del self._revalidating[output.session]
+        then(output.valid)
+
+    def _attach(self, conn: Conn, timeout_ms: int, old: Conn | None, *, valid: bool) -> None:
+        sessions, link, session = self._sessions, conn.link, conn.session
         if link.conns.get(conn.number) is not conn:
             return
-        if not output.valid:
+        if not valid or session not in sessions.known():
             conn.session = 0
             self._frontends.attach(link, conn, None)
             return

@@ -1,8 +1,7 @@
 """The peer process of a member of an ensemble.
 
-One event loop for everything: the bus, the ports between servers, time. A role's end closes all
-clients; when storage has died, or cannot write, the core ends with it, and another is made of what
-the disk says then.
+One event loop for everything: the bus, the ports between servers, time. When storage has died, or
+cannot write, the core ends with it, and another is made of what the disk says then.
 """
 
 from __future__ import annotations
@@ -16,6 +15,7 @@ import uvloop
 
 from zkd import logs
 from zkd.bus.messages import (
+    CLAIM,
     CONFIRM,
     CONN_CLOSED,
     DURABLE,
@@ -34,6 +34,7 @@ from zkd.bus.queries import MoveLeader, Orders, Reply, Reset, Statistics, reply
 from zkd.server.child import NOT_SERVING, SupervisorGone
 from zkd.server.peer import statistics
 from zkd.server.peer.member import belonging, lag, read_only, settings, status
+from zkd.server.peer.member.claims import Claims
 from zkd.server.peer.member.configurations import Configurations
 from zkd.server.peer.member.confirmations import Confirmations
 from zkd.server.peer.member.disk import Disk, LogHistory
@@ -107,12 +108,12 @@ class MemberProcess:
         self.driver = Driver(loop)
         self.service = Service(
             loop,
+            config,
             self.driver,
             parts.storage,
             parts.frontends,
             parts.validator,
             self.member_metrics,
-            leader_serves=config.leader_serves,
         )
         self.confirmations = Confirmations(self.driver, self.service, parts.frontends, sessions)
         self.upkeep = Upkeep(loop, parts.validator, self.service)
@@ -187,6 +188,7 @@ class MemberProcess:
             JOIN: self._on_join,
             TOUCH: self.frontends.on_touch,
             CONFIRM: self.confirmations.on_confirm,
+            CLAIM: Claims(self.service, parts.frontends, sessions).on_claim,
             CONN_CLOSED: self.frontends.on_conn_closed,
             QUERY: self._on_query,
         }
@@ -269,7 +271,7 @@ class MemberProcess:
         if link is None:
             self.frontends.ask_to_join(life)
         elif service.role is None or not service.begun:
-            return  # their connections are being closed
+            return  # the front-end sends them again in the next role, or closes the connections
         elif limit_ms and monotonic() * 1000 - sent_ms > limit_ms:
             service.role.throttle(link, items)
         else:
@@ -283,7 +285,7 @@ class MemberProcess:
         """Storage has (another) life; front-ends may have ended theirs."""
         life = lives.get("storage", 0)
         if self.driver.core is not None and self.storage.lost(life):
-            self._end_core("the storage process has died")
+            self._end_core("the storage process has died", keep=True)
         self.storage.connect(life)
         self.frontends.forget_ended(lives)
 
@@ -498,15 +500,17 @@ class MemberProcess:
         self._end_core(reason)
         self.storage.open()
 
-    def _end_core(self, reason: str) -> None:
-        """Of no role until storage has begun another incarnation."""
+    def _end_core(self, reason: str, *, keep: bool = False) -> None:
+        """Of no role until storage has begun another incarnation. `keep`: clients may wait."""
+        if not keep:
+            self.service.dismiss()
         if self.driver.core is None:
             return
         self.log.warning("member.ends", reason=reason)
         self.driver.end()
         self._looking = True
         self.member_metrics.role(ServerState.LOOKING)
-        self._role_over()
+        self._role_over(keep=keep)
         self.disk.end()
 
     # -- roles ---------------------------------------------------------------------------------
@@ -520,11 +524,11 @@ class MemberProcess:
         tell = self.log.debug if self.refusal.role_changed(output) else self.log.info
         tell("member.role", role=output.role.name.lower(), leader=leader)
         if isinstance(self.service.role, ReadOnly):
-            self._end_service()
+            self._end_service(keep=False)
         if self._looking:
             self._looking_since = monotonic()
             self.service.announce()  # clients get the answers to what is committed
-            self._role_over()
+            self._role_over(keep=True)
         elif output.role is ServerState.LEADING:
             self.network.listen(master=False)
 
@@ -543,34 +547,35 @@ class MemberProcess:
         self.log.info("member.serving", role=output.role.name.lower(), epoch=output.epoch)
         if output.role is ServerState.LEADING:
             self._led_since = monotonic()
-            self.service.take(self.roles.leader())
+            self.service.take(self.roles.leader(), output)
             return
         if self.core_settings.observer_master and output.role is ServerState.FOLLOWING:
             self.network.listen(master=True)
-        self.service.take(self.roles.learner())
+        self.service.take(self.roles.learner(), output)
 
     def _perhaps_read_only(self, now: float) -> None:
         """Serve reads, when no leader has been found for a while."""
         core = self.driver.core
         looking = core is not None and self._looking and not core.abstains()
-        idle = self.service.role is None and self.validator.tree is not None
+        service = self.service
+        idle = service.role is None and not service.awaited and self.validator.tree is not None
         if looking and idle and read_only.allowed(self.config, now - self._looking_since):
             self.log.warning("member.read_only", zxid=hex(self.service.announced))
             self.service.take(self.roles.read_only())
 
-    def _end_service(self) -> None:
+    def _end_service(self, *, keep: bool) -> None:
         """Serve nobody."""
-        self.service.end()
+        self.service.end(keep=keep)
         self.sessions.rest()
         if self.validator.batch or self.service.prepared:
             self.validator.batch.clear()  # the tree has what will never be in the log
             self.disk.reload()
 
-    def _role_over(self) -> None:
+    def _role_over(self, *, keep: bool) -> None:
         """Serve nobody, be connected to nobody."""
         self.driver.role_over()
         self.confirmations.role_over()
-        self._end_service()
+        self._end_service(keep=keep)
         self.network.role_over()
         self.leader_move.role_over()
 
@@ -587,6 +592,9 @@ class MemberProcess:
         if self.service.role is not None and self.validator.tree is not None:
             self.roles.local_clients.expire(now)
         self.disk_stall.look(self.driver.core, now)
+        core = self.driver.core
+        if self.service.awaited and core is not None and (core.disk.stalled or core.abstains()):
+            self.service.dismiss()
         self._perhaps_read_only(now)
         self.belonging.watch(self.driver.core, now)
         self.frontends.admit_overdue(now)

@@ -6,7 +6,8 @@
 
 A front-end gets transactions together with the word that they are committed: it can do nothing with
 them before, and each message costs a wake-up. Before go the answers that stand before them in their
-clients' order. Whatever a role that is over was asked is lost: its clients' connections are closed.
+clients' order. Whatever a role that is over was asked is lost. Nothing is announced between two
+roles, so front-ends that have kept their connections get every transaction with the next BEGIN.
 
 A leader proposes what it has prepared in batches (pacing.py).
 """
@@ -18,33 +19,38 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.bus.messages import (
-    CLOSE_CONN,
     COMMITTED,
     CONFIGURED,
+    HOLD,
     NO_GRANT,
     READ_ONLY,
     REFUSE,
+    TERM,
     TXNS,
     encode,
 )
 from zkd.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
+from zkd.config.derived import election_wait_s
+from zkd.config.servers import OBSERVER
 from zkd.server.peer.frontend_link import FrontEndLink
 from zkd.server.peer.held import Held
 from zkd.server.peer.member.pacing import Pacing
 from zkd.server.peer.role import NOBODY, Role
 from zkd.zab.inputs import Propose
 from zkd.zab.leader import Leader
+from zkd.zab.votes import ServerState
 
 if TYPE_CHECKING:
     import asyncio
 
+    from zkd.config import Config
     from zkd.server.peer.frontends import FrontEnds
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.metrics import MemberMetrics
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.validator import Validator
     from zkd.tree.apply import Applied
-    from zkd.zab.outputs import Synced, Touched
+    from zkd.zab.outputs import Serving, Synced, Touched
 
 STORAGE_AFTER_S: Final = 0.01
 """By how much storage may hear later than clients what is committed."""
@@ -58,25 +64,28 @@ class Service:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
+        config: Config,
         driver: Driver,
         storage: StorageLink,
         frontends: FrontEnds,
         validator: Validator,
         metrics: MemberMetrics,
-        *,
-        leader_serves: bool,
     ) -> None:
-        """`leader_serves`: a leader has clients of its own (leaderServes)."""
+        self._config = config
         self._loop = loop
         self._driver = driver
         self._storage = storage
         self._frontends = frontends
         self._validator = validator
         self._metrics = metrics
-        self._leader_serves = leader_serves
         self.role: Role | None = None
         """None while there is no leader, and while this server is brought up to date."""
         self.begun = False
+        self.serial = 0
+        """Counts the roles."""
+        self._serving: Serving | None = None
+        """What the core has said of the present role; None in read-only mode."""
+        self._awaited_until = 0.0
         self.configuration: tuple[bytes, int, int] | None = None
         """What the ensemble has agreed on without a transaction: text, version, time in ms."""
         self.announced = 0
@@ -106,11 +115,12 @@ class Service:
         """A leader's snapshot at `zxid` has taken the tree's place; the log ends at `end`."""
         self.announced = self._storage_knows = zxid
         # The ensemble may have gone on from less than was committed here.
-        self.committed = min(self.committed, end)
+        self.committed = max(zxid, min(self.committed, end))
 
-    def take(self, role: Role) -> None:
+    def take(self, role: Role, serving: Serving | None = None) -> None:
         """Serve in this role, as soon as the tree is there."""
-        self.role = role
+        self.role, self._serving = role, serving
+        self.serial += 1
         self._pacing = Pacing()
         if self._validator.tree is not None:
             self.begin()
@@ -120,46 +130,77 @@ class Service:
         role = self.role
         assert role is not None
         role.begin()
-        self.flush()
-        if not role.leads or self._leader_serves:
+        serves = not role.leads or self._config.leader_serves
+        if not serves or role.read_only:
+            self.dismiss()
+        if not self.awaited:
+            self.flush()  # front-ends read from the disk what is committed
+        if serves:
             self.begun = True
+            self._awaited_until = 0.0
             self._queued_after = self.held.last(self.announced)
-            for link in self._frontends.links.values():
-                self._begin(link)
+            self._begin(list(self._frontends.links.values()))
+            self.flush()
         role.resume()
 
-    def end(self) -> None:
-        """Serve nobody."""
+    def end(self, *, keep: bool) -> None:
+        """Serve nobody. `keep`: clients may wait for the next role."""
+        begun, self.begun = self.begun, False
         self.role = None
         self._queue.clear()
-        if self.begun:
-            self.begun = False
-            self._frontends.grant(NO_GRANT, REFUSE)
+        if begun:
+            self._frontends.grant(NO_GRANT, HOLD if keep else REFUSE)
+            if keep:
+                self._await()
+        elif not keep:
+            self.dismiss()
         for link in self._frontends.links.values():
             link.conns.clear()
             link.answers = []
 
+    def _await(self) -> None:
+        config = self._config
+        line = config.servers.get(config.my_id or 0)
+        observes = line is not None and line.role == OBSERVER
+        wait_ms = max(config.election_wait, config.observer_max_staleness if observes else 0)
+        self._awaited_until = monotonic() + wait_ms / 1000
+
+    @property
+    def awaited(self) -> bool:
+        """Whether front-ends may be keeping connections for the next role."""
+        return monotonic() < self._awaited_until
+
+    def dismiss(self) -> None:
+        """Have the connections closed that wait for the next role."""
+        if self.awaited:
+            self._awaited_until = 0.0
+            self._frontends.grant(NO_GRANT, REFUSE)
+
     def join(self, name: str, life: int, living: list[Any]) -> None:
-        """A front-end reports, with the connections that it has."""
+        """A front-end reports, with the connections that it has kept from the last peer."""
         link = self._frontends.join(name, life)
         if link is None:
             return
-        for number, _session, _identities in living:
-            link.outbox.send((CLOSE_CONN, number, "the server has restarted"))
         if self.begun:
             self.hand_on()
-            self._begin(link)
+            self._begin([link])
+        elif living:
+            self._await()
 
-    def _begin(self, link: FrontEndLink) -> None:
-        assert self.role is not None
-        upto = -1 if self.role.read_only else self._queued_after
-        pending = [txn for txn in self.held.txns() if txn[ZXID] <= upto]
-        if self.configuration is not None:
-            link.outbox.send((CONFIGURED, *self.configuration))
+    def _begin(self, links: list[FrontEndLink]) -> None:
+        serving = self._serving
+        pending = [txn for txn in self.held.txns() if txn[ZXID] <= self._queued_after]
+        pending = [] if serving is None else without_bodies(pending)
         until, writes = self._until(), self._writes()
-        self._frontends.begin(
-            link, self.announced, pending, until=until, writes=writes, alone=False
-        )
+        for link in links:
+            if self.configuration is not None:
+                link.outbox.send((CONFIGURED, *self.configuration))
+            if serving is not None:
+                observes = serving.role is ServerState.OBSERVING
+                term = (self.serial, serving.epoch, serving.relayed, observes, self.announced)
+                link.outbox.send((TERM, *term))
+            committed = max(self.announced, min(self.committed, self._queued_after))
+            self._frontends.begin(link, committed, pending, until=until, writes=writes, alone=False)
 
     # -- grants --------------------------------------------------------------------------------
 
@@ -180,7 +221,7 @@ class Service:
             return monotonic() + self._frontends.grace_s
         core = self._driver.core
         lease_ms = core.lease_ms if core is not None else None
-        return (lease_ms or 0) / 1000
+        return lease_ms / 1000 + election_wait_s(self._config) if lease_ms else NO_GRANT
 
     def _writes(self) -> int:
         """What front-ends may do with writes."""
@@ -285,8 +326,9 @@ class Service:
     def announce(self) -> None:
         """Announce what is committed, and send the answers that come before it in their clients'
         order."""
-        if self.role is not None:
-            self.role.before_commit(self.committed)
+        if self.role is None or self._validator.tree is None:
+            return
+        self.role.before_commit(self.committed)
         self._send_answers()
         if self.committed > self.announced:
             self._announce()

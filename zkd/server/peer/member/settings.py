@@ -32,8 +32,17 @@ if TYPE_CHECKING:
 QUORUM_QUEUE_BYTES_MAX = 256 << 20
 BRIEF_FINALIZE_MS: Final = 20
 """A leader that has left its role and still runs has this long to vote."""
+DIFF_BYTES: Final = 16 << 20
+"""A learner takes about `election.wait` to apply this many bytes of small transactions."""
 CONNECT_S_MAX: Final = 130.0
 """After this Linux gives up a connection that is not answered: the limit with cnxTimeout=0."""
+
+
+def sync_limits(config: Config) -> Limits:
+    """When a learner gets a snapshot. Limits that an operator has changed apply as they are."""
+    limits = Limits(config.commit_log_count, config.snapshot_size_factor)
+    keeps_connections = config.election_wait > 0 and limits == Limits()
+    return Limits(least_bytes=DIFF_BYTES) if keeps_connections else limits
 
 
 def core_settings(config: Config) -> Settings:
@@ -44,7 +53,7 @@ def core_settings(config: Config) -> Settings:
         init_limit=config.init_limit,
         sync_limit=config.sync_limit,
         reconfig_enabled=config.reconfig_enabled,
-        sync_limits=Limits(config.commit_log_count, config.snapshot_size_factor),
+        sync_limits=sync_limits(config),
         snap_syncs_max=config.leader_max_concurrent_snap_syncs,
         diff_syncs_max=config.leader_max_concurrent_diff_syncs,
         epoch_wait_ms=wait_ms if wait_ms >= 0 else None,

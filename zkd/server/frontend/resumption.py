@@ -1,0 +1,383 @@
+"""The connections of a member's front-end from one role to the next.
+
+    LIVE -> WAITING -> LIVE                 the role has ended; the next one has taken the session
+    LIVE, WAITING -> CUT_OFF -> LIVE        an observer serves old data (observer.maxStaleness)
+
+The rules are in `zkd/zab/resumption.py`, their reasons in docs/development/elections.md. The peer's
+part is `zkd/server/peer/member/claims.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.bus.messages import CLAIM, CLIENT_SESSION, LOCAL, NO_GRANT, REVALIDATE, REVIVE, SYNCED
+from zkd.bus.txns import BODY, CONN, ERR, LIFE, ZXID
+from zkd.jute.protocol import Op
+from zkd.jute.txn import HEADER
+from zkd.server.frontend import states
+from zkd.server.frontend.client import Client
+from zkd.server.frontend.clients import Clients
+from zkd.server.frontend.grant import Grant
+from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.renewals import Renewals
+from zkd.server.frontend.replica import Replica
+from zkd.server.frontend.to_peer import ToPeer
+from zkd.zab import resumption as rules
+from zkd.zab.local_sessions import makes_ephemeral
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.logs import Log
+
+monotonic: Final = time.monotonic
+PING_AFTER_S: Final = 0.25
+"""A request that is older may be waiting for a new leader: pings do not wait behind it."""
+RETRANSMITS: Final = 2
+"""The offset of tcpi_retransmits in Linux's `struct tcp_info`."""
+
+
+class Term:
+    """One role of the member: TERM in zkd/bus/messages.py."""
+
+    def __init__(self, message: tuple[Any, ...]) -> None:
+        self.serial: int = message[1]
+        self.epoch: int = message[2]
+        self.relayed: bool = message[3]
+        self.observes: bool = message[4]
+        self.after: int = message[5]
+
+
+class Kept:
+    """A connection that is not LIVE."""
+
+    def __init__(self, term: Term, *, local: bool) -> None:
+        self.term = term
+        """The role in which its requests were last forwarded."""
+        self.local = local
+        self.doubts = 0
+        """How many writes were in flight when that role ended, and have no transaction yet."""
+
+
+class Resumption:
+    """Keeps connections while there is no role, and claims their sessions in the next one."""
+
+    def __init__(
+        self,
+        config: Config,
+        life: int,
+        loop: asyncio.AbstractEventLoop,
+        log: Log,
+        clients: Clients,
+        grant: Grant,
+        replica: Replica,
+        to_peer: ToPeer,
+        renewals: Renewals,
+        metrics: FrontEndMetrics,
+    ) -> None:
+        self.kept: dict[Client, Kept] = {}
+        self.term: Term | None = None
+        """None without a role, and in read-only mode."""
+        self._config = config
+        self._life = life
+        self._loop = loop
+        self._log = log
+        self._clients = clients
+        self._grant = grant
+        self._replica = replica
+        self._to_peer = to_peer
+        self._renewals = renewals
+        self._metrics = metrics
+        self._since = 0.0
+        """When the oldest WAITING connection began to wait."""
+        self._timer: asyncio.TimerHandle | None = None
+        """Ends the wait."""
+        self._unclaimed: list[Client] = []
+        self._claims: dict[int, tuple[float, list[tuple[Client, int]]]] = {}
+        """By tag: when it was sent; its connections, with their standing at that time."""
+        self._last_tag = 0
+
+    @property
+    def waits(self) -> bool:
+        """Whether connections are kept without a role."""
+        return self.term is None and bool(self.kept)
+
+    def remove(self, client: Client) -> None:
+        """The client's connection has ended."""
+        self.kept.pop(client, None)
+
+    # -- the end of a role ---------------------------------------------------------------------
+
+    def role_over(self, *, keep: bool) -> None:
+        """Nothing that was sent to the peer will be answered. `keep`: another role may follow."""
+        term, self.term = self.term, None
+        self._claims.clear()
+        self._unclaimed.clear()
+        self._to_peer.forget_requests()
+        self._to_peer.in_flight = 0
+        self._metrics.interrupted()
+        closing = []
+        for client in list(self._clients.connections.values()):
+            if client.state != states.WORD and not (keep and self._keep(client, term)):
+                closing.append(client)
+        self._close(closing)
+        if self._timer is None and self.kept:
+            self._since = monotonic()
+            self._timer = self._loop.call_later(self._config.election_wait / 1000, self._give_up)
+        self.look(monotonic())
+
+    def _keep(self, client: Client, term: Term | None) -> bool:
+        """Let a connection wait for the next role, if it can."""
+        sent = _sent(client)
+        kept = self.kept.get(client)
+        if any(entry[states.OP] == CLIENT_SESSION for entry in sent):
+            return False
+        if kept is None:
+            if term is None or not client.session:
+                return False
+            if any(len(entry) <= states.BODY for entry in sent):
+                return False  # election.wait was 0 when the request came
+            kept = self._begin(client, term, states.WAITING)
+        if kept.term is term:
+            kept.doubts = len([entry for entry in sent if entry[states.OP] != Op.SYNC])
+        if client.standing == states.WAITING:
+            self._to_peer.in_flight += len(sent)
+        else:
+            self._to_peer.fail_requests(client)
+        return True
+
+    def _begin(self, client: Client, term: Term, standing: int) -> Kept:
+        local = not client.trusted and not client.leased
+        kept = self.kept[client] = Kept(term, local=local)
+        client.standing = standing
+        return kept
+
+    def _close(self, clients: list[Client]) -> None:
+        """Send clients to other servers."""
+        if clients:
+            self._metrics.not_serving.value += len(clients)
+            self._log.warning("role.over", connections=len(clients))
+        for client in clients:
+            client.close("the server is not serving")
+
+    # -- time ----------------------------------------------------------------------------------
+
+    def look(self, now: float) -> None:
+        """End what has lasted too long. Without a role, set the grant to the next such time."""
+        ends_at = self._since + self._config.election_wait / 1000
+        if self._timer is not None and now >= ends_at:
+            self._end_wait()
+        cut_off = [client for client in self.kept if client.standing == states.CUT_OFF]
+        stale_until = self._stale_until()
+        if now >= stale_until:
+            self._close(cut_off)
+        else:
+            for client in cut_off:
+                if now - client.heard > client.timeout_ms / 1000:
+                    client.close("the client stopped responding")
+        if self.term is None:
+            until = stale_until if self._timer is None else ends_at
+            self._grant.deadline = until if self.kept else NO_GRANT
+
+    def reassure(self, now: float) -> None:
+        """Send a ping reply to clients whose requests have waited for so long that they would give
+        up. A client does not ping while it sends requests."""
+        for client in list(self._clients.sessions.values()):
+            if not client.pending or client.pending[0][states.STATE] != states.SENT:
+                continue
+            due_ms = rules.reassure_at(int(client.answered * 1000), client.timeout_ms)
+            waited_ms = (now - client.pending[0][states.ARRIVED]) * 1000
+            if now * 1000 >= due_ms and PING_AFTER_S * 1000 < waited_ms < client.timeout_ms:
+                client.reply(-2, 0)
+                client.flush()
+
+    def _give_up(self) -> None:
+        self._end_wait()
+        self.look(monotonic())
+
+    def _end_wait(self) -> None:
+        self._stop_timer()
+        waiting = [client for client in self.kept if client.standing == states.WAITING]
+        self._close([client for client in waiting if not self.cut_off(client)])
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _stale_until(self) -> float:
+        return self._grant.heard + self._config.observer_max_staleness / 1000
+
+    # -- old data ------------------------------------------------------------------------------
+
+    def cut_off(self, client: Client) -> bool:
+        """Go on with a connection's reads although its session may expire, if that is allowed."""
+        kept = self.kept.get(client)
+        term = self.term if kept is None else kept.term
+        if term is None or not term.observes or not self._may_be_stale(client):
+            return False
+        self._renewals.remove(client)
+        self._metrics.cut_off.value += 1
+        if kept is None:
+            self._begin(client, term, states.CUT_OFF)
+            self._claim_soon(client)
+        else:
+            self._to_peer.fail_requests(client)
+        return True
+
+    def _may_be_stale(self, client: Client) -> bool:
+        """Whether nothing is lost if the client's session expires."""
+        allowed = self._config.observer_max_staleness > 0 and monotonic() < self._stale_until()
+        if not allowed or client.trusted or client.state >= states.CLOSING:
+            return False
+        for entry in _sent(client):
+            if len(entry) <= states.BODY or makes_ephemeral(entry[states.OP], entry[states.BODY]):
+                return False
+        return not self._replica.view.ephemerals(client.session)
+
+    # -- the next role -------------------------------------------------------------------------
+
+    def begin(self, term: Term | None) -> None:
+        """A role begins, and none of its transactions is applied yet."""
+        self.term = term
+        if term is None:
+            self._close(list(self.kept))
+            return
+        self._renewals.role_began()
+        self._unclaimed = list(self.kept)
+        self._claim()
+
+    def jumped(self, *, back: bool) -> None:
+        """The tree has changed without transactions, so writes in flight have no known result."""
+        for client, kept in list(self.kept.items()):
+            if back:
+                self._drop(client, "the client has seen a later zxid")
+            elif kept.doubts and client.standing == states.WAITING:
+                self._drop(client, "a write may or may not have been applied")
+
+    def _drop(self, client: Client, reason: str) -> None:
+        self._metrics.not_resumed.value += 1
+        client.close(reason)
+
+    def _claim_soon(self, client: Client) -> None:
+        if not self._unclaimed:
+            self._loop.call_soon(self._claim)
+        self._unclaimed.append(client)
+
+    def _claim(self) -> None:
+        """Ask the peer for the sessions of connections that are not LIVE."""
+        clients, self._unclaimed = self._unclaimed, []
+        term, peer, now = self.term, self._to_peer.peer, monotonic()
+        if term is None or peer is None:
+            return
+        claimed, claims = [], []
+        for client in [one for one in clients if one in self.kept]:
+            kept = self.kept[client]
+            if not _is_present(client, now):
+                self._drop(client, "the client may have moved to another server")
+                continue
+            how = LOCAL if kept.local else 0
+            if client.standing == states.CUT_OFF:
+                how |= REVALIDATE | REVIVE
+            elif rules.must_revalidate(kept.term.epoch, term.epoch):
+                how |= REVALIDATE
+            claimed.append((client, client.standing))
+            claims.append(
+                (client.number, client.session, client.timeout_ms, client.identities, how)
+            )
+        if claims:
+            self._last_tag += 1
+            self._claims[self._last_tag] = (now, claimed)
+            self._to_peer.send_requests()
+            peer.send((CLAIM, self._life, term.serial, self._last_tag, claims))
+
+    def addressed(
+        self, txn: tuple[Any, ...], answer: Callable[[tuple[Any, ...]], None]
+    ) -> tuple[Any, ...]:
+        """The transaction, addressed to the request of a kept connection that it answers. `answer`
+        gets the answers to the syncs before that request."""
+        session, cxid, _, _, kind = HEADER.unpack_from(txn[BODY])
+        client = self._clients.sessions.get(session)
+        kept = None if client is None else self.kept.get(client)
+        if client is None or kept is None or kept.term is self.term:
+            return txn
+        sent = [(entry[states.XID], entry[states.OP]) for entry in _sent(client)]
+        position = rules.answered(sent, cxid, kind) if kept.doubts else rules.NO_REQUEST
+        if position == rules.UNKNOWN:
+            self._drop(client, "the result of a write is unknown")
+        if position < 0:
+            mine = txn[LIFE] == self._life and txn[CONN] == client.number
+            return (txn[ZXID], 0, 0, 0, *txn[ERR:]) if mine else txn
+        kept.doubts -= 1
+        for xid, _ in sent[:position]:
+            answer((client.number, xid, 0, SYNCED, None))
+        return (txn[ZXID], self._life, client.number, cxid, *txn[ERR:])
+
+    def claimed(self, tag: int, results: list[int]) -> None:
+        """The answer to a claim: all that the earlier roles have left is applied."""
+        term, claim = self.term, self._claims.pop(tag, None)
+        if term is None or claim is None:
+            return
+        asked, claimed = claim
+        waited = self._timer is not None
+        resumed = 0
+        for (client, standing), created_with_ms in zip(claimed, results, strict=True):
+            if client not in self.kept:
+                continue
+            if reason := self._obstacle(client, term, created_with_ms):
+                self._drop(client, reason)
+            elif client.standing != standing:
+                self._claim_soon(client)
+            else:
+                self._resume(client, asked, created_with_ms)
+                resumed += 1
+        if not any(client.standing == states.WAITING for client in self.kept):
+            self._stop_timer()
+        self._metrics.resumed.value += resumed
+        if resumed and waited:
+            waited_ms = int((monotonic() - self._since) * 1000)
+            self._log.info("role.resumed", connections=resumed, waited_ms=waited_ms)
+
+    def _obstacle(self, client: Client, term: Term, result: int) -> str:
+        """Why the connection cannot go on; empty if it can."""
+        kept = self.kept[client]
+        if result < 0:
+            return "session moved or expired"
+        if not _is_present(client, monotonic()):
+            return "the client may have moved to another server"
+        relayed = kept.term.relayed or term.relayed
+        fenced = rules.is_fenced(kept.term.epoch, term.epoch, local=kept.local, relayed=relayed)
+        return "a write may still be applied" if kept.doubts and not fenced else ""
+
+    def _resume(self, client: Client, asked: float, created_with_ms: int) -> None:
+        del self.kept[client]
+        standing, client.standing = client.standing, states.LIVE
+        if standing == states.WAITING:
+            self._to_peer.send_again(client)
+        elif created_with_ms:
+            self._renewals.begin(client, asked, created_with_ms)
+
+
+def _sent(client: Client) -> list[tuple[Any, ...]]:
+    return [entry for entry in client.pending if entry[states.STATE] == states.SENT]
+
+
+def _is_present(client: Client, now: float) -> bool:
+    """Whether the client cannot have given up its connection for want of replies."""
+    heard_ms, answered_ms = int(client.heard * 1000), int(client.answered * 1000)
+    if now * 1000 > rules.present_until(heard_ms, answered_ms, client.timeout_ms):
+        return False
+    if client.trusted or now * 1000 < rules.fresh_until(heard_ms, client.timeout_ms):
+        return True
+    sock = client.transport.get_extra_info("socket")
+    if sock is None:
+        return False
+    try:
+        info: bytes = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, RETRANSMITS + 1)
+    except OSError:
+        return False
+    return info[RETRANSMITS] == 0

@@ -1,0 +1,125 @@
+"""Front-ends' claims to the sessions of the connections that they have kept from an earlier role.
+
+    revalidations (the fence) -> sync (the barrier) -> createSession and another sync, to revive
+
+The front-end's part is `zkd/server/frontend/resumption.py`; the rules and their reasons are in
+docs/development/elections.md.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+from zkd.bus.messages import CLAIMED, LOCAL, REVALIDATE, REVIVE
+from zkd.server.peer.frontend_link import Conn, FrontEndLink
+from zkd.server.peer.member.learner import Learner
+
+if TYPE_CHECKING:
+    from zkd.server.peer.frontends import FrontEnds
+    from zkd.server.peer.member.service import Service
+    from zkd.server.peer.member.sessions import MemberSessions
+
+
+class Claim:
+    """The claim of one connection."""
+
+    def __init__(self, conn: Conn, timeout_ms: int, how: int) -> None:
+        self.conn = conn
+        self.timeout_ms = timeout_ms
+        self.how = how
+        self.valid = True
+
+    def revalidated(self, valid: bool) -> None:
+        """Take the leader's answer."""
+        self.valid = valid
+
+
+class Claims:
+    """Answers CLAIM in the present role."""
+
+    def __init__(self, service: Service, frontends: FrontEnds, sessions: MemberSessions) -> None:
+        self._service = service
+        self._frontends = frontends
+        self._sessions = sessions
+
+    def on_claim(self, message: tuple[Any, ...]) -> None:
+        """A claim for an earlier role is dropped: the front-end repeats it."""
+        _, life, serial, tag, items = message
+        service, link = self._service, self._frontends.links.get(life)
+        if link is None or not service.begun or serial != service.serial:
+            return
+        claims = [self._take(link, *item) for item in items]
+        role = service.role
+        if not isinstance(role, Learner):  # a leader has committed the whole history
+            link.answers.append(self._answer(tag, service.seen_zxid(), claims))
+            return
+        for claim in claims:
+            session = claim.conn.session
+            if claim.valid and claim.how & REVALIDATE and session not in self._sessions.local:
+                role.revalidate(session, claim.timeout_ms, claim.revalidated)
+        role.barrier(partial(self._passed, role, life, tag, claims))
+
+    def _take(
+        self,
+        link: FrontEndLink,
+        number: int,
+        session: int,
+        timeout_ms: int,
+        identities: Any,
+        how: int,
+    ) -> Claim:
+        """The connection owns its session here from now on, unless another one does."""
+        sessions = self._sessions
+        conn = link.conns.get(number)
+        if conn is None:
+            conn = link.conns[number] = Conn(link, number, session, tuple(map(tuple, identities)))
+        claim = Claim(conn, timeout_ms, how)
+        now_ms = int(monotonic() * 1000)
+        if not self._is_free(conn):
+            claim.valid = False
+        elif how & LOCAL and session not in sessions.known():
+            sessions.owners[session] = conn
+            sessions.local.create(session, timeout_ms, now_ms)
+        elif not sessions.leading:
+            sessions.own(session, timeout_ms, conn)
+        elif how & REVIVE:
+            claim.valid = False  # its lease would begin without a confirmation
+        else:
+            claim.valid = sessions.adopt(conn) and sessions.tracker.touch(
+                session, now_ms, timeout_ms
+            )
+        return claim
+
+    def _is_free(self, conn: Conn) -> bool:
+        """Whether the connection exists, and no other one has taken its session."""
+        owner = self._sessions.owners.get(conn.session)
+        return conn.link.conns.get(conn.number) is conn and (owner is None or owner is conn)
+
+    def _passed(self, role: Learner, life: int, tag: int, claims: list[Claim], zxid: int) -> None:
+        """The barrier is passed: all up to `zxid` is committed."""
+        sessions = self._sessions
+        known, revived = sessions.known(), False
+        for claim in claims:
+            conn, session = claim.conn, claim.conn.session
+            if not self._is_free(conn):
+                claim.valid = False
+            elif session in known:
+                sessions.own(session, claim.timeout_ms, conn)
+            elif claim.how & REVIVE and session not in sessions.local:
+                claim.how &= ~REVIVE
+                claim.valid = revived = True
+                role.create_session(conn, claim.timeout_ms)
+        if revived:
+            role.barrier(partial(self._passed, role, life, tag, claims))
+        else:
+            role.answer_in_order(life, self._answer(tag, zxid, claims))
+
+    def _answer(self, tag: int, zxid: int, claims: list[Claim]) -> tuple[Any, ...]:
+        known, local = self._sessions.known(), self._sessions.local
+        results = []
+        for claim in claims:
+            session = claim.conn.session
+            results.append(known.get(session, 0 if session in local else -1) if claim.valid else -1)
+        return (0, tag, zxid, CLAIMED, results)
