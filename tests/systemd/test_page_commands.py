@@ -48,5 +48,5 @@ set +e
 
 
 def test_commands(tmp_path: Path) -> None:
-    states = {"zkd ensemble status": ENSEMBLE, "zkd shed": ONE_SERVER}
+    states = {"zkd ensemble restart": ENSEMBLE, "zkd shed": ONE_SERVER}
     follow_here("commands.md", tmp_path, states=states)

@@ -105,7 +105,6 @@ def does_not_start(booted: Machine) -> None:
 def clients_refused(booted: Machine) -> None:
     booted.run("echo maxClientCnxns=5 >> /etc/zkd/zoo.cfg; systemctl restart zkd")
     booted.run("zkd status -s zk1:2181 --wait 30; zkd bench zk1:2181 --conns 20 || true")
-    booted.run("zkd shell -s zk1:2181 -a digest:ann:secret create /private x auth::r")
 
 
 def backup_fails(booted: Machine) -> None:
