@@ -36,6 +36,7 @@ from zkd.bus.messages import (
     OPENED,
     REFUSE,
     REQUESTS,
+    TERM,
     TXNS,
     decode,
 )
@@ -268,8 +269,13 @@ class Member:
     def grant(self, for_s: float, writes: int = ACCEPT) -> None:
         self.send(FRONTEND, GRANT, self.incarnation, time.monotonic() + for_s, writes)
 
-    def role_over(self) -> None:
-        self.send(FRONTEND, GRANT, self.incarnation, NO_GRANT, REFUSE)
+    def role_over(self, writes: int = REFUSE) -> None:
+        self.send(FRONTEND, GRANT, self.incarnation, NO_GRANT, writes)
+
+    def follow(self, epoch: int, committed: int = 0) -> None:
+        """Begin a role whose connections can outlast it."""
+        self.send(FRONTEND, TERM, epoch, epoch, False, False, committed)
+        self.begin(committed)
 
     def request(self, op: int) -> tuple[int, int, int, Any]:
         """The next request of this kind: connection, xid, op, payload."""

@@ -18,6 +18,8 @@ from zkd.bus.messages import (
     ACCEPT,
     ANSWERS,
     ATTACHED,
+    CLAIM,
+    CLAIMED,
     CLOSE_CONN,
     DENIED,
     DURABLE,
@@ -44,7 +46,7 @@ PASSWORD = bytes(range(16))
 
 @pytest.fixture(name="member")
 def _member() -> Iterator[Member]:
-    with Member("4lw.commands.whitelist=*") as member:
+    with Member("4lw.commands.whitelist=*", "election.wait=60") as member:
         member.start("storage")
         member.open()
         member.start(FRONTEND)
@@ -166,6 +168,46 @@ def test_a_role_that_ends_closes_its_clients_and_the_next_serves(
     assert ask(other, 1, wire.EXISTS, wire.watched("/lost"))[2] == Err.NO_NODE
     other.drop()
     base.close()
+
+
+def local_client(member: Member, session: int, timeout_ms: int) -> tuple[wire.Wire, int]:
+    """A client whose session needs no lease, and the number of its connection."""
+    client = wire.Wire(member.port)
+    client.send(wire.connect_request())
+    number, *_ = member.request(NEW_SESSION)
+    attached = (number, 0, 0, ATTACHED, (session, timeout_ms, PASSWORD))
+    member.send(FRONTEND, ANSWERS, member.incarnation, member.seq, [attached])
+    assert client.receive()
+    return client, number
+
+
+def test_a_client_that_may_have_given_up_is_not_taken_into_the_next_role(member: Member) -> None:
+    member.follow(1)
+    silent, _ = local_client(member, SESSION, 1)
+    present, number = local_client(member, SESSION + 1, 60_000)
+    for client in (silent, present):
+        client.send(wire.request(1, wire.DELETE, wire.versioned("/a", -1)))
+        member.request(Op.DELETE)
+    member.role_over(HOLD)
+    member.follow(2)
+    _, _, _, tag, claims = member.expect(CLAIM)
+    assert [claim[0] for claim in claims] == [number]
+    assert closed(silent)
+    member.send(FRONTEND, ANSWERS, member.incarnation, member.seq, [(0, tag, 0, CLAIMED, [0])])
+    assert member.request(Op.DELETE)[:2] == (number, 1)
+    present.drop()
+
+
+def test_a_client_whose_write_waits_hears_from_the_server(member: Member) -> None:
+    """First without a ping of its own, as a client that keeps sending requests."""
+    member.follow(1)
+    client, _ = local_client(member, SESSION, 5000)
+    member.role_over(HOLD)
+    client.send(wire.request(1, wire.DELETE, wire.versioned("/a", -1)))
+    assert wire.reply(client.receive()).xid == wire.PING_XID
+    client.send(wire.request(wire.PING_XID, wire.PING), wire.request(wire.PING_XID, wire.PING))
+    assert [wire.reply(client.receive()).xid for _ in range(2)] == [wire.PING_XID] * 2
+    client.drop()
 
 
 def test_another_tree_is_served_after_a_snapshot(member: Member, tree: Tree) -> None:

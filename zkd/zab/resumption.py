@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from zkd.jute.protocol import Op
+from zkd.jute.protocol import Err, Op
 
 PRESENT_SHARE = 3 / 5
 """Of the timeout. A client gives up a connection after 2/3 of its timeout without a reply."""
@@ -57,6 +57,13 @@ def is_fenced(earlier_epoch: int, epoch: int, *, local: bool, relayed: bool) -> 
     `local`: the leader checks no owner for the session. `relayed`: in one of the two roles the
     member reached the leader through another member, whose link is the owner."""
     return epoch != earlier_epoch or not (local or relayed)
+
+
+def has_moved(err: int, results: Sequence[int] | None) -> bool:
+    """Whether a transaction is the refusal SESSIONMOVED. `results`: of a multi, or None."""
+    if results and results[-1] < 0:
+        return Err.SESSION_MOVED in results
+    return err == Err.SESSION_MOVED
 
 
 def answered(requests: Sequence[tuple[int, int]], cxid: int, kind: int) -> int:

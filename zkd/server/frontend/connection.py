@@ -27,6 +27,7 @@ from zkd.server.frontend.long_reads import LongRead
 from zkd.server.frontend.request_metrics import path_of
 from zkd.server.frontend.resumption import PING_AFTER_S
 from zkd.server.frontend.shared import Shared
+from zkd.zab.resumption import has_moved
 
 monotonic: Final = time.monotonic
 
@@ -547,7 +548,7 @@ class Connection(Client):
             return
         assert xid == txn[XID], f"reply {txn[XID]} to request {xid}"
         err: int = txn[ERR]
-        if err == Err.SESSION_MOVED or (op == Op.MULTI and _has_moved(txn[RESULTS])):
+        if (err or op == Op.MULTI) and has_moved(err, txn[RESULTS]):
             # As Apache ZooKeeper: no reply. A copy that was sent again may still be executed.
             self.close("session moved to another server")
             return
@@ -739,11 +740,6 @@ class Connection(Client):
         shared.log.debug(
             "client.closed", client=self.peer, session=hex(self.session), reason=reason
         )
-
-
-def _has_moved(results: list[int] | None) -> bool:
-    """Whether a multi has failed because its session has moved."""
-    return bool(results and results[-1] < 0 and Err.SESSION_MOVED in results)
 
 
 def _pieces(arrived: list[bytes]) -> list[bytes]:

@@ -18,6 +18,7 @@ from zkd.jute import codec, quorum
 from zkd.jute.protocol import Err, Op
 from zkd.jute.quorum import Kind
 from zkd.server.peer.member.pacing import FULL_BATCH
+from zkd.server.peer.sessions import LearnerOwner
 from zkd.tree.prepare import LONG_CHANGES
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
@@ -274,6 +275,26 @@ def test_what_the_leader_could_not_read_is_answered_by_the_learner(tmp_path: Pat
     seen = learner.bus.take("frontend 1")
     assert answers(seen) == [(5, 1, EPOCH + 1, bus.UNREADABLE, None)]
     assert [txn[XID] for txn in transactions(seen)] == [0, 2]
+
+
+@pytest.mark.parametrize("op", [Op.CREATE, Op.MULTI])
+def test_a_late_copy_of_a_write_says_nothing_of_the_writes_before_it(
+    tmp_path: Path, op: int
+) -> None:
+    """The copy came over an earlier link, and the writes that were sent again are still to come."""
+    leader, learner = Member(tmp_path / "1"), Member(tmp_path / "2")
+    leader.lead()
+    learner.learn()
+    second = NODE if op == Op.CREATE else wire.multi([(wire.CREATE, NODE)])
+    learner.asks((5, 0, bus.NEW_SESSION, (10000, [])), (5, 1, Op.CREATE, NODE), (5, 2, op, second))
+    sent = [packet for output in learner.carriers.take(o.SendPackets) for packet in output.packets]
+    leader.packets(sent[0])
+    made = leader.stores()
+    (session,) = leader.sessions.owners
+    leader.sessions.owners[session] = LearnerOwner(99)
+    leader.packets(sent[2])
+    order(learner, *[(txn[ZXID], txn[5]) for txn in made + leader.stores()])
+    assert [answer[3] for answer in answers(learner.bus.take("frontend 1"))] == [bus.MOVED]
 
 
 def test_a_learner_answers_a_sync_by_the_leaders_word(member: Member) -> None:

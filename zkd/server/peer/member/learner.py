@@ -38,6 +38,7 @@ from zkd.tree import screen
 from zkd.zab.inputs import Forward, Revalidate, Sync
 from zkd.zab.outputs import Revalidated, Synced, Touched
 from zkd.zab.reports import SYNC_REQUEST
+from zkd.zab.resumption import has_moved
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -347,7 +348,7 @@ class Learner(Role):
         results: Any = applied.results
         line = self._forwarded.get(session)
         life = number = xid = 0
-        request = self._take(line, session, applied.cxid, applied.zxid) if line else None
+        request = self._take(line, applied) if line else None
         if request is not None:
             life, number, xid = request.life, request.number, request.xid
             results = request.answer or results
@@ -358,9 +359,10 @@ class Learner(Role):
                 self._sessions.local.committed(effect[1])
         return life, number, xid, results
 
-    def _take(self, line: list[Waiting], session: int, cxid: int, zxid: int) -> Waiting | None:
+    def _take(self, line: list[Waiting], applied: Applied) -> Waiting | None:
         """The request that a transaction answers. None: it was sent over another server, before the
         session came here."""
+        session, cxid, zxid = applied.session, applied.cxid, applied.zxid
         request = line[0]
         if request.state == TXN and request.xid == cxid:
             line.pop(0)
@@ -371,9 +373,12 @@ class Learner(Role):
             return None
         request = line[at]
         line[at] = Waiting(DONE, cxid, request.life, request.number, zxid)
+        # The leader could not read the earlier ones, unless this is a copy from an earlier link.
+        late = applied.type == Op.CLOSE_SESSION or has_moved(applied.err, applied.results)
         for n in range(at):
-            if line[n].state == TXN:  # the leader could not read it
-                line[n].state, line[n].answer = ANSWER, (UNREADABLE, None)
+            if line[n].state == TXN:
+                line[n].state = ANSWER
+                line[n].answer = (MOVED, "the result is unknown") if late else (UNREADABLE, None)
         self._settle(line, session, zxid - 1)
         return request
 
