@@ -46,7 +46,7 @@ PASSWORD = bytes(range(16))
 
 @pytest.fixture(name="member")
 def _member() -> Iterator[Member]:
-    with Member("4lw.commands.whitelist=*", "election.wait=60") as member:
+    with Member("4lw.commands.whitelist=*\nelection.wait=60") as member:
         member.start("storage")
         member.open()
         member.start(FRONTEND)
