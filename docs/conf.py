@@ -19,7 +19,7 @@ ROOT = Path(__file__).parents[1]
 # The order of the navigation. A page of docs/ that is not named here is listed under "Reference".
 GROUPS = {
     "Start": "getting-started how-it-works limitations install migration compatibility performance",
-    "Operate": "ensembles operations monitoring console limits tenants",
+    "Operate": "ensembles regions operations monitoring console limits tenants",
     "Secure": "secure-ensemble security tls sasl ../SECURITY",
     "Protect data": "backup restore history repair",
     "Troubleshoot": "runbooks/README diagnosis sql traces",

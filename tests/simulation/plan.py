@@ -29,6 +29,8 @@ OPERATED = 40_000
 restores, stalled disks, saturated links and holders of locks, and `guarantees.py` is checked."""
 BEATING = 60_000
 """From this seed on some servers or all use heartbeats and short elections."""
+RELAYED = 90_000
+"""From this seed on there are more observers, and the servers have regions."""
 
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
 """Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
@@ -102,6 +104,7 @@ class Plan:
     holders: tuple[int, ...] = ()  # the session timeout of each holder of a lock
     beating: tuple[int, ...] = ()  # the least heartbeat timeout of each server in turn; 0: none
     trial: str = ""  # what the healed ensemble has to bear at the end (`trials.py`)
+    regions: tuple[tuple[int, ...], ...] = ()
 
     def group(self) -> Group:
         members = membership(self.voters, self.observers)
@@ -115,6 +118,7 @@ class Plan:
             spares=self.spares if self.reconfigure or self.edit else 0,
             leases=self.leases,
         )
+        group.regions = tuple(frozenset(one) & frozenset(group.nodes) for one in self.regions)
         network = group.network
         network.delay_ms, network.loss, network.repeats = self.delay_ms, self.loss, self.repeats
         network.late_chance, network.late_ms = self.late
@@ -189,7 +193,7 @@ def _with_operations(seed: int) -> Plan:
         identities=True,
         leases=True,
         # Behind an observer master the leases are exact only with side connections.
-        side_connections=dice.random() < 0.7 or bool(the_plan.by_master),
+        side_connections=dice.random() < 0.7 or bool(the_plan.by_master or the_plan.regions),
         holders=tuple(dice.choices(TIMEOUTS_MS, k=dice.randint(0, 2))),
     )
     if the_plan.oracle:
@@ -209,8 +213,28 @@ def _with_operations(seed: int) -> Plan:
     )
 
 
+def _with_regions(the_plan: Plan) -> Plan:
+    """Mostly the observers are one region. Otherwise any servers, spares too, form two."""
+    dice = random.Random(f"regions {the_plan.seed}")
+    voters, observers = min(the_plan.voters, 5), dice.randint(2, 4)
+    abroad = tuple(range(voters + 1, voters + observers + 1))
+    regions: tuple[tuple[int, ...], ...] = (abroad,)
+    if dice.random() < 0.5:
+        homes = {sid: dice.choice((0, 0, 1)) for sid in range(1, abroad[-1] + 5)}
+        regions = tuple(tuple(sid for sid in homes if homes[sid] == n) for n in (0, 1))
+    return dataclasses.replace(
+        the_plan,
+        voters=voters,
+        observers=observers,
+        by_master=abroad if dice.random() < 0.15 else (),
+        regions=regions,
+    )
+
+
 def _with_members(seed: int) -> Plan:
     the_plan = dataclasses.replace(_plan(seed), flushes=seed >= FLUSHED)
+    if seed >= RELAYED:
+        the_plan = _with_regions(the_plan)
     if seed >= FLUSHED and seed % 3 == 0:
         return dataclasses.replace(the_plan, reconfigure=0, versions=False)
     if the_plan.oracle or seed < EDITED or (seed >= FLUSHED and seed % 3 == 1):

@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from tests.simulation import trials
+from tests.simulation import regions, trials
 from tests.simulation.clients import Client, Holder
 from tests.simulation.oracle import Oracle
 from tests.simulation.plan import Plan, grouped, plan
@@ -156,6 +156,8 @@ class Life:
             getattr(self, f"_{deed}")()
             self._grow()
         self._end()
+        if the_plan.regions:
+            regions.one_stream(group)
         if the_plan.trial:
             self._trial()
 

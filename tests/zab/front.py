@@ -220,6 +220,12 @@ class Front:
             client.synced(tag)
         elif isinstance(output, o.Revalidated):
             self._revalidated(output)
+        elif isinstance(output, o.Moved):
+            self.node.group.count("refused by a relay")
+            self._waiting.remove((output.session, output.cxid))
+            if (client := self.clients.get(output.session)) is not None:
+                self.detach(client)
+                client.dropped()
 
     def _revalidated(self, output: o.Revalidated) -> None:
         if output.session not in self._asked:

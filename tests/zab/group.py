@@ -81,6 +81,8 @@ class Group:
         self.membership = members or membership(voters, observers)
         self.by_master = frozenset(by_master)
         """Observers that ask followers to take them in."""
+        self.regions: tuple[frozenset[int], ...] = ()
+        """A server reads its region when it starts."""
         self.now = 0
         self.crash_chance = self.output_crash_chance = 0.0
         """At each write (six times that where it is no append), at each output."""

@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from tests.zab.disk import Stream
+from zkd.jute.neighbours import Status
 from zkd.jute.quorum import Kind, Packet, PacketDecoder, encode
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
@@ -75,6 +76,8 @@ class Network:
         """Packets go through their bytes."""
         self.saturated: dict[tuple[int, int], tuple[int, int]] = {}
         """By link: the time that one transaction takes, and until when that is so, in ms."""
+        self._questions: dict[int, Callable[[Status], None]] = {}
+        self._tags = itertools.count(1)
         self._last: dict[tuple[int, int], int] = {}
 
     def delay(self) -> int:
@@ -149,6 +152,32 @@ class Network:
         self.group.at(when, arrive)
         if self.repeats and self.group.random.random() < self.repeats:
             self.group.at(when + self.group.random.randint(1, 3000), arrive)
+
+    # ---- neighbours
+
+    def ask(
+        self, from_sid: int, output: o.AskNeighbour, answered: Callable[[Status | None], None]
+    ) -> None:
+        """A question and its answer. A server that is down refuses at once; a cut stays silent."""
+        group, to = self.group, self.group.nodes[output.sid]
+
+        def answer(status: Status) -> None:
+            if (to.sid, from_sid) not in self.cut_links and not self._lost():
+                group.after(self.delay(), partial(answered, Status.read(status.encode())))
+
+        def arrive() -> None:
+            if to.peer is None:
+                answered(None)
+            elif self.reachable(from_sid, to.sid) and not self._lost():
+                tag = next(self._tags)
+                self._questions[tag] = answer
+                to.feed(i.NeighbourAsks(tag, output.status))
+
+        group.log(from_sid, f"asks {to.sid}", output.status)
+        group.after(self.delay(), arrive)
+
+    def answer(self, output: o.AnswerNeighbour) -> None:
+        self._questions.pop(output.tag)(output.status)
 
     # ---- quorum connections
 

@@ -16,6 +16,7 @@ from tests.zab.disk import Disk, Order, Stream
 from tests.zab.front import Front
 from tests.zab.leased_front import LeasedFront
 from tests.zab.network import Conn, Item
+from zkd.jute.neighbours import Status
 from zkd.jute.quorum import Kind, Packet, differs
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
@@ -37,6 +38,7 @@ _FOR_FRONT = (
     o.Synced,
     o.Revalidated,
     o.Confirmed,
+    o.Moved,
 )
 _BY_LEADER = (i.Propose, i.LearnerSync)
 _OF_A_ROLE = (*_BY_LEADER, i.RevalidateAnswer, i.Forward, i.Revalidate, i.Sync, i.Report)
@@ -138,6 +140,9 @@ class Node:
             timeout_ms = group.beating[self.sid]
             settings = replace(settings, heartbeat_timeout_ms=timeout_ms, election=election)
         self._period_ms = settings.period_ms if self.sid in group.beating else settings.tick_ms // 4
+        for region in group.regions:
+            if self.sid in region:
+                settings = replace(settings, region=region)
         self.peer = Peer(standing, settings, disk, self.members, disk.seen, disk.lists)
         self.delivered, self.applied = disk.tree_zxid, list(disk.tree)
         self.front.replaced(self.applied)
@@ -247,15 +252,22 @@ class Node:
             group.count("suspicions")
         elif isinstance(output, o.Connect):
             if self.finds(output.sid) or output.line is not None:
-                self._connect(output.sid, (self.life, self._roles), tries=10)
+                self._connect(output, (self.life, self._roles), tries=10)
             else:
                 self._events.append(i.ConnectFailed("its address is not known"))
+        elif isinstance(output, o.AskNeighbour):
+            self._ask_neighbour(output)
+        elif isinstance(output, o.AnswerNeighbour):
+            group.network.answer(output)
         elif isinstance(output, o.ConnectSide):
             role = (self.life, self._roles)
             group.after(group.network.delay(), lambda: self._connect_side(output.conn, role))
         elif isinstance(output, o.Close):
             group.log(self.sid, "closes", output)
-            group.network.close(self.conns.get(output.conn), self)
+            conn = self.conns.get(output.conn)
+            group.network.close(conn, self)
+            if conn is not None and conn.id not in self.conns:
+                self._stream_ended(conn)
         elif isinstance(output, o.RoleChanged):
             self._turn(output)
         elif isinstance(output, o.Serving):
@@ -423,15 +435,15 @@ class Node:
 
         self.group.at(when, tell)
 
-    def _connect(self, sid: int, role: tuple[int, int], tries: int) -> None:
+    def _connect(self, to: o.Connect, role: tuple[int, int], tries: int) -> None:
         if role != (self.life, self._roles) or self.peer is None:
             return
         group = self.group
-        other = self._whom(sid)
+        other = self._relay(to.sid) if to.relay else self._whom(to.sid)
         if other is not None and group.network.reachable(self.sid, other.sid):
             group.network.connect(self, other)
         elif tries > 1:
-            group.after(20, lambda: self._connect(sid, role, tries - 1))
+            group.after(20, lambda: self._connect(to, role, tries - 1))
         else:
             self.feed(i.ConnectFailed("nobody listens"))
 
@@ -445,6 +457,23 @@ class Node:
         else:
             self.feed(i.ConnectFailed("nobody listens"))
 
+    def _ask_neighbour(self, output: o.AskNeighbour) -> None:
+        role = (self.life, self._roles)
+
+        def answered(status: Status | None) -> None:
+            if role == (self.life, self._roles):
+                self.feed(i.NeighbourAnswered(output.sid, status))
+
+        self.group.network.ask(self.sid, output, answered)
+
+    def _relay(self, sid: int) -> Node | None:
+        """This server, if its quorum port takes an observer of its region."""
+        node = self.group.nodes[sid]
+        role = node.peer.role if node.peer is not None else None
+        relays = isinstance(role, Learner) and role.master is not None and role.master.relay
+        self.group.count("relays joined" if relays else "relays gone")
+        return node if relays or isinstance(role, Leader) else None
+
     def _whom(self, leader: int) -> Node | None:
         """Who takes this learner in: the leader, or for some observers any follower."""
         nodes = self.group.nodes
@@ -456,6 +485,7 @@ class Node:
             if node.peer is not None
             and isinstance(node.peer.role, Learner)
             and node.peer.role.master is not None
+            and node.role is ServerState.FOLLOWING
         ]
         return self.group.random.choice(masters) if masters else None
 
@@ -568,6 +598,9 @@ class Node:
     def ended(self, conn: Conn) -> None:
         if self.conns.pop(conn.id, None) is None or self.peer is None:
             return
+        self._stream_ended(conn)
+        self.feed(i.Disconnected(conn.id))
+
+    def _stream_ended(self, conn: Conn) -> None:
         if conn.wanted and conn.snap is None and self.sid == conn.ends[0]:
             self.feed(i.SnapshotFailed("the stream broke off"))
-        self.feed(i.Disconnected(conn.id))

@@ -18,8 +18,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from zkd import __version__
 from zkd.client.addresses import address_of, split
+from zkd.client.own_answers import knows_info, parse_feed
 from zkd.client.tls import Tls, WrongHost
 from zkd.client.words import NOT_SERVING, REFUSED, ask, values_in
 from zkd.status.problems import Symptoms, problems
@@ -46,7 +46,6 @@ _OWN_CERTIFICATE = {
 """The meaning of the server's TLS alerts."""
 _NO_TLS = "WRONG_VERSION_NUMBER"
 _HELD = re.compile(rf"^{HOLDS}(0x[0-9a-f]+) in epoch (\d+)$", re.MULTILINE)
-_VERSION = re.compile(r"-zkd-((\d+)\.(\d+)[^\s,]*)")
 _PROCESS_METRIC = re.compile(r"zk_(.+)_zkd_process_(resident_bytes|cpu_seconds_total)")
 WITHIN_S = 1.0
 TLS, HTTP = "TLS", "HTTP"
@@ -99,7 +98,7 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
             _by_isro(status, ask(host, port, "isro", timeout_s, tls))
         elif "Mode:" not in srvr:
             _not_serving(status, srvr)
-            status.facts |= _held(srvr)
+            status.facts |= _held(srvr) | parse_feed(srvr)
             if not status.error:
                 _guess(status, tls, _CLOSED)
         if status.error:
@@ -137,14 +136,6 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
     found = list(map(str, problems(status.symptoms)))
     status.facts |= {"writable": not status.error, "problems": found}
     return status
-
-
-def knows_info(srvr: str) -> bool:
-    """Whether a server has the word `info`. Other servers log it as a malformed request."""
-    version = _VERSION.search(srvr)
-    if version is None:
-        return False
-    return version[1] == __version__ or (int(version[2]), int(version[3])) >= (0, 4)
 
 
 def reason(hosts: str, timeout_s: float, tls: Tls | None = None) -> str:
@@ -312,6 +303,7 @@ def parse_mntr(text: str) -> tuple[dict[str, Any], dict[str, dict[str, float]]]:
     }
     if "zk_zkd_ensemble_id" in values:
         facts["ensemble_id"] = values["zk_zkd_ensemble_id"]
+    facts |= parse_feed(text)
     processes: dict[str, dict[str, float]] = {}
     for key, value in values.items():
         if match := _PROCESS_METRIC.fullmatch(key):

@@ -16,7 +16,7 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.client.access import Access, session
 from zkd.client.addresses import address_of, joined
-from zkd.client.server_status import knows_info
+from zkd.client.own_answers import knows_info
 from zkd.client.tls import Tls
 from zkd.client.words import NOT_SERVING, REFUSED, ask, values_in
 from zkd.storage.schema import unsigned

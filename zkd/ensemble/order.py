@@ -1,7 +1,8 @@
 """The order of a rolling restart, and the conditions for restarting each member.
 
 Observers are first: nothing is lost if one does not return. The leader is last, so that there is
-one change of leaders and not several. Pure.
+one change of leaders and not several. For the same reason a member that feeds others comes after
+those that do not. Pure.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from zkd.ensemble.strength import needed
 def order(ensemble: Ensemble, done: Collection[int] = ()) -> list[Member]:
     """The members that are still to restart, the next one first."""
     rest = [one for one in ensemble.members if one.line is not None and one.line.id not in done]
-    return sorted(rest, key=lambda one: (one.votes, one.mode == "leader"))
+    feeding = {one.status.facts.get("fed_by") for one in ensemble.members}
+    return sorted(rest, key=lambda one: (one.votes, one.mode == "leader", one.id in feeding))
 
 
 def hindrances(ensemble: Ensemble) -> Iterator[str]:

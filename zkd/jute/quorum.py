@@ -59,6 +59,9 @@ class Kind:
     SNAP_BEGIN: Final = 0x7A30
     SNAP_PART: Final = 0x7A31
     SNAP_PROGRESS: Final = 0x7A32
+    NEIGHBOUR: Final = 0x7A40
+    FEEDS: Final = 0x7A41
+    MOVED: Final = 0x7A42
 
 
 NAMES: Final[dict[int, str]] = {

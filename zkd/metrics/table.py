@@ -249,6 +249,8 @@ _OWN: Final = (
          "bytes sent to other regions, before compression; excludes snapshots"),
     Spec("zkd_compression_output_bytes_total", Kind.COUNTER, "p",
          "bytes sent to other regions, after compression; excludes snapshots"),
+    Spec("zkd_data_age_seconds", Kind.GAUGE, "p",
+         "time since this member last knew that it had everything that the leader had committed"),
     Spec("zkd_history_bytes", Kind.GAUGE, "a", "size of the history on disk"),
     Spec("zkd_history_reach_seconds", Kind.GAUGE, "a",
          "age of the oldest transaction in the history"),

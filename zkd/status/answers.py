@@ -113,6 +113,11 @@ class Peer(TypedDict):
     """Learner only: how long it is known to have lacked something that its leader has sent."""
     observer_master_id: NotRequired[int]
     """Observer only: the server that brings it up to date."""
+    region: NotRequired[str]
+    fed_by: NotRequired[int]
+    """Learner that serves: the leader, observer master or relay to which it is connected."""
+    data_age_seconds: NotRequired[float]
+    """The time since a member last knew that it had everything that the leader had committed."""
     leader_id: NotRequired[int]
     leader_address: NotRequired[str]
     sessions: NotRequired[list[Session]]

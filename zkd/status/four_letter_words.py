@@ -47,6 +47,8 @@ NOT_SERVING = "This ZooKeeper instance is not currently serving requests"
 REASON: Final = "Reason: "
 WRITES_WAIT: Final = "Writes wait: "
 HOLDS: Final = "Last transaction: "
+REGION: Final = "Region: "
+DATA_AGE: Final = "Data age: "
 PROBLEM: Final = "Problem: "
 """How the lines begin that only zkd has; `zkd status` reads them."""
 
@@ -187,7 +189,12 @@ def _holds(peer: Peer | None) -> list[str]:
     if peer is None or "logged" not in peer:
         return []
     epoch, zxid = peer["logged"]
-    return [f"{HOLDS}{hexadecimal(zxid)} in epoch {epoch}"]
+    lines = [f"{HOLDS}{hexadecimal(zxid)} in epoch {epoch}"]
+    if "data_age_seconds" in peer:
+        lines.append(f"{DATA_AGE}{peer['data_age_seconds']:.1f} s")
+    if "region" in peer:
+        lines.append(f"{REGION}{peer['region']}")
+    return lines
 
 
 def _writes(peer: Peer) -> list[str]:
@@ -404,6 +411,7 @@ _IN_INFO: Final = (
     "watch_count",
     "ephemerals_count",
     "approximate_data_size",
+    "zkd_data_age_seconds",
 )
 
 
@@ -417,6 +425,7 @@ def _info(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
     yield "zk_zkd_zxid", hexadecimal(peer["zxid"])
     if config.distributed and "leader_id" in peer and not peer["read_only"]:
         yield "zk_zkd_leader_id", str(peer["leader_id"])
+    yield from ((f"zk_{name}", str(value)) for name, value in _feed(peer).items())
     if "tree_mismatches" in peer:
         yield "zk_zkd_tree_mismatches", str(peer["tree_mismatches"])
     if gathered.storage is not None:
@@ -427,6 +436,14 @@ def _info(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
         yield "zk_zkd_log_dir_bytes", str(log_size)
     values = dict(flatten(without_names(merge(gathered.dumps()))))
     yield from ((f"zk_{name}", java_number(values[name])) for name in _IN_INFO if name in values)
+
+
+def _feed(peer: Peer) -> dict[str, str | int]:
+    """The region of a member, and the server that feeds it."""
+    found: dict[str, str | int] = {"zkd_region": peer["region"]} if "region" in peer else {}
+    if "fed_by" in peer:
+        found["zkd_fed_by"] = peer["fed_by"]
+    return found
 
 
 def _lead(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
@@ -448,6 +465,7 @@ def monitor_head(gathered: Gathered) -> dict[str, str | int]:
             head["peer_state"] = peer["state"]
         if "observer_master_id" in peer:
             head["observer_master_id"] = peer["observer_master_id"]
+        head |= _feed(peer)
     if gathered.storage is not None and "ensemble_id" in gathered.storage:
         head["zkd_ensemble_id"] = gathered.storage["ensemble_id"]
     return head

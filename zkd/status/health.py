@@ -22,6 +22,8 @@ LAG_MAX: Final = 10_000
 """The most committed transactions that a front-end or a member may have left to apply. Beyond
 this limit, its clients see an old tree."""
 COUNTER: Final = 0xFFFF_FFFF
+FEED: Final = ("region", "fed_by", "data_age_seconds")
+"""The fields that say where a member's data come from, and how old they are."""
 
 Answer = tuple[int, dict[str, Any]]
 """HTTP status and JSON object."""
@@ -116,4 +118,6 @@ def ready(gathered: Gathered, config: Config, excluded: Collection[str] = ()) ->
     }
     role = gathered.peer["mode"] if gathered.peer is not None else "unknown"
     checks = {name: reasons.get(name, "ok") for name in CHECKS if name not in excluded}
-    return 503 if reasons else 200, {"ready": not reasons, "role": role, "checks": checks}
+    answer = {"ready": not reasons, "role": role, "checks": checks}
+    peer: Mapping[str, Any] = gathered.peer or {}
+    return 503 if reasons else 200, answer | {name: peer[name] for name in FEED if name in peer}

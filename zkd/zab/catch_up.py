@@ -1,7 +1,7 @@
 """A learner's startup: it accepts the epoch, syncs with the leader and awaits confirmation.
 
-    CONNECTING -> DISCOVERY -> PROMISING -> HEAD -> (RECEIVING ->) SYNCING -> PERSISTING -> WAITING
-    -> BROADCAST
+    (CHOOSING ->) CONNECTING -> DISCOVERY -> PROMISING -> HEAD -> (RECEIVING ->) SYNCING
+    -> PERSISTING -> WAITING -> BROADCAST
 
     ACKEPOCH leaves only after acceptedEpoch is durable (PROMISING is over)
     NEWLEADER is acknowledged only after all that came before it and currentEpoch are durable
@@ -31,6 +31,7 @@ from typing import Final
 
 from zkd.config.servers import OBSERVER, Membership, ServerLine, parse_membership
 from zkd.jute.codec import Malformed
+from zkd.jute.neighbours import RELAYED_VERSION
 from zkd.jute.quorum import (
     PROTOCOL_VERSION,
     Kind,
@@ -42,6 +43,7 @@ from zkd.zab import admission
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.lists import Served, lists_in, share_a_server
+from zkd.zab.neighbours import Neighbours, has_observers
 from zkd.zab.observer_master import ObserverMaster
 from zkd.zab.outputs import (
     Close,
@@ -60,6 +62,7 @@ from zkd.zab.zxid import epoch_of, is_new_epoch, text
 
 
 class Phase(enum.Enum):
+    CHOOSING = enum.auto()  # an observer asks its neighbours (`neighbours.py`)
     CONNECTING = enum.auto()
     DISCOVERY = enum.auto()  # LEADERINFO is to come
     PROMISING = enum.auto()  # acceptedEpoch goes to the disk
@@ -125,7 +128,51 @@ class CatchUp:
         """The leader was elected without this ensemble's ID: its data may be another one's."""
         self._shared = -1
         """The last zxid that the leader's log shares with this log; -1 if that is not known."""
-        state.out.append(Connect(leader, line))
+        self.neighbours: Neighbours | None = None
+        """The other members of the region, if they share a stream from another region."""
+        region = state.settings.region
+        if leader not in region and (len(region) > 1 if observer else has_observers(state)):
+            self.neighbours = Neighbours(state, leader, voter=not observer)
+        if self.neighbours is not None and observer:
+            self.phase = Phase.CHOOSING
+            self._choose()
+        else:
+            self._connect()
+
+    # ---- the way to the leader
+
+    @property
+    def relay(self) -> int | None:
+        """The neighbour that feeds this observer."""
+        chosen = None if self.neighbours is None else self.neighbours.relay
+        return None if chosen is None else chosen.sid
+
+    @property
+    def _feeds_others(self) -> bool:
+        """Whether this server takes in observers once it serves."""
+        if self.neighbours is not None:
+            return self.relay is None
+        return self.state.settings.observer_master and not self.observer
+
+    def _connect(self) -> None:
+        relay = self.relay
+        self._enter(Phase.CONNECTING)
+        self.state.out.append(
+            Connect(self.leader, self._line) if relay is None else Connect(relay, relay=True)
+        )
+
+    def _choose(self) -> None:
+        """Connect when the neighbours allow it; leave if a neighbour is to feed the region."""
+        neighbours = self.neighbours
+        if neighbours is None or self.over is not None:
+            return
+        if neighbours.choosing:
+            if neighbours.choose():
+                self._connect()
+        elif neighbours.outdated:
+            self._lose("a member of the region names another leader for this epoch")
+        elif (better := neighbours.better()) is not None:
+            self._lose(f"server {better} also has a stream for this region, and is to feed it")
 
     # ---- discovery
 
@@ -135,7 +182,8 @@ class CatchUp:
         state = self.state
         self.conn = conn
         identity = b"" if state.identity is None else state.identity.text().encode()
-        info = LearnerInfo(state.sid, PROTOCOL_VERSION, state.committed.version, identity).encode()
+        version = PROTOCOL_VERSION if self.relay is None else RELAYED_VERSION
+        info = LearnerInfo(state.sid, version, state.committed.version, identity).encode()
         kind = Kind.OBSERVER_INFO if self.observer else Kind.FOLLOWER_INFO
         self._send((kind, state.highest_epoch << 32, info, None))
         self._enter(Phase.DISCOVERY)
@@ -182,6 +230,8 @@ class CatchUp:
         kind, zxid, _, _ = packet
         state, positions = self.state, self.state.positions
         self.head = kind
+        if self.neighbours is not None:
+            self.neighbours.fetches()
         if kind == Kind.SNAP:
             assert self.conn is not None
             self._enter(Phase.RECEIVING)
@@ -205,8 +255,7 @@ class CatchUp:
         assert self.conn is not None
         self.state.out.append(Close(self.conn, "a snapshot is required"))
         self.conn = self.head = None
-        self._enter(Phase.CONNECTING)
-        self.state.out.append(Connect(self.leader, self._line))
+        self._connect()
 
     def _truncate(self, zxid: int) -> bool:
         """Drop what the leader does not have; False: that cannot be done here."""
@@ -340,7 +389,7 @@ class CatchUp:
             if self.phase is Phase.BROADCAST:
                 self.state.commit(committed)
                 self._delivered()
-        if txns and self.phase is not Phase.BROADCAST and self.state.settings.observer_master:
+        if txns and self.phase is not Phase.BROADCAST and self._feeds_others:
             self._under_way += txns
             if self.phase is Phase.SYNCING:
                 self._under_way = [txn for txn in self._under_way if txn[0] > self.committed]
@@ -432,7 +481,8 @@ class CatchUp:
         self._skip_upto = 0
         self._send((Kind.ACK, self.epoch << 32, None, None))
         self._enter(Phase.BROADCAST)
-        state.out.append(Serving(self.role, self.epoch, state.settings.behind_master))
+        relayed = self.relay is not None or (self.observer and state.settings.behind_master)
+        state.out.append(Serving(self.role, self.epoch, relayed))
         self._serve(offer)
         self._acknowledge()
 
@@ -505,6 +555,8 @@ class CatchUp:
         self._lose(reason, dead=True)
 
     def _lose(self, reason: str, *, dead: bool = False) -> None:
+        if self.relay is not None:
+            reason = f"{reason} (through the relay, server {self.relay})"
         self.over = reason
         self.phase = Phase.OVER
         if self.master is not None:

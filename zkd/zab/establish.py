@@ -21,6 +21,7 @@ import dataclasses
 import enum
 from collections import deque
 
+from zkd.jute.neighbours import RELAYED_VERSION
 from zkd.jute.quorum import (
     PROTOCOL_VERSION,
     Kind,
@@ -414,6 +415,8 @@ class Establishing:
         info = LearnerInfo.read(data)
         if info.protocol_version < PROTOCOL_VERSION:
             raise PeerFault(f"protocol version {info.protocol_version} is older than ZooKeeper 3.4")
+        if info.protocol_version == RELAYED_VERSION:
+            raise PeerFault("the observer expects a relay, but this server leads")
         if info.config_version > self.state.committed.version:
             raise PeerFault(
                 f"the learner's configuration {info.config_version:x} is newer than this server's "

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from zkd.config.servers import Membership
 from zkd.jute.election import Doubt
+from zkd.jute.neighbours import Status
 from zkd.jute.quorum import Packet
 from zkd.zab.votes import Notification
 
@@ -253,6 +254,22 @@ class HandOver:
 
 
 @dataclass(frozen=True, slots=True)
+class NeighbourAsks:
+    """A member of the region has sent its status, in any role: `AnswerNeighbour` with this tag."""
+
+    tag: int
+    status: Status
+
+
+@dataclass(frozen=True, slots=True)
+class NeighbourAnswered:
+    """The answer to an `AskNeighbour` of the present role; None if the question has failed."""
+
+    sid: int
+    status: Status | None
+
+
+@dataclass(frozen=True, slots=True)
 class Oracle:
     """What the file of `oraclePath` says; None: it is not set. Matters with two voters only.
 
@@ -296,6 +313,8 @@ Input = (
     | Sync
     | Report
     | HandOver
+    | NeighbourAsks
+    | NeighbourAnswered
     | Oracle
     | Configured
 )

@@ -4,7 +4,7 @@
     delivered = min(committed, logged)
     syncs are answered in their order, each when all that was committed before it is delivered
 
-Requests go to the leader as they are. A follower may serve observers (`observer_master.py`): their
+Requests go to the leader as they are. A learner may serve observers (`observer_master.py`): their
 questions go out between this server's own, and the answers find their way back by order.
 Source: `Follower.java`, `Observer.java`, `SendAckRequestProcessor.java`;
 docs/development/quorum-protocol.md 8.
@@ -18,6 +18,7 @@ from typing import Final
 
 from zkd.config.servers import OBSERVER, ServerLine
 from zkd.jute.codec import Malformed
+from zkd.jute.neighbours import Status, read_moved
 from zkd.jute.quorum import (
     Authinfo,
     Kind,
@@ -33,6 +34,7 @@ from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.heartbeats import OPENING, Heartbeats
 from zkd.zab.observer_master import ObserverMaster
 from zkd.zab.outputs import (
+    Moved,
     ReconfigCommitted,
     Revalidated,
     SendAcks,
@@ -50,6 +52,8 @@ _Sync = tuple[int | None, int]
 """The observer's connection, or None and the tag of a client here."""
 _OF_REPORTS: Final = -1
 """In place of a connection: the sync confirms a report."""
+RELAY_TIMEOUTS: Final = 2
+"""An observer leaves its relay after this many heartbeat timeouts, without asking anyone."""
 
 
 class Learner(CatchUp):
@@ -76,8 +80,13 @@ class Learner(CatchUp):
         assert self.conn is not None
         self._answered_ms = state.now_ms
         self.reports = Reports(state, self.conn, offer, self._sync_reports, observer=self.observer)
-        if not self.observer and state.settings.observer_master:
-            self.master = ObserverMaster(state, self.epoch, self._ask, self.reports)
+        if self.relay is None:
+            state.mark(self.committed, state.now_ms)
+        if self.neighbours is not None:
+            self.neighbours.serves(self.epoch)
+        if self._feeds_others:
+            relay = self.neighbours is not None
+            self.master = ObserverMaster(state, self.epoch, self._ask, self.reports, relay=relay)
             delivered = state.positions.delivered
             self.master.proposed([txn for txn in self._under_way if txn[0] > delivered])
         self._under_way = []
@@ -89,6 +98,11 @@ class Learner(CatchUp):
         if kind == Kind.PING:
             self._answered_ms = self.state.now_ms
             self._reports().pinged(zxid)
+            if self.relay is None and self._reports().side is None:
+                self.state.mark(self.committed, self.state.now_ms - self._reports().behind_ms())
+                self._pass_on_mark()
+        elif kind == Kind.MOVED:
+            self.state.out.append(Moved(*read_moved(data)))
         elif kind == Kind.REVALIDATE:
             session, valid = read_revalidated(data)
             if self.master is None or not self.master.revalidated(session, valid):
@@ -163,7 +177,10 @@ class Learner(CatchUp):
 
     def forward(self, requests: Sequence[tuple[bytes, Authinfo]]) -> None:
         self._must_serve()
-        self._send(*[(Kind.REQUEST, -1, data, authinfo) for data, authinfo in requests])
+        if self.master is not None and self.master.owners.known:
+            requests = self.master.without_moved(requests)
+        if requests:
+            self._send(*[(Kind.REQUEST, -1, data, authinfo) for data, authinfo in requests])
 
     def sync(self, tag: int, data: bytes, authinfo: Authinfo) -> None:
         self._must_serve()
@@ -172,6 +189,8 @@ class Learner(CatchUp):
 
     def revalidate(self, session: int, timeout_ms: int) -> None:
         self._must_serve()
+        if self.master is not None:
+            self.master.revalidates(session)
         self._send((Kind.REVALIDATE, -1, revalidate(session, timeout_ms), None))
 
     def _must_serve(self) -> None:
@@ -227,7 +246,10 @@ class Learner(CatchUp):
     def connect_failed(self, reason: str) -> None:
         if self.reports is not None and self.reports.connecting:
             self.state.out.append(Warned(f"leader {self.leader}: no side connection: {reason}"))
-            self.reports.connect_failed()
+            if self.relay is None:
+                self.reports.connect_failed()
+            else:
+                self._lose("no side connection")
         else:
             super().connect_failed(reason)
 
@@ -235,6 +257,7 @@ class Learner(CatchUp):
         if self.reports is not None and conn == self.reports.side:
             self.reports.received(conn, packets)
             self._take_beats(packets)
+            self._pass_on_mark()
             return
         if conn == self.conn:
             self._heard()
@@ -255,6 +278,9 @@ class Learner(CatchUp):
 
     def tick(self) -> None:
         super().tick()
+        if self.neighbours is not None and self.over is None:
+            self.neighbours.tick(() if self.master is None else self.master.relayed())
+            self._choose()
         if self.phase is not Phase.BROADCAST:
             return
         reports, now, settings = self._reports(), self.state.now_ms, self.state.settings
@@ -265,6 +291,9 @@ class Learner(CatchUp):
         if self.heartbeats is not None:
             self.heartbeats.tick(now)
             self._beat(self.heartbeats)
+            if self.relay is not None and self.heartbeats.overdue(now, RELAY_TIMEOUTS):
+                self.abandon("no heartbeats")
+                return
         if self.heard_ms - self._answered_ms >= min(settings.tick_ms, settings.sync_ms // 2):
             # Data arrive, and the PINGs wait behind them. Every leader ignores this ACK.
             self._answered_ms = now
@@ -299,13 +328,29 @@ class Learner(CatchUp):
         state.out.append(SendPackets(self.reports.side, (heartbeats.packet(state.now_ms),)))
 
     def suspects(self) -> bool:
-        """Whether the leader's heartbeats are overdue."""
-        heartbeats = self.heartbeats
+        """Whether the leader's heartbeats are overdue. A relay's say nothing about the leader."""
+        heartbeats = self.heartbeats if self.relay is None else None
         return (
             self.over is None and heartbeats is not None and heartbeats.overdue(self.state.now_ms)
         )
 
-    # ---- observers of this follower
+    # ---- the region
+
+    def neighbour_said(self, sid: int, status: Status | None) -> None:
+        if self.neighbours is not None:
+            self.neighbours.heard(sid, status)
+            self._choose()
+
+    def _pass_on_mark(self) -> None:
+        if self.master is not None:
+            self.master.pass_on_mark()
+
+    def _lose(self, reason: str, *, dead: bool = False) -> None:
+        if self.neighbours is not None and (self.reports is None or self.reports.connecting):
+            self.neighbours.refused()
+        super()._lose(reason, dead=dead)
+
+    # ---- observers of this server
 
     def _ask(self, packet: Packet, conn: int, sync: bool) -> None:
         if sync:
@@ -314,4 +359,7 @@ class Learner(CatchUp):
 
     def lease_ms(self) -> int:
         """Until when the leader counts as heard of."""
-        return self.heard_ms + self.state.settings.sync_ms
+        heard_ms = self.heard_ms
+        if self.relay is not None and self.reports is not None:
+            heard_ms = min(heard_ms, self.reports.marked_ms)
+        return heard_ms + self.state.settings.sync_ms

@@ -51,6 +51,7 @@ class LearnerLink:
         "asked",
         "conn",
         "empty",
+        "feeds",
         "heard_ms",
         "heartbeats",
         "identity",
@@ -60,6 +61,7 @@ class LearnerLink:
         "oldest",
         "phase",
         "read",
+        "relayed",
         "reply_ms",
         "sending",
         "sent",
@@ -74,6 +76,10 @@ class LearnerLink:
         self.conn = conn
         self.sid: int | None = None  # until it has said
         self.observer = False
+        self.relayed = False
+        """It is an observer of this relay's region."""
+        self.feeds: tuple[int, ...] = ()
+        """The observers whose relay it is."""
         self.empty = False
         """It has never taken part in an epoch."""
         self.identity: EnsembleIdentity | None = None
@@ -173,3 +179,10 @@ class LearnerLink:
 
     def overdue(self, now_ms: int) -> bool:
         return self.reply_ms is not None and not self.sending and now_ms > self.reply_ms
+
+
+def relayed(links: Iterable[LearnerLink]) -> dict[int, LearnerLink]:
+    """The observers that are connected only through a relay, each with the relay's link."""
+    known = list(links)
+    direct = {link.sid for link in known}
+    return {sid: link for link in known for sid in link.feeds if sid not in direct}

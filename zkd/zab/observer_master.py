@@ -1,4 +1,4 @@
-"""A follower that serves observers and acts as their leader.
+"""A follower or a relay that serves observers and acts as their leader.
 
     informed <= delivered: an observer hears what is committed and durable here, nothing else
     what an observer asks for goes to the leader as this server's own, and the answers come back in
@@ -12,7 +12,8 @@ An observer that comes from a faster follower may be ahead of this one, within t
 it has is committed, so it waits until this server has delivered as much. (Apache ZooKeeper's would
 tell it to truncate.)
 
-Source: `ObserverMaster.java`; docs/development/quorum-protocol.md 10.
+Source: `ObserverMaster.java`; docs/development/quorum-protocol.md 10; for relays
+docs/development/regions.md.
 """
 
 from __future__ import annotations
@@ -20,9 +21,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from zkd.jute.codec import Malformed
+from zkd.jute.neighbours import RELAYED_VERSION, feeds, moved
 from zkd.jute.protocol import Op
 from zkd.jute.quorum import (
     PROTOCOL_VERSION,
+    Authinfo,
     Kind,
     LearnerInfo,
     Packet,
@@ -37,7 +40,16 @@ from zkd.zab import admission
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.learner_link import FORWARDING, LearnerLink, LinkPhase
-from zkd.zab.outputs import Close, SendHistory, SendInforms, SendPackets, SendSnapshot, Touched
+from zkd.zab.outputs import (
+    Close,
+    Moved,
+    SendHistory,
+    SendInforms,
+    SendPackets,
+    SendSnapshot,
+    Touched,
+)
+from zkd.zab.owners import HERE, Owners
 from zkd.zab.reports import Reports
 from zkd.zab.sides import Sides
 from zkd.zab.state import State
@@ -51,9 +63,19 @@ Ask = Callable[[Packet, int, bool], None]
 
 
 class ObserverMaster:
-    """Steps for the observers of a follower that serves; writes to `state.out`."""
+    """Steps for the observers of a learner that serves; writes to `state.out`."""
 
-    def __init__(self, state: State, epoch: int, ask: Ask, reports: Reports) -> None:
+    def __init__(
+        self, state: State, epoch: int, ask: Ask, reports: Reports, *, relay: bool = False
+    ) -> None:
+        """`relay`: this server feeds its region."""
+        self.relay = relay
+        self.owners = Owners()
+        self._beat_ms = 0
+        self._told: list[int] = []
+        """The observers that the last FEEDS named."""
+        self._mark = state.freshness.latest
+        """The last mark that was passed on."""
         self.state = state
         self.epoch = epoch
         self.links: dict[int, LearnerLink] = {}
@@ -70,6 +92,8 @@ class ObserverMaster:
 
     def proposed(self, txns: Sequence[Txn]) -> None:
         self._bodies.update(txns)
+        if self.relay and self.state.now_ms >= self._beat_ms:
+            self._beat()
 
     def activated(self, zxid: int, leader: int) -> None:
         self._activations[zxid] = leader
@@ -84,6 +108,8 @@ class ObserverMaster:
                 break
             txns.append((zxid, bodies.pop(zxid)))
         self._informed = max(self._informed, upto)
+        if self.owners.known:
+            self.owners.delivered(txns)
         conns = [link.conn for link in self.links.values() if link.phase in FORWARDING]
         run: list[Txn] = []
         for txn in txns:
@@ -107,20 +133,58 @@ class ObserverMaster:
 
     def revalidated(self, session: int, valid: bool) -> bool:
         """The leader's answer; True if it was for an observer."""
+        if not valid:
+            self.owners.forget(session)
         for asked in self._asked:
             if asked[0] == session:
                 self._asked.remove(asked)
                 packet = (Kind.REVALIDATE, -1, revalidated(session, valid), None)
                 if asked[1] in self.links:
                     self.state.out.append(SendPackets(asked[1], (packet,)))
-                return True
+                return asked[1] != HERE
         return False
 
     def synced(self, conn: int) -> None:
         if conn in self.links:
             self.state.out.append(SendPackets(conn, ((Kind.SYNC, 0, None, None),)))
 
+    def pass_on_mark(self) -> None:
+        """Tell the observers of a relay at once what the leader has called committed."""
+        if self.relay and self._mark is not self.state.freshness.latest:
+            self._announce()
+
+    def _announce(self) -> None:
+        mark = self._mark = self.state.freshness.latest
+        age_ms = self.state.now_ms - mark[1] if mark is not None else 0
+        self.sides.announce(max(self._informed, self._reports.leader_committed), age_ms)
+
+    # ---- this server's own clients
+
+    def revalidates(self, session: int) -> None:
+        """The answers for one session come in the order of the questions, whoever has asked."""
+        self._asked.append((session, HERE))
+        if self.relay:
+            self.owners.claim(session, HERE)
+
+    def without_moved(
+        self, requests: Sequence[tuple[bytes, Authinfo]]
+    ) -> list[tuple[bytes, Authinfo]]:
+        """The requests whose sessions no neighbour has claimed. The others are refused."""
+        kept = []
+        for request in requests:
+            session, cxid, _, _ = read_request(request[0])
+            if self.owners.has_moved(session, HERE):
+                self.state.out.append(Moved(session, cxid))
+            else:
+                kept.append(request)
+        return kept
+
     # ---- observers
+
+    def relayed(self) -> list[int]:
+        """The observers of the region that are connected."""
+        links = self.links.values()
+        return [link.sid for link in links if link.relayed and link.sid is not None]
 
     def accepted(self, conn: int) -> None:
         settings, now = self.state.settings, self.state.now_ms
@@ -155,6 +219,9 @@ class ObserverMaster:
             if info.config_version > self.state.committed.version:
                 raise PeerFault("the observer's configuration is newer")
             link.identity = admission.admit(self.state, info.sid or 0, info.identity, named=True)
+            link.relayed = info.protocol_version == RELAYED_VERSION
+            if link.relayed:
+                self._admit_neighbour(info.sid)
             link.sid, link.observer = info.sid, True
             self._send(link, (Kind.LEADER_INFO, self.epoch << 32, _VERSION_DATA, None))
             link.enter(LinkPhase.ACK_EPOCH, self.state.now_ms, self.state.settings.init_ms)
@@ -170,6 +237,13 @@ class ObserverMaster:
             link.enter(LinkPhase.LIVE, self.state.now_ms, self.state.settings.sync_ms)
         else:
             raise PeerFault(f"{name(kind)} in phase {link.phase.name}")
+
+    def _admit_neighbour(self, sid: int | None) -> None:
+        if not self.relay:
+            raise PeerFault("the observer expects a relay, but this server is not one")
+        for other in list(self.links.values()):
+            if other.relayed and other.sid is not None and other.sid == sid:
+                self._drop(other, f"server {sid} has reconnected")
 
     def _try_to_synchronise(self, link: LearnerLink) -> None:
         try:
@@ -225,10 +299,16 @@ class ObserverMaster:
         kind, zxid, data, _ = packet
         link.reply_ms = self.state.now_ms + self.state.settings.sync_ms
         if kind == Kind.REQUEST:
-            sync = read_request(data)[2] == Op.SYNC
-            self._ask(packet, link.conn, sync)
+            session, cxid, op, _ = read_request(data)
+            if op != Op.SYNC and link.relayed and self.owners.has_moved(session, link.conn):
+                self._send(link, (Kind.MOVED, 0, moved(session, cxid), None))
+            else:
+                self._ask(packet, link.conn, op == Op.SYNC)
         elif kind == Kind.REVALIDATE:
-            self._asked.append((read_revalidate(data)[0], link.conn))
+            session = read_revalidate(data)[0]
+            self._asked.append((session, link.conn))
+            if self.relay:
+                self.owners.claim(session, link.conn)
             self._ask(packet, link.conn, False)
         elif kind == Kind.PING:
             touches = read_touches(data)
@@ -255,7 +335,23 @@ class ObserverMaster:
             for link in self.links.values():
                 if link.phase in FORWARDING:
                     self._send(link, (Kind.PING, self._informed, None, None))
-            self.sides.announce(max(self._informed, self._reports.leader_committed))
+            self._announce()
+        if self.relay:
+            self._beat()
+            self._tell_leader()
+
+    def _beat(self) -> None:
+        """Ticks call this, and so do data: a long series of packets delays the next tick."""
+        self._beat_ms = self.state.now_ms + self.state.settings.period_ms
+        self.sides.beat(busy=False)
+
+    def _tell_leader(self) -> None:
+        """Name the observers that are up to date, if they have changed."""
+        side, links = self._reports.side, self.links.values()
+        sids = [one.sid or 0 for one in links if one.relayed and one.phase in FORWARDING]
+        if side is not None and sids != self._told:
+            self._told = sids
+            self.state.out.append(SendPackets(side, ((Kind.FEEDS, 0, feeds(sids), None),)))
 
     def close(self, reason: str) -> None:
         for link in list(self.links.values()):

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership, ServerLine
 from zkd.jute.election import Doubt
+from zkd.jute.neighbours import Status
 from zkd.jute.quorum import Authinfo, Packet
 from zkd.zab.inputs import Txn
 from zkd.zab.lists import Served
@@ -135,6 +136,32 @@ class Connect:
     sid: int
     line: ServerLine | None = None
     """Where it is, if this server's own configuration does not name it."""
+    relay: bool = False
+    """The server is a relay. Otherwise it is the leader, and an observer master may stand in."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskNeighbour:
+    """Send this server's status to a member of its region: one `NeighbourAnswered`."""
+
+    sid: int
+    status: Status
+
+
+@dataclass(frozen=True, slots=True)
+class AnswerNeighbour:
+    """The answer to `NeighbourAsks`."""
+
+    tag: int
+    status: Status
+
+
+@dataclass(frozen=True, slots=True)
+class Moved:
+    """A relay has refused a forwarded request: its session has moved to a neighbour."""
+
+    session: int
+    cxid: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,7 +286,7 @@ class Serving:
     role: ServerState
     epoch: int
     relayed: bool = False
-    """The leader is reached through another member."""
+    """The leader is reached through another member: a relay or an observer master."""
 
 
 @dataclass(init=False, slots=True)
@@ -437,6 +464,9 @@ Output = (
     | ConnectAll
     | Connect
     | ConnectSide
+    | AskNeighbour
+    | AnswerNeighbour
+    | Moved
     | Close
     | SendPackets
     | SendProposals

@@ -15,10 +15,11 @@ import dataclasses
 from collections.abc import Sequence
 
 from zkd.config.servers import Membership
+from zkd.jute.neighbours import Status
 from zkd.zab import catch_up as learning
 from zkd.zab import election as electing
 from zkd.zab import establish as leading
-from zkd.zab import identities, invariants
+from zkd.zab import identities, invariants, neighbours
 from zkd.zab import inputs as i
 from zkd.zab.disk_watch import REASON, DiskWatch
 from zkd.zab.election import MUST_NOT_VOTE, Election
@@ -29,6 +30,7 @@ from zkd.zab.learner import Learner
 from zkd.zab.lists import Served
 from zkd.zab.observer_master import ObserverMaster
 from zkd.zab.outputs import (
+    AnswerNeighbour,
     ConfigurationActivated,
     ConnectAll,
     Halt,
@@ -164,6 +166,10 @@ class Peer:
             if role is not None:
                 role.tick()
             self._suspicion.tick(role)
+            if isinstance(role, Leader) and self.serving:
+                lease_ms = role.lease_ms()
+                if lease_ms >= state.now_ms:
+                    state.mark(0, lease_ms - state.settings.sync_ms)
             self._watch_disk()
             if isinstance(role, Leader) and role.retires and state.now_ms >= self._retires_at_ms:
                 role.retire(self.election.round + 1, self.election.heirs())
@@ -192,6 +198,8 @@ class Peer:
                 role.receiving(event.conn)
         elif isinstance(event, i.HandOver):
             self._hand_over(event)
+        elif isinstance(event, i.NeighbourAsks):
+            self._neighbour_asks(event)
         elif not self._dispatch_disk(event):
             self._dispatch_role(event)
 
@@ -243,6 +251,8 @@ class Peer:
                 role.forward(event.requests)
             elif isinstance(event, i.Revalidate):
                 role.revalidate(event.session, event.timeout_ms)
+            elif isinstance(event, i.NeighbourAnswered):
+                role.neighbour_said(event.sid, event.status)
             elif role.master is not None:
                 self._dispatch_master(role.master, event)
         elif isinstance(event, i.Forward | i.Revalidate):
@@ -256,6 +266,16 @@ class Peer:
             master.snapshot_started(event.conn, event.zxid)
         elif isinstance(event, i.Sent):
             master.sent(event.conn)
+
+    def _neighbour_asks(self, event: i.NeighbourAsks) -> None:
+        role, own = self.role, Status(self.state.sid)
+        if isinstance(role, Learner) and role.neighbours is not None:
+            role.neighbour_said(event.status.sid, event.status)
+            if role.over is None:
+                own = role.neighbours.status()
+        elif role is None:
+            own = neighbours.without_role(self.state, voter=not self.election.observer)
+        self.state.out.append(AnswerNeighbour(event.tag, own))
 
     def _notified(self, sid: int, said: Notification) -> None:
         """Votes of another ensemble's servers are ignored, and so are votes for them."""

@@ -12,6 +12,8 @@ it. Then the leader's own rules apply:
   that the leader does not count. Until then the sync provokes the PING that carries the report.
 - An observer master of either kind holds the touch table until its leader's next PING.
 
+A relay says in each confirmation how late its own confirmation was.
+
 Source: `LearnerHandler.java`, `Leader.java` processSync, `ObserverMaster.java`.
 """
 
@@ -21,6 +23,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from zkd.jute.neighbours import delay, read_delay
 from zkd.jute.protocol import Op
 from zkd.jute.quorum import Kind, Packet, request
 from zkd.zab.outputs import Confirmed, ConnectSide, SendPackets, SendPing
@@ -50,6 +53,8 @@ class Reports:
         self.side_lost_ms: int | None = None
         self.leader_committed = 0
         """The last transaction that the leader has called committed on the side connection."""
+        self.marked_ms = state.now_ms
+        """When the leader has last said so; through a relay, when the relay heard it."""
         self._conn = conn
         self._sync = sync
         self._offer = offer if state.settings.side_connections else None
@@ -96,7 +101,7 @@ class Reports:
             if conn is None:
                 out.append(Confirmed(tag, late_ms))
             else:
-                out.append(SendPackets(conn, ((Kind.SYNC, tag, None, None),)))
+                out.append(SendPackets(conn, ((Kind.SYNC, tag, delay(late_ms), None),)))
 
     def tick(self) -> None:
         """Report by this server's own clock: observers of other kinds ask for no confirmation."""
@@ -159,12 +164,14 @@ class Reports:
     def received(self, conn: int, packets: Sequence[Packet]) -> None:
         state = self.state
         for packet in packets:
-            kind, zxid, _, _ = packet
+            kind, zxid, data, _ = packet
             if kind == Kind.SYNC:
-                self._confirm(min(zxid, self._sent), 0)
+                self._confirm(min(zxid, self._sent), read_delay(data))
             elif kind == Kind.QUESTION:
                 state.out.append(SendPackets(conn, (packet,)))
             elif kind == Kind.COMMIT:
+                self.marked_ms = state.now_ms - read_delay(data)
+                state.mark(zxid, self.marked_ms)
                 if zxid > self.leader_committed:
                     self.leader_committed = zxid
                     if counter_of(zxid):  # 0 marks a new epoch, and is never delivered

@@ -7,7 +7,8 @@ its data, which other learners ignore; the learner repeats the offer in SIDE, it
     PING(number, touch table)                   SYNC(number): confirmed; not for the number 0
     QUESTION(number): it still follows          QUESTION(number)
     ACK(the last zxid received)                 COMMIT(the last zxid committed), twice a tick
-    BEAT (`heartbeats.py`)                      BEAT, from a leader
+    BEAT (`heartbeats.py`)                      BEAT, from a leader or a relay
+    FEEDS(its observers), from a relay
 
 The end of a side connection does not end the main one, whose last packets may be still to come.
 The learner's part is in `reports.py`.
@@ -18,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from zkd.jute.codec import Malformed
+from zkd.jute.neighbours import delay, read_feeds
 from zkd.jute.quorum import Kind, Packet, read_touches
 from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.learner_link import LearnerLink, LinkPhase
@@ -84,6 +86,8 @@ class Sides:
             main.answered = max(main.answered, zxid)
         elif kind == Kind.ACK:
             main.read = max(main.read, zxid)
+        elif kind == Kind.FEEDS:
+            main.feeds = read_feeds(data)
         elif kind == Kind.BEAT and self.state.settings.heartbeat_timeout_ms:
             if main.heartbeats is None:
                 main.heartbeats = Heartbeats(self.state.settings, self.state.now_ms)
@@ -96,9 +100,10 @@ class Sides:
                 packet = main.heartbeats.packet(self.state.now_ms, busy=busy)
                 self.state.out.append(SendPackets(conn, (packet,)))
 
-    def announce(self, committed: int) -> None:
-        """Send the last committed zxid. Close the side connections of learners that have left."""
-        packet = (Kind.COMMIT, committed, None, None)
+    def announce(self, committed: int, age_ms: int = 0) -> None:
+        """Send the zxid that was the last committed one `age_ms` ago. Close the side connections of
+        learners that have left."""
+        packet = (Kind.COMMIT, committed, delay(age_ms), None)
         for conn, main in list(self.mains.items()):
             if main.conn in self._links:
                 self.state.out.append(SendPackets(conn, (packet,)))

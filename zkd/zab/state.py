@@ -16,9 +16,11 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
 from zkd.zab.abstention import Abstention
 from zkd.zab.faults import DriverFault
+from zkd.zab.freshness import Freshness
 from zkd.zab.history import History, Positions
 from zkd.zab.inputs import Txn
 from zkd.zab.lists import Served, begun, established, others, text_with
+from zkd.zab.neighbour_failures import Failures
 from zkd.zab.outputs import (
     Append,
     Committed,
@@ -66,6 +68,8 @@ class State:
         self.identity = standing.identity
         self.new_id = standing.new_id
         self.abstention = Abstention(settings)
+        self.failures = Failures()
+        self.freshness = Freshness()
         self.now_ms = 0
         self.disloyal = 0
         """How often leading was given up because a voter looked elsewhere."""
@@ -281,6 +285,10 @@ class State:
     def commit(self, upto: int) -> None:
         self.positions.commit(upto)
         self.deliver()
+
+    def mark(self, zxid: int, at_ms: int) -> None:
+        """At that time the leader had committed nothing above this zxid."""
+        self.freshness.mark(0 if is_new_epoch(zxid) else zxid, at_ms, self.positions.delivered)
 
     def deliver(self) -> None:
         if self.positions.deliver():

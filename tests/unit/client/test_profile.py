@@ -13,8 +13,8 @@ from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.cli import options
 from zkd.client.access import Access
+from zkd.client.own_answers import knows_info
 from zkd.client.profile import BYTES_MAX, Profile, named_profile, read_profile
-from zkd.client.server_status import knows_info
 from zkd.client.target import Target
 from zkd.diagnosis.tree_checks import Check, verdict
 

@@ -11,7 +11,10 @@ from zkd.ensemble.strength import strength_of
 _UNITS = "KMGT"
 TITLES = ("", "Server", "Role", "Zxid", "Lag", "Epoch", "ms", "Version", "Clients", "Disk")
 """The first column has the number of the member; `ms` is its average latency."""
-_NUMBERS = frozenset({"", "Lag", "Epoch", "ms", "Clients", "Disk"})
+FEED_TITLES = ("Region", "From", "Age")
+"""Further columns, if the ensemble has observers or regions. `From` is the member that feeds this
+member, and `Age` the age of its data."""
+_NUMBERS = frozenset({"", "Lag", "Epoch", "ms", "Clients", "Disk", "From", "Age"})
 
 TWO_LEADERS = (
     "there are several leaders, and their data may differ: stop the leaders whose configuration "
@@ -35,6 +38,14 @@ def row(member: Member) -> list[str]:
         _text(facts.get("connections")),
         "" if member.disk_bytes is None else short_size(member.disk_bytes),
     ]
+
+
+def feed_row(member: Member) -> list[str]:
+    """Return a member's cells below `FEED_TITLES`."""
+    facts = member.status.facts
+    age_s = facts.get("data_age_seconds")
+    age = "" if age_s is None else f"{age_s:.1f}s"
+    return [_text(facts.get("region")), _text(facts.get("fed_by")), age]
 
 
 def _text(value: object) -> str:
@@ -120,7 +131,8 @@ def print_table(ensemble: Ensemble) -> None:
 
     console = Console(highlight=False)
     table = Table(box=None, padding=(0, 1, 0, 0), header_style="bold")
-    for title in TITLES:
+    has_feeds = any(not one.votes or "region" in one.status.facts for one in ensemble.members)
+    for title in (*TITLES, *FEED_TITLES) if has_feeds else TITLES:
         table.add_column(
             title,
             justify="right" if title in _NUMBERS else "left",
@@ -128,7 +140,7 @@ def print_table(ensemble: Ensemble) -> None:
             no_wrap=title != "Server",
         )
     for one in ensemble.members:
-        table.add_row(*map(plain, row(one)))
+        table.add_row(*map(plain, row(one) + (feed_row(one) if has_feeds else [])))
     if not console.is_terminal:
         console.width = width_of(console, table)
     console.print(table)

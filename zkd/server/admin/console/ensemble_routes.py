@@ -19,7 +19,7 @@ from zkd.server.admin.console.runbooks import runbooks
 from zkd.server.admin.console.values import Json
 from zkd.status.answers import Gathered
 from zkd.status.environment import full_version
-from zkd.status.health import lag
+from zkd.status.health import FEED, lag
 from zkd.status.problems import RATE_LIMITS, Symptoms, problems
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 UNKNOWN: Final = dict.fromkeys(
     ("role", "serving", "zxid", "lag", "latency_ms", "version", "connections", "uptime_ms",
-     "disk_free_bytes", "disk_total_bytes")
+     "disk_free_bytes", "disk_total_bytes", *FEED)
 )  # fmt: skip
 DAY_MS: Final = 86_400_000
 TIME_MAX: Final = 1 << 62
@@ -75,7 +75,9 @@ def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> list[Js
     if config.distributed:
         text = peer.get("membership")
         lines = (parse_membership(text) if text else config.membership).servers
-    facts = call.console.members.facts([one for one in lines.values() if one.id != own_id])
+    feeds = bool(config.regions) or any(one.role != PARTICIPANT for one in lines.values())
+    others = [one for one in lines.values() if one.id != own_id]
+    facts = call.console.members.facts(others, feeds=feeds)
     facts[own_id] = _own_facts(config, state, metrics)
     members = [
         {
@@ -85,6 +87,7 @@ def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> list[Js
             "voter": lines[sid].role == PARTICIPANT if sid in lines else not config.distributed,
         }
         | UNKNOWN
+        | {"region": config.region_of(sid) or None}
         | facts[sid]
         for sid in sorted(facts)
     ]
@@ -104,6 +107,7 @@ def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> J
     if (peer := state.peer) is not None:
         found |= {"role": peer["mode"], "serving": peer["serving"], "uptime_ms": peer["uptime_ms"]}
         found["zxid"] = hexadecimal(peer["zxid"])
+        found |= {name: value for name, value in peer.items() if name in FEED}
     if latency := metrics.get("latency"):
         found["latency_ms"] = round(latency[1] / latency[0], 4)
     with suppress(OSError):

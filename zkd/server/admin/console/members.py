@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, Final
 
-from zkd.client.words import NOT_SERVING, ask, values_in
+from zkd.client.own_answers import knows_info, parse_feed
+from zkd.client.words import NOT_SERVING, REFUSED, ask, values_in
 from zkd.config.servers import Endpoint, ServerLine
 from zkd.server.admin.console.cached import Cached
 
@@ -60,19 +61,25 @@ class Members:
         self._lock = threading.Lock()
         self._answers: dict[tuple[Endpoint, str], Cached[tuple[float, str | None]]] = {}
 
-    def facts(self, lines: list[ServerLine]) -> dict[int, dict[str, Any]]:
-        """The fields that each of these members has given, by its id."""
+    def facts(self, lines: list[ServerLine], *, feeds: bool = False) -> dict[int, dict[str, Any]]:
+        """The fields that each of these members has given, by its id. `feeds`: also ask who feeds
+        each member, and how old its data are."""
         with ThreadPoolExecutor(max(1, len(lines)), thread_name_prefix="member") as threads:
-            found = threads.map(self._facts, map(ServerLine.client_endpoint, lines))
+            found = threads.map(partial(self._facts, feeds), map(ServerLine.client_endpoint, lines))
             return {line.id: facts for line, facts in zip(lines, found, strict=True)}
 
-    def _facts(self, endpoint: Endpoint | None) -> dict[str, Any]:
+    def _facts(self, feeds: bool, endpoint: Endpoint | None) -> dict[str, Any]:
         if endpoint is None:
             return {}
         _, srvr = self._answer(endpoint, "srvr", SRVR_EVERY_S)
         if srvr is None:
             return {"role": "down", "serving": False}
-        found = srvr_facts(srvr)
+        found = srvr_facts(srvr) | parse_feed(srvr)
+        if feeds and found.get("serving") and knows_info(srvr):
+            _, text = self._answer(endpoint, "info", SRVR_EVERY_S)
+            if text is not None and REFUSED in text:
+                _, text = self._answer(endpoint, "mntr", SRVR_EVERY_S)
+            found |= parse_feed(text or "")
         if found.get("serving"):
             asked, mntr = self._answer(endpoint, "mntr", MNTR_EVERY_S)
             found |= mntr_facts(mntr or "")

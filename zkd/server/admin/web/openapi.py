@@ -69,6 +69,14 @@ def _health() -> dict[str, Part]:
     checks = _object(**{name: {**TEXT, "description": c.about} for name, c in CHECKS.items()})
     del checks["required"]
     ready = _object(ready=FLAG, role=TEXT, checks=checks)
+    ready["properties"] |= {
+        "region": TEXT,
+        "fed_by": {"type": "integer", "description": "The server that feeds this member."},
+        "data_age_seconds": {
+            "type": "number",
+            "description": "Time since this member last had everything that was committed.",
+        },
+    }
     exclude = {
         "name": "exclude",
         "in": "query",

@@ -26,6 +26,7 @@ OF_A_ROLE: Final = (
     i.Revalidate,
     i.Sync,
     i.Report,
+    i.NeighbourAnswered,
 )
 """Inputs that mean nothing once the role is over."""
 

@@ -11,10 +11,11 @@ full. That is logged as well.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from zkd.storage.log import count_between
+from zkd.zab.learner_link import relayed
 
 if TYPE_CHECKING:
     from zkd.metrics.registry import Metrics
@@ -39,8 +40,10 @@ def behind(
     links: Iterable[LearnerLink], queued: Callable[[int], int], now_ms: int, committed: int = 0
 ) -> list[Behind]:
     """All learners. `queued`: bytes that wait for a connection's peer to read. An observer
-    acknowledges nothing: it counts as up to date while it answers PINGs within a second."""
+    acknowledges nothing: it counts as up to date while it answers PINGs within a second. One that
+    a relay feeds is at least as far behind as the relay."""
     found = []
+    links = list(links)
     for link in links:
         if link.sid is None:
             continue
@@ -51,6 +54,10 @@ def behind(
             txns = count_between(link.acked, link.sent)
             waiting_ms = now_ms - link.oldest[1] if link.oldest is not None else 0
         found.append(Behind(link.sid, txns, waiting_ms, queued(link.conn)))
+    of_relays = {one.sid: one for one in found}
+    for sid, link in relayed(links).items():
+        if link.sid is not None:
+            found.append(replace(of_relays[link.sid], sid=sid, queued_bytes=0))
     return found
 
 

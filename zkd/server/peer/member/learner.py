@@ -400,6 +400,15 @@ class Learner(Role):
         if not line:
             self._forwarded.pop(session, None)
 
+    def refused_by_relay(self, session: int, cxid: int) -> None:
+        """No transaction will answer this request: its session has moved to a neighbour."""
+        line = self._forwarded.get(session, [])
+        for request in line:
+            if request.state == TXN and request.xid == cxid:
+                request.state, request.answer = ANSWER, (MOVED, "session moved or expired")
+                self._settle(line, session, self._handed_out())
+                return
+
     def before_commit(self, zxid: int) -> None:
         if not self._ordered:
             return

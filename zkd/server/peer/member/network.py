@@ -4,7 +4,7 @@
 
 A number is never given twice. After a SNAP nothing of its connection is handed in before the
 snapshot has been received. The quorum port is open while this server leads, the observer master
-port while it follows and has one.
+port while it follows and has one. In a region `relay_port.py` keeps the quorum port open.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from zkd.jute import quorum
 from zkd.jute.quorum import Kind, Packet, encode
 from zkd.server.peer.member import lag, settings
 from zkd.server.peer.member.packet_log import PacketLog
+from zkd.server.peer.member.relay_port import RelayPort
 from zkd.server.peer.member.retry_delay import RetryDelay
 from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.history import history
@@ -46,7 +47,8 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.establish import Establishing
 from zkd.zab.leader import Leader
-from zkd.zab.learner_link import LinkPhase
+from zkd.zab.learner import Learner
+from zkd.zab.learner_link import LinkPhase, relayed
 from zkd.zab.votes import Notification, ServerState
 
 if TYPE_CHECKING:
@@ -131,6 +133,9 @@ class Network:
         """Links that this server has ended, and when."""
         self._security = security = settings.security(config, self._loop)
         self.link_settings = settings.link_settings(config, security)
+        self.relay_port = RelayPort(
+            loop, config, driver, self.link_settings, self, self._addresses, self.spawn
+        )
         self._stall_s = max(STALL_S, init_s)
         """How long the stream of a snapshot may stand still."""
         remote = settings.remote_settings(config, tree_settings, self._stall_s)
@@ -274,14 +279,19 @@ class Network:
     def connect(self, output: o.Connect) -> None:
         if output.line is not None:
             self._others[output.sid] = output.line
-        self.spawn(self._connect(output.sid, self._role))
+        self.spawn(self._connect(output.sid, self._role, relay=output.relay))
 
-    async def _connect(self, sid: int, role: int) -> None:
+    async def _connect(self, sid: int, role: int, *, relay: bool) -> None:
         config = self._config
         await asyncio.sleep(self.retry_delay.pause_s(sid))
         if role != self._role:
             return
-        servers, pause_s = self.whom_to_ask(sid)
+        within_s = config.connect_to_learner_master_limit * config.tick_time / 1000
+        if relay:  # it is near, and has just answered
+            servers, pause_s = dict.fromkeys(self._addresses(sid), sid), 0.0
+            within_s = config.sync_limit * config.tick_time / 2000
+        else:
+            servers, pause_s = self.whom_to_ask(sid)
         try:
             if pause_s:
                 await asyncio.sleep(pause_s)
@@ -290,7 +300,7 @@ class Network:
                 list(servers),
                 self.link_settings,
                 self,
-                within_s=config.connect_to_learner_master_limit * config.tick_time / 1000,
+                within_s=within_s,
                 pause_s=config.leader_connect_delay_during_retry / 1000,
             )
         except OSError as e:
@@ -344,7 +354,7 @@ class Network:
         return dict.fromkeys(self._addresses(leader), leader), 0.0
 
     def _addresses(self, sid: int) -> list[Address]:
-        """The quorum port of a leader."""
+        """The quorum port of a server."""
         line = reachable(self._config).servers.get(sid) or self._others.get(sid)
         return [(a.host, a.quorum_port) for a in line.addresses] if line is not None else []
 
@@ -425,6 +435,7 @@ class Network:
             return
         links = core.role.links.values()
         live = {one.sid for one in links if one.sid is not None and one.phase is LinkPhase.LIVE}
+        live.update(relayed(links))
         for sid in sorted(self._joined - live):
             logs.note("warning", "member.left", sid=sid)
         for sid in sorted(live - self._joined):
@@ -437,6 +448,9 @@ class Network:
         """Accept learners from now on: on the quorum port, or on the observer master port."""
         self._master = master
         config = self._config
+        if not master and self.relay_port.opened:
+            self.relay_port.leads()
+            return
         if master:
             where = (
                 settings.master_addresses(config),
@@ -445,6 +459,12 @@ class Network:
         else:
             where = (settings.quorum_addresses(config), self.link_settings)
         self._listening = self.spawn(self._listen(*where, self._role, self._listening))
+
+    def meet_neighbours(self) -> None:
+        """Open the quorum port to the region, if the role that has begun has neighbours."""
+        role = self._driver.core.role if self._driver.core is not None else None
+        if isinstance(role, Learner) and role.neighbours is not None:
+            self.relay_port.open(self._listening)
 
     async def _listen(
         self,
@@ -485,6 +505,7 @@ class Network:
         self.drop_snapshot()
         if self._driver.core is None:  # storage begins anew, and removes unfinished trees
             self.remote.clear()
+        self.relay_port.role_over()
         listening, self._listening = self._listening, None
         if listening is not None:
             self._listening = self.spawn(self._unlisten(listening))
@@ -508,6 +529,7 @@ class Network:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         if self._listener is not None:
             await self._listener.close("the server is shutting down")
+        await self.relay_port.close()
 
     async def _parted(self) -> None:
         """Wait until followers have read what they were sent before the end: who leads next. Were

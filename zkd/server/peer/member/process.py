@@ -59,6 +59,7 @@ from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
 from zkd.storage.agreement import MEND_INCOMPLETE
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.freshness import Freshness
 from zkd.zab.peer import Peer
 from zkd.zab.votes import ServerState
 
@@ -161,6 +162,8 @@ class MemberProcess:
         self.belonging = belonging.Belonging(config, parts.log)
         self.roles = Roles(config, parts, sessions, self.driver, self.service, self.member_metrics)
         self.core_settings = settings.core_settings(config)
+        self.freshness = Freshness()
+        """The age of the data, which outlives each core."""
         self.failure: BaseException | None = None
         self._asked_ms = 0
         """When the requests that came last were sent here."""
@@ -204,6 +207,7 @@ class MemberProcess:
         self.metrics.gauge(
             "zkd_replication_lag_seconds", lambda: status.behind_ms(self.driver.core) / 1000
         )
+        self.metrics.gauge("zkd_data_age_seconds", self._data_age_s)
         self.metrics.gauge("local_sessions", lambda: len(sessions.local))
         child.on_lives = self._on_lives
 
@@ -315,7 +319,9 @@ class MemberProcess:
             self._history = LogHistory(self.config)
         known = self.configurations
         configured = known.committed, known.seen, known.lists
-        self.driver.begin(Peer(found, self.core_settings, self._history, *configured))
+        core = Peer(found, self.core_settings, self._history, *configured)
+        core.state.freshness = self.freshness
+        self.driver.begin(core)
         self.log.info(
             "member.begins",
             incarnation=incarnation,
@@ -375,6 +381,9 @@ class MemberProcess:
             o.ConnectAll: lambda _: network.election.connect_all(),
             o.Connect: network.connect,
             o.ConnectSide: network.connect_side,
+            o.AskNeighbour: network.relay_port.ask,
+            o.AnswerNeighbour: network.relay_port.answer,
+            o.Moved: self._moved,
             o.Close: lambda output: network.close(output, logged=self.refusal.repeats),
             o.SendPackets: network.packets,
             o.SendProposals: network.proposals,
@@ -450,6 +459,11 @@ class MemberProcess:
         role = self.service.role
         assert isinstance(role, Learner)
         role.revalidated(output)
+
+    def _moved(self, output: o.Moved) -> None:
+        role = self.service.role
+        assert isinstance(role, Learner)
+        role.refused_by_relay(output.session, output.cxid)
 
     def _activated(self, output: o.ConfigurationActivated) -> None:
         """The ensemble uses another configuration: keep it, connect to its members, and show it in
@@ -531,6 +545,8 @@ class MemberProcess:
             self._role_over(keep=True)
         elif output.role is ServerState.LEADING:
             self.network.listen(master=False)
+        else:
+            self.network.meet_neighbours()
 
     def _serving(self, output: o.Serving) -> None:
         """The epoch stands."""
@@ -654,6 +670,9 @@ class MemberProcess:
         """How long this server has led; None if it does not."""
         return int((monotonic() - self._led_since) * 1000) if self.service.leads else None
 
+    def _data_age_s(self) -> float | None:
+        return status.data_age_s(self.freshness, self.driver.core)
+
     def _on_query(self, message: tuple[Any, ...]) -> None:
         orders: Orders = {Reset: self._reset, MoveLeader: self._move_leader}
         self.parts.bus.answer(message, lambda query: reply(query, self._statistics, orders))
@@ -682,11 +701,17 @@ class MemberProcess:
             "hindrance": self._hindrance(),
             "zxid": service.seen_zxid(),
         }
+        if region := self.config.region_of(self.config.my_id or 0):
+            found["region"] = region
+        if (age_s := self._data_age_s()) is not None:
+            found["data_age_seconds"] = age_s
         if core is None:
             own = {"mode": "looking", "serving": False, "server_id": self.config.my_id}
             return found | own
         cut_off = service.role is not None and service.role.read_only
         found |= status.statistics(core, read_only=cut_off) | {"serving": service.begun}
+        if core.serving and core.server_state is not ServerState.LEADING:
+            found["fed_by"] = self.network.learner_master
         if service.leads:
             found["proposal_sizes"] = self.member_metrics.proposal_sizes
         elif core.server_state is ServerState.OBSERVING:

@@ -11,16 +11,18 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.jute.quorum import Kind
+from zkd.server.peer.member.driver import now_ms
 from zkd.zab import catch_up, establish
 from zkd.zab.establish import Establishing
 from zkd.zab.leader import Leader
 from zkd.zab.learner import Learner
-from zkd.zab.learner_link import FORWARDING
+from zkd.zab.learner_link import FORWARDING, relayed
 from zkd.zab.votes import ServerState
 
 if TYPE_CHECKING:
     from zkd.metrics.registry import Metrics
     from zkd.server.peer.wire.link import Link
+    from zkd.zab.freshness import Freshness
     from zkd.zab.learner_link import LearnerLink
     from zkd.zab.peer import Peer
 
@@ -33,6 +35,7 @@ _MODES: Final = {
 }
 _DISCOVERY: Final = (
     establish.Phase.DISCOVERY, establish.Phase.PROMISING, establish.Phase.EPOCH_ACK,
+    catch_up.Phase.CHOOSING,
     catch_up.Phase.CONNECTING, catch_up.Phase.DISCOVERY, catch_up.Phase.PROMISING,
 )  # fmt: skip
 _HEADS: Final = {Kind.DIFF: "diff", Kind.TRUNC: "trunc", Kind.SNAP: "snap"}
@@ -82,6 +85,13 @@ def behind_ms(core: Peer | None) -> int:
     """How long this server is known to have lacked something that its leader has sent."""
     role = core.role if core is not None else None
     return role.reports.behind_ms() if isinstance(role, Learner) and role.reports else 0
+
+
+def data_age_s(freshness: Freshness, core: Peer | None) -> float | None:
+    """The time since this server last knew that it had everything that the leader had committed;
+    None if it has not known that since the peer process started."""
+    fresh_ms = freshness.fresh_ms(0 if core is None else core.state.positions.delivered)
+    return None if fresh_ms is None else max(0, now_ms() - fresh_ms) / 1000
 
 
 def leader_of(core: Peer) -> int | None:
@@ -161,9 +171,10 @@ class Followers:
 
     @property
     def synced_observers(self) -> int | None:
+        """Observers that are up to date, whether connected here or through a relay."""
         role = self._core.role
         serves = isinstance(role, Leader) or (role is not None and role.master is not None)
-        return len(self._synced(observers=True)) if serves else None
+        return len(self._synced(observers=True)) + len(relayed(self.links())) if serves else None
 
     @property
     def pending_syncs(self) -> int | None:

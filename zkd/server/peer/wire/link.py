@@ -112,7 +112,7 @@ class Link(asyncio.Protocol):
         read_timeout_s: float | None = None,
     ) -> None:
         """`limit`: jute.maxbuffer and its extra size. `learner_first`: the first packet must be
-        FOLLOWERINFO, OBSERVERINFO or SIDE, and short."""
+        FOLLOWERINFO, OBSERVERINFO, SIDE or NEIGHBOUR, and short."""
         self.loop = loop
         self.events = events
         self.where = where
@@ -527,7 +527,7 @@ class Link(asyncio.Protocol):
     def _first(self, packets: list[Packet]) -> list[Packet]:
         """Check the first packet; what the decoder finds under its true limit."""
         kind = packets[0][0]
-        if kind not in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO, Kind.SIDE):
+        if kind not in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO, Kind.SIDE, Kind.NEIGHBOUR):
             raise Malformed(f"its first packet is {quorum.name(kind)}: it is not a learner")
         self._learner_first = False
         self._decoder.limit = self._limit

@@ -1,8 +1,9 @@
 """The quorum port: the leader's listener and the learner's connection attempts.
 
 The quorum port exists only while this server leads (and the observer master port only while it
-follows): a `LearnerListener` is started and closed with the role. A learner connects by `connect`,
-in several attempts, since the leader may not listen yet.
+follows): a `LearnerListener` is started and closed with the role. In a region it stays open
+(member/relay_port.py). A learner connects by `connect`, in several attempts, since the leader may
+not listen yet.
 A learner that connects again takes the place of its older connection, which the core ends. If that
 one still works, two servers have the same server ID: the log names both, and the one at the
 configured address stays (election_duplicates.py does the same on the election port).
@@ -65,8 +66,11 @@ class LearnerListener:
         settings: LinkSettings,
         events: LearnerEvents,
         addresses: Callable[[int], Sequence[Address]] = lambda sid: (),
+        asked: Callable[[Link, Packet], None] = lambda link, _: link.abort("no answer"),
     ) -> None:
-        """`addresses`: those that the configuration has for a member."""
+        """`addresses`: those that the configuration has for a member. `asked` gets each connection
+        that begins with NEIGHBOUR, and ends it."""
+        self.asked = asked
         self.loop = loop
         self.addresses = addresses
         self.settings = settings
@@ -131,6 +135,11 @@ class LearnerListener:
     def entered(self, link: Link, packets: list[Packet]) -> None:
         """The first packet of a link has come: it is a learner's, perhaps with another one's
         number."""
+        if packets[0][0] == Kind.NEIGHBOUR:
+            self._entering.discard(link)
+            link.events = _Ignored()
+            self.asked(link, packets[0])
+            return
         try:
             sid = None if packets[0][0] == Kind.SIDE else LearnerInfo.read(packets[0][2]).sid
         except Malformed:  # the core answers it
@@ -207,6 +216,16 @@ def _host(link: Link) -> str:
     return host_of(link.where.rpartition(":")[0].strip("[]"))
 
 
+class _Ignored:
+    """The events of a link that has sent all that is wanted of it."""
+
+    def on_packets(self, link: Link, packets: list[Packet]) -> None:
+        pass
+
+    def on_closed(self, link: Link, reason: str) -> None:
+        pass
+
+
 class _Entrance:
     """The events of an accepted link: known to the listener's own events from its first packet."""
 
@@ -258,6 +277,18 @@ async def connect(
                 raise
         await asyncio.sleep(next_at - loop.time())
     raise AssertionError("unreachable")
+
+
+async def connect_once(
+    loop: asyncio.AbstractEventLoop,
+    addresses: Sequence[Address],
+    settings: LinkSettings,
+    events: LinkEvents,
+    timeout_s: float,
+) -> Link:
+    """One attempt of `connect`, which is not logged."""
+    sock, address = await sockets.dial(loop, addresses, timeout_s, settings.options)
+    return await _link(loop, sock, address, settings, events)
 
 
 async def _dial(

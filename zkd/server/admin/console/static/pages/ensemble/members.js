@@ -59,10 +59,31 @@ const COLUMNS = [
   { title: "Disk", kind: "double", cell: disk },
 ];
 
+function feed({ region, fed_by: source }) {
+  return html`
+    <div>${region ? html`<${Text} value=${region} />` : MISSING}</div>
+    ${source != null && html`<div class="note">fed by server ${source}</div>`}
+  `;
+}
+
+function age({ data_age_seconds: age }) {
+  if (age == null) return MISSING;
+  return age < 60 ? `${age.toFixed(1)} s` : seconds(Math.round(age));
+}
+
+/** With the columns of an ensemble that has observers or regions. */
+const WITH_FEEDS = [
+  ...COLUMNS.slice(0, 2),
+  { title: "Region", cell: feed },
+  { title: "Data age", kind: "number", cell: age },
+  ...COLUMNS.slice(2),
+];
+
 export function Members({ overview: { members, zxid } }) {
+  const columns = members.some(({ voter, region }) => !voter || region) ? WITH_FEEDS : COLUMNS;
   return html`
     <${Card} title="Members" actions=${zxid && html`<span class="note">zxid <span class="mono">${zxid}</span></span>`}>
-      <${Table} label="Members" columns=${COLUMNS} rows=${members} rowKey=${(member) => member.id} />
+      <${Table} label="Members" columns=${columns} rows=${members} rowKey=${(member) => member.id} />
       ${
         members.some(({ role, address }) => role !== "down" && !/:\d+$/.test(address)) &&
         members.length > 1 &&

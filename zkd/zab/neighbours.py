@@ -1,0 +1,171 @@
+"""The choice of who feeds a region: an observer joins a relay, waits for one, or becomes one.
+
+    a member that a relay feeds has the stage NONE, so there are no cycles
+    a member's rank only rises during its role, so two members never leave for each other
+
+The rules and their reasons: docs/development/regions.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from zkd.jute.neighbours import ANY_LEADER, Stage, Status
+from zkd.zab.outputs import AskNeighbour
+from zkd.zab.state import State
+
+ANSWER_MS: Final = 250
+"""An observer waits at least this long for a neighbour that does not answer."""
+
+
+def rank(status: Status) -> tuple[int, int, int]:
+    """The member with the highest rank is to feed the region."""
+    merit = status.voter if status.stage == Stage.SERVING else status.zxid
+    return status.stage, merit, -status.sid
+
+
+def has_observers(state: State) -> bool:
+    """Whether this server's region lists another server that is not a voter."""
+    return bool(state.settings.region - state.committed_verifier.voters - {state.sid})
+
+
+def without_role(state: State, *, voter: bool) -> Status:
+    """The status of a server that looks for a leader. A voter will have a stream anyway, and an
+    observer may be able to resume a snapshot: both are worth a short wait."""
+    expected = voter or state.failures.interrupted
+    return Status(state.sid, Stage.CONNECTING if expected else Stage.NONE, voter=voter)
+
+
+class Neighbours:
+    """The other members of a learner's region, during one role; writes to `state.out`."""
+
+    def __init__(self, state: State, leader: int, *, voter: bool) -> None:
+        self.state = state
+        self.relay: Status | None = None
+        """The neighbour that feeds this observer."""
+        self.outdated = False
+        """A neighbour names another leader for this epoch. An observer master does not say who
+        leads, so this observer may remember an earlier leader."""
+        stage = Stage.CONNECTING if voter else Stage.ASKING
+        self._own = Status(state.sid, stage, leader, 0, state.last_zxid, state.now_ms, voter)
+        self._heard: dict[int, tuple[Status, int]] = {}
+        self._silent: set[int] = set()
+        """The neighbours that have not answered the first question."""
+        self._stage_ms = self._asked_ms = self._waits_since_ms = state.now_ms
+        if not voter:
+            self._silent = set(self._ask(()))
+
+    # ---- this server
+
+    def status(self) -> Status:
+        steady = self.state.now_ms - self._stage_ms >= self.state.settings.sync_ms
+        return self._own._replace(steady=steady and self._own.stage == Stage.SERVING)
+
+    @property
+    def choosing(self) -> bool:
+        return self._own.stage == Stage.ASKING
+
+    def fetches(self) -> None:
+        """DIFF, TRUNC or SNAP has come."""
+        if self.relay is None:
+            self.state.failures.interrupted = True
+            self._enter(Stage.FETCHING)
+
+    def serves(self, epoch: int) -> None:
+        self.state.failures.served()
+        if self.relay is None:
+            self._own = self._own._replace(epoch=epoch)
+            self._enter(Stage.SERVING)
+            self._ask(())
+
+    def refused(self) -> None:
+        """The role has ended before this observer was connected in full."""
+        state = self.state
+        if self.relay is not None:
+            state.failures.refused(self.relay, state.now_ms, state.settings.sync_ms)
+
+    def _enter(self, stage: int) -> None:
+        self._own = self._own._replace(stage=stage)
+        self._stage_ms = self.state.now_ms
+
+    # ---- the others
+
+    def _members(self) -> frozenset[int]:
+        state = self.state
+        return state.settings.region.intersection(state.committed.servers) - {state.sid}
+
+    def _ask(self, fed: Collection[int | None]) -> list[int]:
+        self._asked_ms = self.state.now_ms
+        sids, own = sorted(sid for sid in self._members() if sid not in fed), self.status()
+        self.state.out.extend(AskNeighbour(sid, own) for sid in sids)
+        return sids
+
+    def tick(self, fed: Collection[int | None]) -> None:
+        """Ask again. `fed`: the observers that this server feeds."""
+        tick_ms = self.state.settings.tick_ms
+        due_ms = self._asked_ms + (tick_ms // 2 if self.choosing else tick_ms)
+        if self.relay is None and not self._own.voter and self.state.now_ms >= due_ms:
+            self._ask(fed)
+
+    def heard(self, sid: int, status: Status | None) -> None:
+        """A neighbour has asked or answered. None: it could not be asked."""
+        self._silent.discard(sid)
+        self._heard.pop(sid, None)
+        if status is None or status.stage == Stage.NONE or sid not in self._members():
+            return
+        if status.leader in (self._own.leader, ANY_LEADER):
+            self._heard[sid] = (status, self.state.now_ms)
+        elif self.state.settings.behind_master and not self._own.voter:
+            self.outdated = self._own.stage == Stage.SERVING and status.epoch == self._own.epoch
+
+    def _candidates(self) -> list[Status]:
+        """The neighbours that feed the region or are about to, the highest rank first."""
+        state = self.state
+        since_ms = state.now_ms - state.settings.tick_ms - ANSWER_MS
+        found = [
+            one
+            for one, at_ms in self._heard.values()
+            if at_ms >= since_ms
+            and not state.failures.avoids(one, state.now_ms)
+            and (one.stage != Stage.SERVING or one.epoch >= state.accepted)
+        ]
+        return sorted(found, key=rank, reverse=True)
+
+    # ---- decisions
+
+    def choose(self) -> bool:
+        """True when the choice is made: `relay`, or the leader if that is None."""
+        state, own, candidates = self.state, self._own, self._candidates()
+        if candidates and candidates[0].stage == Stage.SERVING:
+            self.relay = candidates[0]
+            self._enter(Stage.NONE)
+            return True
+        if any(one.zxid >= own.zxid and self._is_worth_waiting(one) for one in candidates):
+            self._waits_since_ms = state.now_ms
+            return False
+        tick_ms = state.settings.tick_ms
+        if self._silent and state.now_ms - self._stage_ms < max(ANSWER_MS, tick_ms // 8):
+            return False
+        outranked = bool(candidates) and rank(candidates[0]) > rank(own)
+        if outranked and state.now_ms - self._waits_since_ms < tick_ms:
+            return False
+        self._enter(Stage.CONNECTING)
+        return True
+
+    def _is_worth_waiting(self, other: Status) -> bool:
+        return other.stage == Stage.FETCHING and self.state.failures.may_await(other)
+
+    def better(self) -> int | None:
+        """The neighbour for which this observer is to give up its own stream, if there is one."""
+        own = self._own
+        if own.voter or own.stage < Stage.CONNECTING:
+            return None
+        for other in self._candidates():
+            if rank(other) < rank(own):
+                break
+            if other.stage == Stage.SERVING and (other.steady or own.stage != Stage.SERVING):
+                return other.sid
+            if own.stage == Stage.FETCHING and self._is_worth_waiting(other):
+                return other.sid
+        return None
