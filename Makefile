@@ -38,7 +38,7 @@ COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 # $(call outdated,FILE,SOURCES): a shell condition, true if FILE is missing or older than a source.
 outdated = { [ ! -e $(1) ] || [ -n "$$(find $(2) -newer $(1))" ]; }
 
-.PHONY: announce quick access applications clients run test compile check docs bench chaos simulation large moments backups crowds apache-folders ensembles elections regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
+.PHONY: announce quick access applications clients run test compile check docs bench chaos simulation large moments backups crowds apache-folders ensembles elections spark regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -201,6 +201,10 @@ regions: $(VENV)/.dev $(VENV)/.compiled system
 elections: $(VENV)/.dev $(VENV)/.compiled system
 	@./.ci/system-packages iproute2
 	$(BIN)/python -m tests.elections $(ELECTIONS_ARGS)
+
+# Spark's standalone master through elections: docs/development/applications.md.
+spark: $(VENV)/.dev $(VENV)/.compiled system
+	$(BIN)/python -m pytest -m slow tests/applications/test_spark.py $(PYTEST_ARGS)
 
 # Every command of docs/runbooks, typed on servers in the state that the page is about.
 runbooks: $(VENV)/.dev $(VENV)/.compiled system
