@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 
 from tests.harness.variants import slow
-from tests.simulation.plan import BEATING, EDITED, FLUSHED, OPERATED, RECONFIGURED, plan
+from tests.simulation.plan import BEATING, EDITED, FLUSHED, OPERATED, RECONFIGURED, RELAYED, plan
 from tests.simulation.run import Result, run
 
 SEEDS = range(300)
@@ -98,6 +98,16 @@ def test_some_servers_or_all_use_heartbeats() -> None:
         counts += result.counts
     met = ("silent leaders left", "trials:frozen leader", "trials:bad link")
     assert [what for what in met if not counts[what]] == []
+
+
+@pytest.mark.parametrize("seeds", [6, slow(100)])
+def test_regions_return_to_one_stream(seeds: int) -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(RELAYED, RELAYED + seeds):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    assert counts["relays joined"] > seeds
 
 
 def test_the_plans_are_of_every_kind() -> None:

@@ -46,7 +46,7 @@ class Status(NamedTuple):
     """A number that differs between its roles."""
     voter: bool = False
     steady: bool = False
-    """It has served for syncLimit."""
+    """It has served for syncLimit, without hanging."""
 
     def encode(self) -> bytes:
         return _STATUS.pack(*self)

@@ -213,6 +213,8 @@ class CatchUp:
         data = current.to_bytes(4, "big", signed=True)
         self._send((Kind.ACK_EPOCH, zxid, data, None))
         self._enter(Phase.HEAD)
+        if self.neighbours is not None:
+            self.neighbours.fetches()
 
     def epochs_saved(self) -> None:
         state = self.state
@@ -230,8 +232,6 @@ class CatchUp:
         kind, zxid, _, _ = packet
         state, positions = self.state, self.state.positions
         self.head = kind
-        if self.neighbours is not None:
-            self.neighbours.fetches()
         if kind == Kind.SNAP:
             assert self.conn is not None
             self._enter(Phase.RECEIVING)

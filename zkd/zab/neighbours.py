@@ -1,7 +1,7 @@
 """The choice of who feeds a region: an observer joins a relay, waits for one, or becomes one.
 
     a member that a relay feeds has the stage NONE, so there are no cycles
-    a member's rank only rises during its role, so two members never leave for each other
+    a member's rank only rises while it runs, so two members never leave for each other
 
 The rules and their reasons: docs/development/regions.md.
 """
@@ -21,7 +21,7 @@ ANSWER_MS: Final = 250
 
 def rank(status: Status) -> tuple[int, int, int]:
     """The member with the highest rank is to feed the region."""
-    merit = status.voter if status.stage == Stage.SERVING else status.zxid
+    merit = 2 * status.voter + status.steady if status.stage == Stage.SERVING else status.zxid
     return status.stage, merit, -status.sid
 
 
@@ -52,14 +52,20 @@ class Neighbours:
         self._heard: dict[int, tuple[Status, int]] = {}
         self._silent: set[int] = set()
         """The neighbours that have not answered the first question."""
-        self._stage_ms = self._asked_ms = self._waits_since_ms = state.now_ms
+        self._stage_ms = self._ran_ms = self._asked_ms = self._waits_since_ms = state.now_ms
         if not voter:
             self._silent = set(self._ask(()))
 
     # ---- this server
 
     def status(self) -> Status:
-        steady = self.state.now_ms - self._stage_ms >= self.state.settings.sync_ms
+        """This server's status. `better` reads it with each tick, so a long gap is a hang."""
+        now_ms, settings = self.state.now_ms, self.state.settings
+        stood_ms, self._ran_ms = now_ms - self._ran_ms, now_ms
+        hung = stood_ms > (settings.heartbeat_timeout_ms or settings.sync_ms // 2)
+        if hung and self._own.stage == Stage.SERVING:
+            self._stage_ms = now_ms  # its observers may have another relay by now
+        steady = now_ms - self._stage_ms >= settings.sync_ms
         return self._own._replace(steady=steady and self._own.stage == Stage.SERVING)
 
     @property
@@ -67,7 +73,7 @@ class Neighbours:
         return self._own.stage == Stage.ASKING
 
     def fetches(self) -> None:
-        """DIFF, TRUNC or SNAP has come."""
+        """The leader has taken this server in. Its snapshot may take a while to begin."""
         if self.relay is None:
             self.state.failures.interrupted = True
             self._enter(Stage.FETCHING)
@@ -141,11 +147,11 @@ class Neighbours:
             self.relay = candidates[0]
             self._enter(Stage.NONE)
             return True
-        if any(one.zxid >= own.zxid and self._is_worth_waiting(one) for one in candidates):
-            self._waits_since_ms = state.now_ms
-            return False
         tick_ms = state.settings.tick_ms
-        if self._silent and state.now_ms - self._stage_ms < max(ANSWER_MS, tick_ms // 8):
+        is_early = state.now_ms - self._stage_ms < max(ANSWER_MS, tick_ms // 8)
+        fetched = any(one.zxid >= own.zxid and self._is_worth_waiting(one) for one in candidates)
+        if fetched or (self._silent and is_early):
+            self._waits_since_ms = state.now_ms
             return False
         outranked = bool(candidates) and rank(candidates[0]) > rank(own)
         if outranked and state.now_ms - self._waits_since_ms < tick_ms:
@@ -158,7 +164,7 @@ class Neighbours:
 
     def better(self) -> int | None:
         """The neighbour for which this observer is to give up its own stream, if there is one."""
-        own = self._own
+        own = self.status()
         if own.voter or own.stage < Stage.CONNECTING:
             return None
         for other in self._candidates():

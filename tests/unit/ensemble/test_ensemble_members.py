@@ -7,7 +7,8 @@ import re
 import pytest
 
 from zkd.cli.ensemble.table import TITLES, as_object, print_table, remarks, row, short_size
-from zkd.client.server_status import ServerStatus
+from zkd.client.own_answers import parse_feed
+from zkd.client.server_status import ServerStatus, parse_mntr
 from zkd.config.servers import parse_membership
 from zkd.ensemble.member import Ensemble, Member, short_version
 from zkd.ensemble.strength import needed, strength_of
@@ -135,3 +136,18 @@ def test_the_table_fits_80_columns_with_long_names(monkeypatch, capsys):
     shown = re.sub(r"\x1b\[\d+m", "", capsys.readouterr().out)
     assert max(map(len, shown.splitlines()[:-1])) <= 80
     assert [shown.count(one) for one in ("0x12300abcdef", "zkd 0.10.0", "30000")] == [3] * 3
+
+
+def test_regions_sources_and_ages_are_shown_if_there_are_observers(capsys) -> None:
+    relayed = parse_mntr("zk_zkd_region\teast\nzk_zkd_fed_by\t1\nzk_zkd_data_age_seconds\t0.25\n")[
+        0
+    ]
+    cut_off = parse_feed("not serving\nData age: 61.5 s\nRegion: east\n")
+    statuses = answered("a", "leader"), answered("b", "observer", **relayed)
+    print_table(ensemble(*statuses, answered("c", "follower")))
+    assert capsys.readouterr().out.splitlines()[2].split()[-3:] == ["east", "1", "0.2s"]
+    waiting = ServerStatus("c", error="no leader", facts=cut_off, waits=True)
+    print_table(ensemble(*statuses, waiting, lines=THREE.replace("c:1:2", "c:1:2:observer")))
+    assert capsys.readouterr().out.splitlines()[3].split() == ["3", "c", "waiting", "east", "61.5s"]
+    print_table(ensemble(*[answered("a", "follower", data_age_seconds=0.1)] * 3))
+    assert "Age" not in capsys.readouterr().out

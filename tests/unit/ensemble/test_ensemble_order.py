@@ -29,6 +29,12 @@ def test_observers_are_first_and_the_leader_is_last() -> None:
     assert [one.id for one in order(found, {1, 3})] == [5, 4, 2]
 
 
+def test_a_relay_restarts_after_the_observers_that_it_feeds() -> None:
+    found = all_well(FIVE, "observer", "leader", "follower", "follower", "observer")
+    found.members[4].status.facts["fed_by"] = 1
+    assert [one.id for one in order(found)] == [5, 1, 3, 4, 2]
+
+
 def test_nothing_hinders_when_all_serve_and_keep_up() -> None:
     found = all_well(THREE, "follower", "leader", "follower")
     assert list(hindrances(found)) == []

@@ -188,6 +188,13 @@ def gathered(**storage: Any) -> Gathered:
     return Gathered.of({"peer": peer, "frontend 1": frontend, "storage": told}, 1)
 
 
+def test_readiness_shows_the_age_of_the_data_and_does_not_depend_on_it() -> None:
+    state, feed = gathered(), {"region": "east", "fed_by": 4, "data_age_seconds": 600.0}
+    state.peer.update(feed)
+    status, answer = health.ready(state, load(None))
+    assert (status, {name: answer[name] for name in feed}) == (200, feed)
+
+
 def test_what_makes_a_server_not_ready() -> None:
     config = load(None)
     assert health.ready(gathered(), config)[0] == 200
