@@ -23,7 +23,9 @@ from zkd.jute import election, quorum
 from zkd.jute.codec import Malformed
 from zkd.jute.quorum import Kind
 from zkd.sasl.digest import SERVERS, DigestClient, DigestServer, keys
+from zkd.server.peer.wire.compression import FRAME_BYTES, Deflater, Inflater, stored
 from zkd.server.peer.wire.login import ERROR, GOES_ON, ServerLogin, packet
+from zkd.server.peer.wire.remote_packets import Position, Terms
 from zkd.status import four_letter_words
 from zkd.zab import inputs
 from zkd.zab.votes import Notification as Vote
@@ -189,6 +191,26 @@ def learners_say() -> Iterator[bytes]:
     yield b"\0" + quorum.encode(Kind.OBSERVER_INFO, 0, info[:8]) + packets[1]
 
 
+def remote(data: bytes) -> None:
+    """A learner of another region sends this in ACKEPOCH, or compressed after it."""
+    with contextlib.suppress(Malformed):
+        Terms.read(data[1:])
+    inflater = Inflater()
+    with contextlib.suppress(Malformed):
+        for piece in pieces(data):
+            inflater.feed(piece)
+            while inflater.ready:
+                assert 0 < len(inflater.take(1)) <= FRAME_BYTES
+
+
+def remote_learners_say() -> Iterator[bytes]:
+    request = quorum.encode(Kind.REQUEST, -1, bytes(40_000), (("digest", "ann:hash"),))
+    yield b"\0" + Terms(3, Position(bytes(16), 7)).after(bytes(4))
+    yield b"\x09" + Deflater().frames(request) + stored(quorum.encode(Kind.ACK, 1))
+    for said in learners_say():
+        yield b"\0" + Deflater().frames(said[1:])
+
+
 def voter(data: bytes) -> None:
     """Somebody connects to the election port of a server that looks for a leader."""
     server = Hand(VOTER)
@@ -276,6 +298,7 @@ TARGETS = {
     "either": Target(either, either_says),
     "client": Target(client, clients_say),
     "learner": Target(learner, learners_say),
+    "remote": Target(remote, remote_learners_say),
     "voter": Target(voter, voters_say),
     "login": Target(login, servers_log_in),
     "web": Target(lambda data: web.stranger(pieces(data)), web.examples, elsewhere=True),

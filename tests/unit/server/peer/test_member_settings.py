@@ -79,6 +79,12 @@ def test_an_observer_dials_all_followers_in_one_attempt_and_not_the_leader(tmp_p
         assert masters.next(2)[0] == {("10.0.0.1", 2889): 1, ("10.0.0.3", 2889): 3}
 
 
+def test_an_observer_first_dials_the_master_that_has_its_snapshot(tmp_path: Path) -> None:
+    masters = settings.Masters(member(tmp_path, 4, observerMasterPort="2889"), random.Random(7))
+    for _ in range(3):
+        assert list(masters.next(2, first=3)[0].values()) == [3, 1]
+
+
 @pytest.mark.parametrize(("sid", "port"), [(1, "2889"), (4, "0")])
 def test_others_connect_to_the_leader(tmp_path: Path, sid: int, port: str) -> None:
     assert not settings.Masters(member(tmp_path, sid, observerMasterPort=port), random.Random(7))

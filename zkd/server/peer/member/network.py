@@ -350,7 +350,7 @@ class Network:
         followers, also one that is an observer by the files of this server."""
         core = self._driver.core
         if self._masters and core is not None and core.server_state is ServerState.OBSERVING:
-            return self._masters.next(leader)
+            return self._masters.next(leader, self.remote.resumable_from)
         return dict.fromkeys(self._addresses(leader), leader), 0.0
 
     def _addresses(self, sid: int) -> list[Address]:

@@ -262,12 +262,14 @@ class Masters:
     def __bool__(self) -> bool:
         return bool(self._all)
 
-    def next(self, leader: int) -> tuple[dict[Address, int], float]:
+    def next(self, leader: int, first: int | None = None) -> tuple[dict[Address, int], float]:
         """The addresses to try, in order, with their servers; and how long to wait first, when each
-        has been the first once. The leader's port is closed, and the last choice may be dead."""
+        has been the first once. The leader's port is closed, and the last choice may be dead.
+        `first`: a server that precedes the others."""
         at = self._tried % len(self._all)
         pause_s = self._rng.random() * self._delay_s if self._tried and not at else 0.0
         self._tried += 1
         order = self._all[at:] + self._all[:at]
+        order.sort(key=lambda master: master[0] != first)
         masters = [master for master in order if master[0] != leader] or order
         return {address: sid for sid, addresses in masters for address in addresses}, pause_s

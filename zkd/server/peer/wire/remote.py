@@ -74,7 +74,8 @@ class Remote:
         self.opening: dict[Link, _Opening] = {}
         """The connections whose packets must pass through `received` and `greet`."""
         self.resumable_from: int | None = None
-        """The server that can continue this learner's unfinished snapshot."""
+        """The server that can continue this learner's unfinished snapshot. It is forgotten at
+        the next connection, because that server may refuse this learner."""
         self.agreed = False
         """Whether this learner's last leader has offered the features of this module."""
         self._settings = settings
@@ -91,6 +92,8 @@ class Remote:
     def opened(self, link: Link, leader: int | None = None) -> None:
         """A connection was made to the server `leader`, or (None) accepted from a learner."""
         self.opening[link] = _Opening(leads=leader is None, sid=leader)
+        if leader is not None:
+            self.resumable_from = None
         link.ended.add_done_callback(lambda _: self.opening.pop(link, None))
 
     def greet(self, link: Link, packet: Packet, send: Callable[[bytes], None]) -> None:
