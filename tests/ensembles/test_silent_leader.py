@@ -97,7 +97,7 @@ def test_one_bad_link_costs_nobody_a_role(network: Network, other: str) -> None:
             network.sever(1, 3)
             await logs(members, 1, "leader.silent", ends[1])
             await asyncio.sleep(4)  # how long the link is down: twice what a leader would wait
-            network.heal()
+            network.reconnect(1, 3)
             async with clients(members, at=[1]) as load:
                 await load.served()
             for sid, end in ends.items():

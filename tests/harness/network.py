@@ -236,9 +236,14 @@ class Network:
             self.show(sid)
 
     def sever(self, one: int, other: int) -> None:
-        """These two members lose their routes to each other, until the network is closed."""
+        """These two members lose their routes to each other, until `reconnect`."""
         for here, there in ((one, other), (other, one)):
             self.members[here].ip(f"route add blackhole {self.peer_host(there)}/32")
+
+    def reconnect(self, one: int, other: int) -> None:
+        """The reverse of `sever`."""
+        for here, there in ((one, other), (other, one)):
+            self.members[here].ip(f"route del blackhole {self.peer_host(there)}/32")
 
     def unplug(self, sid: int) -> None:
         """Pull the cable between a member and the switch."""

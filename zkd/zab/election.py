@@ -144,6 +144,8 @@ class SeenLooking:
     """A voter looks for a leader while this server leads: it may have given up waiting for us."""
 
     sid: int
+    moved_on: bool = False
+    """It runs zkd and is in a later round: it joins only a leader that has a quorum without it."""
 
 
 Output = (
@@ -513,7 +515,7 @@ class Election:
         if from_sid not in self.electorate.known:
             outputs += self.answer_outsider(from_sid) if looking else []
         elif self.state is not ServerState.LOOKING:
-            outputs += self._answer_voter(from_sid) if looking else []
+            outputs += self._answer_voter(from_sid, theirs.round) if looking else []
         elif self.searching:
             self._reached.add(from_sid)
             if self._cut_off and self._reaches_quorum():
@@ -551,11 +553,12 @@ class Election:
             return [SendNotification(to_sid, self._notification(self._proposal))]
         return self._answer(to_sid, self.round)
 
-    def _answer_voter(self, to_sid: int) -> list[Output]:
+    def _answer_voter(self, to_sid: int, round_: int) -> list[Output]:
         """It looks for a leader, and this server has one."""
         assert self.current_vote is not None
         leads = self.state is ServerState.LEADING
-        seen: list[Output] = [SeenLooking(to_sid)] if leads else []
+        moved_on = round_ > self.current_vote.round and self.is_prompt(to_sid)
+        seen: list[Output] = [SeenLooking(to_sid, moved_on)] if leads else []
         return seen + self._answer(to_sid, self.current_vote.round)
 
     def _hear(self, from_sid: int, text: str) -> list[Output]:
@@ -627,7 +630,8 @@ class Election:
         self._put_off(now_ms)
         if self._finalizing:
             # A supporter that started earlier waits less, and gives up on a leader that is late.
-            gave_up = theirs.round > self.round and self._is_early_to_found(now_ms)
+            left = theirs.state is ServerState.LOOKING and self.is_prompt(from_sid)
+            gave_up = theirs.round > self.round and (left or self._is_early_to_found(now_ms))
             if not gave_up and not self.electorate.is_better(theirs, self._proposal):
                 return []
             self._finalizing = False

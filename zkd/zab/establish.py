@@ -131,10 +131,13 @@ class Establishing:
         self._count(link)
         self._promise_if_quorum()
 
-    def seen_looking(self, sid: int) -> None:
+    def seen_looking(self, sid: int, *, moved_on: bool = False) -> None:
         """A voter looks for a leader while this one waits for its epoch: without that voter it may
-        have no quorum, and the others would wait for initLimit before they look again."""
+        have no quorum, and the others would wait for initLimit before they look again.
+        `moved_on`: the voter is known to have given up this election."""
         state, limit_ms = self.state, self._epoch_wait_ms
+        if limit_ms is None and moved_on:
+            limit_ms = state.settings.tick_ms
         if self.phase is not Phase.DISCOVERY or limit_ms is None or not self._track.has_sid(sid):
             return
         if state.now_ms - self._began_ms > limit_ms:

@@ -478,7 +478,7 @@ class Peer:
                 self._configured = state.configured
             elif isinstance(output, electing.SeenLooking):
                 if isinstance(self.role, Leader):
-                    self.role.seen_looking(output.sid)
+                    self.role.seen_looking(output.sid, moved_on=output.moved_on)
             elif isinstance(output, electing.OtherList):
                 out.append(Warned(_difference(output, state.sid)))
             elif isinstance(output, electing.Awaited):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from dataclasses import replace
 
 import pytest
 
@@ -11,7 +12,9 @@ from zkd.jute.election import OVER, SILENT, Doubt
 from zkd.jute.quorum import Kind
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.election import ElectionSettings
 from zkd.zab.settings import Settings
+from zkd.zab.votes import ServerState
 
 SETTINGS = Settings(side_connections=True)
 SYNC_MS = SETTINGS.sync_ms
@@ -131,6 +134,31 @@ def test_a_voter_that_was_told_by_a_reset_agrees_with_one_that_was_not():
     for conn in list(group.nodes[1].conns.values()):
         group.nodes[1].ended(conn)
     assert until_next_epoch(group, 1, 2) < 2 * SOON_MS
+
+
+@pytest.mark.parametrize("later_ms", range(400, 1000, 45))
+def test_a_candidate_notices_that_its_supporter_has_given_up(later_ms):
+    """The supporter started earlier, so it decides earlier, and finds no listener."""
+    group = Group(settings=replace(SETTINGS, election=ElectionSettings(founding_ms=4000)))
+    group.identifying, group.beating = {2, 3}, {2: 1000, 3: 1000}
+    group.network.delay_ms = (1, 5)
+    group.start(2)
+    group.run(later_ms)
+    group.start(3)
+    assert group.run(6000, lambda: group.all_serve(2, 3))
+
+
+def test_a_leader_that_its_supporter_could_not_reach_does_not_wait_for_init_limit():
+    group = started()
+    group.nodes[3].crash()
+    assert group.run(1000, lambda: group.nodes[1].role is ServerState.LOOKING)
+    assert group.run(1000, lambda: group.nodes[1].role is ServerState.FOLLOWING)
+    group.run(1000, lambda: group.nodes[2].role is ServerState.LEADING)
+    assert not group.nodes[1].conns
+    sever(group, (1, 2))
+    group.run(500)
+    group.heal()
+    assert until_next_epoch(group, 1, 2) < SETTINGS.init_ms / 4
 
 
 # ---- a leader that stays

@@ -210,7 +210,8 @@ class QuorumSettings:
         "leader.maxTimeToWaitForEpoch",
         MS,
         -1,
-        "How long a new leader waits for followers to agree on the epoch.",
+        "How long a new leader waits for followers to agree on the epoch. By default it gives up "
+        "after one tick if a zkd voter has begun another election.",
         default_text="-1 (initLimit ticks)",
         minimum=0,
         special=-1,
