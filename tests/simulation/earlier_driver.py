@@ -43,6 +43,7 @@ def install() -> None:
     settings.Settings = _ignoring(settings.Settings, behind_master=False, side_connections=False)
     leases = sys.modules["zkd.zab.leases"] = types.ModuleType("leases")
     leases.NEVER = leases.Leases = None
+    sys.modules["zkd.zab.resumption"] = types.ModuleType("resumption")
 
     from tests.simulation import plan
 

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any
 from unittest import mock
 
+from tests.simulation import resumption_mutations
 from tests.zab.disk import Disk
 from tests.zab.node import Node
 from zkd.base.ensemble_identity import EnsembleIdentity
@@ -363,6 +364,7 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _overlook_a_stalled_disk,
         _never_suspect_the_leader,
         _agree_with_every_suspicion,
+        *resumption_mutations.BREAKS,
     )
 }
 

@@ -27,6 +27,16 @@ and one has edited lists."""
 OPERATED = 40_000
 """From this seed on lives of all three kinds also have wiped, foreign and old volumes, recoveries,
 restores, stalled disks, saturated links and holders of locks, and `guarantees.py` is checked."""
+RESUMED = 50_000
+"""From this seed up to BEATING the clients' connections outlast a role, and `ledger.py` is checked
+too. Half of these lives have heartbeats, and a fifth have regions."""
+GENTLE = 4
+"""Few connections live through a storm, so every fourth of those seeds has none of `_STORMS`."""
+_STORMS = (
+    *("loss", "crash_at_write", "crash_at_output", "crash", "crash_twice", "blackout", "trap"),
+    *("partition", "one_way", "orphan", "ahead", "forget", "differ", "jump", "slow_disks"),
+    *("wipe", "foreign", "old_volume", "recover", "restore", "stall_disk", "saturate"),
+)
 BEATING = 60_000
 """From this seed on some servers or all use heartbeats and short elections."""
 RELAYED = 90_000
@@ -35,7 +45,7 @@ RELAYED = 90_000
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
 """Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
 
-_NOT_SHOWN = ("=0", "=0.0", "=False", "=()", "=")
+_NOT_SHOWN = ("=0", "=0.0", "=False", "=()", "=", "=None")
 
 
 @dataclass(frozen=True)
@@ -105,6 +115,12 @@ class Plan:
     beating: tuple[int, ...] = ()  # the least heartbeat timeout of each server in turn; 0: none
     trial: str = ""  # what the healed ensemble has to bear at the end (`trials.py`)
     regions: tuple[tuple[int, ...], ...] = ()
+    election_wait_ms: int | None = None  # None: the clients of `clients.py`
+    local_clients: int = 0  # so many of the clients have local sessions
+    delay_link: int = 0
+    strand: int = 0
+    restart_peer: int = 0
+    fall_behind: int = 0
 
     def group(self) -> Group:
         members = membership(self.voters, self.observers)
@@ -117,6 +133,7 @@ class Plan:
             by_master=self.by_master,
             spares=self.spares if self.reconfigure or self.edit else 0,
             leases=self.leases,
+            election_wait_ms=self.election_wait_ms,
         )
         group.regions = tuple(frozenset(one) & frozenset(group.nodes) for one in self.regions)
         network = group.network
@@ -167,14 +184,47 @@ def grouped(members: Membership) -> Membership:
 
 def plan(seed: int) -> Plan:
     the_plan = _with_operations(seed)
-    if seed < BEATING:
+    if seed < RESUMED:
         return the_plan
+    if seed >= BEATING:
+        return _with_heartbeats(the_plan, seed)
+    beats = random.Random(f"beats {seed}").random() < 0.5
+    return _with_lasting_clients(_with_heartbeats(the_plan, seed) if beats else the_plan, seed)
+
+
+def _with_heartbeats(the_plan: Plan, seed: int) -> Plan:
     dice = random.Random(f"heartbeats {seed}")
     if dice.random() < 0.4:
         mixed = tuple(dice.choices((0, 0, 200, 300, 600), k=7))
         return dataclasses.replace(the_plan, side_connections=True, beating=mixed)
     trial = the_plan.trial and dice.choice((the_plan.trial, "frozen_leader", "bad_link"))
     return dataclasses.replace(the_plan, side_connections=True, beating=(300,), trial=trial)
+
+
+def _with_lasting_clients(the_plan: Plan, seed: int) -> Plan:
+    dice = random.Random(f"connections {seed}")
+    wait_ms = dice.choice((0, 300, 1000, 3000, 3000, 3000, 3000, 3000))
+    plain = wait_ms and the_plan.trial and dice.random() < 0.4
+    the_plan = dataclasses.replace(
+        the_plan,
+        election_wait_ms=wait_ms,
+        local_clients=dice.choice((0, 0, 1, 2)),
+        delay_link=dice.randint(0, 12),
+        strand=dice.randint(0, 4),
+        fall_behind=dice.randint(0, 4),
+        restart_peer=dice.randint(0, 3),
+        trial="plain_election" if plain else the_plan.trial,
+    )
+    if seed % GENTLE:
+        return the_plan
+    rare = dice.choice(("late_member", "old_snapshot"))
+    return dataclasses.replace(
+        the_plan,
+        **dict.fromkeys(_STORMS, 0),
+        trial=the_plan.trial and ("plain_election" if plain else rare),
+        rounds=the_plan.rounds // 2,
+        calm=min(the_plan.calm, 4),
+    )
 
 
 def _with_operations(seed: int) -> Plan:
@@ -233,7 +283,7 @@ def _with_regions(the_plan: Plan) -> Plan:
 
 def _with_members(seed: int) -> Plan:
     the_plan = dataclasses.replace(_plan(seed), flushes=seed >= FLUSHED)
-    if seed >= RELAYED:
+    if seed >= RELAYED or (RESUMED <= seed < BEATING and seed % 5 == 3):
         the_plan = _with_regions(the_plan)
     if seed >= FLUSHED and seed % 3 == 0:
         return dataclasses.replace(the_plan, reconfigure=0, versions=False)

@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from tests.simulation import regions, trials
+from tests.simulation import interruptions, lasting_clients, regions, trials
 from tests.simulation.clients import Client, Holder
 from tests.simulation.oracle import Oracle
 from tests.simulation.plan import Plan, grouped, plan
@@ -94,7 +94,7 @@ class Life:
         self.group = group
         self.plan = the_plan
         self.dice = group.random
-        self.clients = [Client(group, number) for number in range(1, the_plan.clients + 1)]
+        self.clients = [self._client(number) for number in range(1, the_plan.clients + 1)]
         for timeout_ms in the_plan.holders:
             first = self.dice.choice(sorted(group.nodes))
             self.clients.append(Holder(group, len(self.clients) + 1, timeout_ms, first))
@@ -131,10 +131,21 @@ class Life:
                 "stall_disk",
                 "saturate",
                 "upgrade",
+                "delay_link",
+                "strand",
+                "restart_peer",
+                "fall_behind",
             )
         }
         self._deeds = [name for name, weight in weights.items() if weight]
         self._weights = [weights[name] for name in self._deeds]
+
+    def _client(self, number: int) -> Client | lasting_clients.LastingClient:
+        if self.plan.election_wait_ms is None:
+            return Client(self.group, number)
+        timeout_ms = self.dice.choice(lasting_clients.TIMEOUTS_MS)
+        local = number <= self.plan.local_clients
+        return lasting_clients.LastingClient(self.group, number, timeout_ms, local=local)
 
     def live(self) -> None:
         group, dice, the_plan = self.group, self.dice, self.plan
@@ -441,6 +452,20 @@ class Life:
             self._lasts(ms)
             group.write(*[b"bulk"] * dice.choice((5, 30)))
 
+    def _delay_link(self) -> None:
+        interruptions.delay_link(self.group, self.clients)
+        self._lasts(900)
+
+    def _strand(self) -> None:
+        interruptions.strand(self.group, self.clients)
+
+    def _fall_behind(self) -> None:
+        interruptions.fall_behind(self.group, self.clients)
+
+    def _restart_peer(self) -> None:
+        interruptions.restart_peer(self.group, self._some())
+        self._lasts(300)
+
     # ---- the end
 
     def _end(self) -> None:
@@ -475,7 +500,7 @@ class Life:
             group.run(self._quiet_ms - group.now)
             self._comes_to_rest()
         group.log(0, "trial:", self.plan.trial)
-        getattr(trials, self.plan.trial)(group)
+        (interruptions.TRIALS.get(self.plan.trial) or getattr(trials, self.plan.trial))(group)
         self._comes_to_rest()
 
     def _comes_to_rest(self) -> None:

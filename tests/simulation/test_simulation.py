@@ -10,7 +10,17 @@ from collections import Counter
 import pytest
 
 from tests.harness.variants import slow
-from tests.simulation.plan import BEATING, EDITED, FLUSHED, OPERATED, RECONFIGURED, RELAYED, plan
+from tests.simulation.plan import (
+    BEATING,
+    EDITED,
+    FLUSHED,
+    GENTLE,
+    OPERATED,
+    RECONFIGURED,
+    RELAYED,
+    RESUMED,
+    plan,
+)
 from tests.simulation.run import Result, run
 
 SEEDS = range(300)
@@ -108,6 +118,24 @@ def test_regions_return_to_one_stream(seeds: int) -> None:
         assert result.failure is None, f"seed {seed}: {result.failure}"
         counts += result.counts
     assert counts["relays joined"] > seeds
+
+
+def test_connections_outlast_roles() -> None:
+    """Mostly gentle lives, in which many do."""
+    counts: Counter[str] = Counter()
+    for seed in (*range(RESUMED + 1, RESUMED + GENTLE), *range(RESUMED, RESUMED + 60, GENTLE)):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    met = (
+        *("resumed:in a later epoch", "resumed:in the same epoch", "resumed:syncs resent"),
+        *("resumed:writes answered from the history", "resumed:writes resent"),
+        *("closed:snapshot", "closed:no fence", "closed:SESSIONMOVED", "closed:lease"),
+        *("closed:the client may have left", "closed:election.wait is over"),
+        *("late requests of an old link", "clients that have moved unnoticed"),
+        *("restarts of a peer with connections", "reads without a role", "watch events"),
+    )
+    assert [what for what in met if not counts[what]] == []
 
 
 def test_the_plans_are_of_every_kind() -> None:

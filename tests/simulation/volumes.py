@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import partial
 
 from tests.simulation.clients import Client
+from tests.zab import ledger
 from tests.zab.checks import Checks
 from tests.zab.disk import Disk
 from tests.zab.group import Group, membership_of
@@ -29,6 +30,7 @@ ONE_HISTORY = frozenset(
     {
         *("history", "leaders", "future", "promises", "sessions", "syncs", "configurations"),
         *("acknowledged", "locks"),
+        *ledger.RULES,
     }
 )
 """The rules that need voters to remember what they have promised and acknowledged."""

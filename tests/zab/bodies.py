@@ -20,6 +20,7 @@ class Kind(enum.Enum):
     WRITE = b"w"
     CLOSE = b"x"
     ERROR = b"e"  # refused: the session is over or has moved
+    MOVED = b"m"  # SESSIONMOVED, for the connections of `front_end.py`
 
 
 _OF = {kind.value: kind for kind in Kind}
@@ -33,25 +34,27 @@ class Body:
     """0: of no client's connection, as an expiry."""
     cxid: int
     timeout_ms: int = 0
+    connection: int = 0
+    """The number of a connection of `front_end.py`. Only the checks may read it."""
 
 
 def write_body(body: Body) -> bytes:
-    return b"%b %x %d %d %d" % (
+    return b"%b %x %d %d %d %d" % (
         body.kind.value,
         body.session,
         body.base,
         body.cxid,
         body.timeout_ms,
+        body.connection,
     )
 
 
 def read_body(raw: bytes) -> Body | None:
     """None for what a test has proposed by hand."""
     parts = raw.split()
-    if len(parts) != 5 or parts[0] not in _OF:
+    if len(parts) != 6 or parts[0] not in _OF:
         return None
-    session, base, cxid, timeout_ms = int(parts[1], 16), *map(int, parts[2:])
-    return Body(_OF[parts[0]], session, base, cxid, timeout_ms)
+    return Body(_OF[parts[0]], int(parts[1], 16), *map(int, parts[2:]))
 
 
 def reconfiguration(zxid: int, members: Membership) -> bytes:

@@ -176,11 +176,14 @@ class Checks:
         if body is None:
             return
         where = f"{raw!r} at {text(zxid)}"
-        if body.kind is not Body.ERROR:
+        closes_again = body.kind is Body.CLOSE and body.connection  # no owner is checked
+        if body.kind not in (Body.ERROR, Body.MOVED) and not closes_again:
             self.demand(body.session not in self._ended, "sessions", f"{where}, after its end")
         if body.kind is Body.CLOSE:
             self._ended.add(body.session)
-        if body.base:
+        if body.connection:
+            self.group.ledger.committed(zxid, body)
+        elif body.base:
             key = (body.session, body.base)
             before = self._last.get(key, body.base - 1)
             self.demand(body.cxid == before + 1, "sessions", f"{where}, after cxid {before}")

@@ -79,6 +79,9 @@ class Front:
         for client in clients:
             client.dropped()
 
+    def crashes(self) -> None:
+        """The machine may have gone down with the peer."""
+
     def may_serve(self) -> bool:
         node = self.node
         if not node.serving or node.peer is None or node.stalled:

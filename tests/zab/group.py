@@ -3,6 +3,7 @@
     node.py     a server and its driver        disk.py     what survives a crash
     network.py  connections and votes          front.py    sessions and requests of clients
     checks.py   what must hold of all of them  guarantees.py  what is promised to users
+    front_end.py  connections that outlast a role              ledger.py  what they are promised
 
 Time is a number. Whoever drives a group lets it pass (`run`), and sets chances of faults, or makes
 them one by one. The same seed and the same calls give the same run, to the last message.
@@ -21,6 +22,7 @@ from tests.zab.bodies import reconfiguration
 from tests.zab.checks import Checks
 from tests.zab.disk import Disk
 from tests.zab.guarantees import Guarantees
+from tests.zab.ledger import Ledger
 from tests.zab.network import Conn, Network
 from tests.zab.node import Node
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
@@ -72,10 +74,13 @@ class Group:
         by_master: Collection[int] = (),
         spares: int = 0,
         leases: bool = False,
+        election_wait_ms: int | None = None,
     ) -> None:
         """`spares`: so many servers more, which the first configuration does not name.
-        `leases`: each session is served only under its own lease."""
+        `leases`: each session is served only under its own lease.
+        `election_wait_ms`: with `leases`, each server also has a `FrontEnd` that waits so long."""
         self.leases = leases
+        self.election_wait_ms = election_wait_ms
         self.random = random.Random(seed)
         self.settings = settings
         self.membership = members or membership(voters, observers)
@@ -123,6 +128,7 @@ class Group:
         self.network = Network(self)
         self.checks = Checks(self)
         self.guarantees = Guarantees(self)
+        self.ledger = Ledger(self)
         self.nodes = {sid: Node(self, sid) for sid in sids}
 
     @property

@@ -134,6 +134,10 @@ class Guarantees:
     def clock_jumps(self) -> None:
         self._clocks_agree_ms = self.group.now + JUMP_MS
 
+    @property
+    def clocks_agree(self) -> bool:
+        return self.group.now >= self._clocks_agree_ms
+
     def committed(self, node: Node, txn: Txn) -> None:
         """The first server delivers a transaction."""
         if not self.checked:
@@ -146,7 +150,7 @@ class Guarantees:
         )
         body = read_body(raw)
         expiry = body is not None and body.kind is Kind.CLOSE and not body.base
-        if body is None or not expiry or self.group.now < self._clocks_agree_ms:
+        if body is None or not expiry or not self.clocks_agree:
             return
         self.group.count("expiries checked")
         for other in self.group.nodes.values():

@@ -99,6 +99,11 @@ class Network:
         both = {(one, other), (other, one)}
         return not both & self.cut_links and self.group.nodes[other].peer is not None
 
+    @staticmethod
+    def is_intact(conn: Conn, to: int) -> bool:
+        """Whether nothing that was sent to this end is lost."""
+        return conn.open and conn.closed_by is None and conn.arrival.get(to, 0) < _NEVER
+
     def partition(self, side: Sequence[int]) -> None:
         """These servers and the others hear nothing of each other; connections stay open."""
         rest = set(self.group.nodes) - set(side)

@@ -16,6 +16,7 @@ from tests.zab.disk import Disk, Order, Stream
 from tests.zab.front import Front
 from tests.zab.leased_front import LeasedFront
 from tests.zab.network import Conn, Item
+from tests.zab.resuming_front import ResumingFront
 from zkd.jute.neighbours import Status
 from zkd.jute.quorum import Kind, Packet, differs
 from zkd.zab import inputs as i
@@ -50,7 +51,8 @@ class Node:
         self.group = group
         self.sid = sid
         self.disk = Disk()
-        self.front = LeasedFront(self) if group.leases else Front(self)
+        leased = LeasedFront if group.election_wait_ms is None else ResumingFront
+        self.front = leased(self) if group.leases else Front(self)
         self.life = 0
         self.peer: Peer | None = None
         self.conns: dict[int, Conn] = {}
@@ -154,8 +156,9 @@ class Node:
             self.feed(i.Oracle(group.oracle_says[self.sid]))
         self._tick(self.life)
 
-    def crash(self) -> None:
-        """Power fails: what was not durable is gone, or it is not."""
+    def crash(self, *, machine: bool = True) -> None:
+        """Power fails: what was not durable is gone, or it is not. Without `machine` the
+        connections of a `ResumingFront` survive in any case."""
         if self.peer is None:
             return
         self.life += 1
@@ -166,6 +169,8 @@ class Node:
         self.group.log(self.sid, "crashes, writes", fate)
         self._orders = []
         self._events.clear()
+        if machine:
+            self.front.crashes()
         self._leave_role()
         for conn in list(self.conns.values()):
             self.group.network.cut(conn)
@@ -186,6 +191,11 @@ class Node:
         self.feed(i.Tick())
         self.front.expire()
         group.after(self._period_ms, lambda: self._tick(life))
+
+    def catch_up(self) -> None:
+        """Hand in what has waited during a stall."""
+        if self._events:
+            self.feed()
 
     def feed(self, *events: i.Input) -> None:
         self._events.extend(events)

@@ -28,8 +28,7 @@ UNKNOWN: Final = -2
 
 
 def present_until(heard_ms: int, answered_ms: int, timeout_ms: int) -> int:
-    """The time at which a resuming connection is closed, because its client may have given it up.
-    Check it before a request or a reply advances the two times."""
+    """Until this time a client that has received every reply has not given up its connection."""
     return min(heard_ms, answered_ms) + int(timeout_ms * PRESENT_SHARE)
 
 
@@ -41,8 +40,19 @@ def reassure_at(answered_ms: int, timeout_ms: int) -> int:
 
 def fresh_until(heard_ms: int, timeout_ms: int) -> int:
     """Until this time the client has not given up its connection, even if every reply since its
-    last request was lost. Later, its requests are held until it is heard again."""
+    last request was lost."""
     return heard_ms + int(timeout_ms * FRESH_SHARE)
+
+
+def is_present(
+    now_ms: int, heard_ms: int, answered_ms: int, timeout_ms: int, *, retransmitting: bool
+) -> bool:
+    """Whether a client that has not closed its connection is known to hold it still.
+
+    `retransmitting`: TCP is sending a reply again, so the client may not have received it."""
+    if now_ms >= present_until(heard_ms, answered_ms, timeout_ms):
+        return False
+    return not retransmitting or now_ms < fresh_until(heard_ms, timeout_ms)
 
 
 def must_revalidate(earlier_epoch: int, epoch: int) -> bool:
