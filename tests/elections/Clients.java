@@ -64,7 +64,7 @@ public class Clients {
         final Watcher oneTime = this::changed;
         final List<String> writes = new ArrayList<>();
         ZooKeeper zk;
-        boolean connected, armed, leads;
+        boolean connected, expired, armed, leads;
         int number, inFlight, connectionsLost, leadershipsLost, seen = -1, events;
         double due, served;
 
@@ -111,6 +111,7 @@ public class Clients {
         synchronized void stateChanged(WatchedEvent event) {
             boolean was = connected;
             connected = event.getState() == KeeperState.SyncConnected;
+            expired |= event.getState() == KeeperState.Expired;
             connectionsLost += was && !connected ? 1 : 0;
             if (connected && !was) {
                 if (!armed) {
@@ -198,6 +199,10 @@ public class Clients {
         for (Client client : clients) {
             while (true) {
                 synchronized (client) {
+                    if (client.expired) {
+                        throw new AssertionError("the session of " + client.path + " at "
+                                + client.server + " has expired; is --timeout too short?");
+                    }
                     if (condition.test(client)) {
                         break;
                     }
