@@ -12,9 +12,11 @@ import pytest
 from tests.ensembles.load import clients
 from tests.ensembles.scenes import SNAP, Rejoin, cases, moved, need, same_trees
 from tests.harness import wire
+from tests.harness.admin import ON, ask, port_of
 from tests.harness.certificates import Authority
+from tests.harness.console_api import Api
 from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
-from tests.harness.waiting import until_async
+from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters_async
 from zkd.client.addresses import joined
 from zkd.client.server_status import inquire
@@ -207,5 +209,38 @@ def test_the_age_of_the_data_grows_while_the_leader_is_away() -> None:
                 assert at_least_s - 0.5 <= await age_s(sid) < time.monotonic() - frozen + 3
             members.thaw(1)
             await until_async(are_fresh, WITHIN_S)
+
+    asyncio.run(work())
+
+
+@pytest.mark.slow
+def test_readyz_and_the_console_show_regions_sources_and_ages() -> None:
+    def look(members: MixedEnsemble, relay: int, fed: int) -> None:
+        ports = {sid: port_of(server) for sid, server in members.servers.items()}
+        api = Api(ports[1]).user("digest root:r")
+
+        def shown() -> list[dict]:
+            found = api.get("/overview")["members"]
+            return found if all(one["data_age_seconds"] is not None for one in found) else []
+
+        rows = {one["id"]: (one["region"], one["fed_by"]) for one in until(shown)}
+        assert rows == {1: (None, None), relay: ("east", 1), fed: ("east", relay)}
+        ready = ask(ports[fed], "/readyz").json
+        assert (ready["region"], ready["fed_by"]) == ("east", relay)
+        members.kill(1)
+        until(lambda: ask(ports[fed], "/readyz").json.get("data_age_seconds", 0) > 3)
+        assert ask(ports[fed], "/readyz").status == 503
+
+    async def work() -> None:
+        settings = ONE_VOTER | {name: str(value) for name, value in ON.items()}
+        async with ensemble("ZZZ", observers=(2, 3), settings=settings) as members:
+            lines = {
+                f"server.{sid}": f"{place.line};{joined(*members.address(sid))}"
+                for sid, place in members.places.items()
+            }
+            members.membership = lambda: lines  # the console needs the client ports
+            await members.start()
+            relay = await one_stream(members, (2, 3))
+            await asyncio.to_thread(look, members, relay, 5 - relay)
 
     asyncio.run(work())

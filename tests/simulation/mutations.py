@@ -18,7 +18,7 @@ from tests.zab.node import Node
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
 from zkd.jute.election import SILENT, Doubt
-from zkd.jute.quorum import Packet
+from zkd.jute.quorum import Kind, Packet
 from zkd.zab import admission, electorate, empty_voters
 from zkd.zab import leader as leading
 from zkd.zab import outputs as o
@@ -35,6 +35,8 @@ from zkd.zab.learner import Learner
 from zkd.zab.learner_link import LearnerLink, LinkPhase
 from zkd.zab.leases import NEVER, Leases
 from zkd.zab.lists import established
+from zkd.zab.neighbours import Neighbours
+from zkd.zab.reports import Reports
 from zkd.zab.sides import Sides
 from zkd.zab.state import State
 from zkd.zab.suspicion import Suspicion
@@ -329,6 +331,22 @@ def _agree_with_every_suspicion() -> list[Patch]:
     return [(Suspicion, "_answer", answer)]
 
 
+def _keep_a_second_stream() -> list[Patch]:
+    return [(Neighbours, "better", lambda self: None)]
+
+
+def _confirm_at_the_relay() -> list[Patch]:
+    """A relay that is cut off renews the leases of its observers."""
+    ask = Reports.ask
+
+    def asking(self: Reports, conn: int | None, tag: int) -> None:
+        if conn is not None:
+            self.state.out.append(o.SendPackets(conn, ((Kind.SYNC, tag, None, None),)))
+        ask(self, conn, tag)
+
+    return [(Reports, "ask", asking)]
+
+
 MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
     make.__name__.lstrip("_").replace("_", " "): make
     for make in (
@@ -362,6 +380,8 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _confirm_without_a_quorum,
         _offer_no_side_connection,
         _overlook_a_stalled_disk,
+        _keep_a_second_stream,
+        _confirm_at_the_relay,
         _never_suspect_the_leader,
         _agree_with_every_suspicion,
         *resumption_mutations.BREAKS,

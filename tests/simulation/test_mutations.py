@@ -89,6 +89,8 @@ CASES = [
     case("keep watches over a snapshot", "watches", seeds=(50064,)),
     case("keep writes over a snapshot", "once", seeds=(50136,)),
     case("read from an older snapshot", "reads", seeds=(50032, 50112)),
+    case("keep a second stream", "one stream", seeds=(90001, 90037)),
+    case("confirm at the relay", "locks", seeds=(90183,)),
     case("never suspect the leader", "silence", seeds=(60001, 60008, 60000)),
     case("agree with every suspicion", "silence", seeds=(60009, 60014, 60027)),
 ]

@@ -63,7 +63,7 @@ def add(lines: tuple[str, ...], file: Path | None, **given: Any) -> None:
 
     Membership changes require reconfigEnabled=true on all servers, and either WRITE permission on
     /zookeeper/config or a superuser. It is normal for a quorum port to be reported as closed: only
-    the leader listens on it.
+    the leader and members of a region listen on it.
     """
     place = Place(given.pop("group"), given.pop("weight"))
 
