@@ -187,7 +187,9 @@ def plan(seed: int) -> Plan:
     if seed < RESUMED:
         return the_plan
     if seed >= BEATING:
-        return _with_heartbeats(the_plan, seed)
+        the_plan = _with_heartbeats(the_plan, seed)
+        splits = seed >= RELAYED and seed % 3 == 0 and the_plan.trial
+        return dataclasses.replace(the_plan, trial="split_region") if splits else the_plan
     beats = random.Random(f"beats {seed}").random() < 0.5
     return _with_lasting_clients(_with_heartbeats(the_plan, seed) if beats else the_plan, seed)
 

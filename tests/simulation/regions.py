@@ -47,3 +47,9 @@ def one_stream(group: Group) -> None:
         if is_steady():
             return
     group.checks.demand(False, "one stream", "the observers of a region keep switching")
+
+
+def fed(group: Group) -> list[int]:
+    """The observers that a relay feeds."""
+    roles = (one for region in group.regions for one in _learners(group, region).items())
+    return [sid for sid, role in roles if role.relay is not None]

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.simulation.mutations import MUTATIONS, mutated
-from tests.simulation.plan import EDITED
+from tests.simulation.plan import EDITED, RELAYED
 from tests.simulation.run import Result, run
 
 TELLING = frozenset({"durable", "promises"})
@@ -41,6 +41,7 @@ def case(
 
 
 EDITING = range(EDITED, EDITED + 20)
+SPLIT = range(RELAYED, RELAYED + 30, 3)
 
 CASES = [
     case("acknowledge before sync", "durable"),
@@ -89,8 +90,8 @@ CASES = [
     case("keep watches over a snapshot", "watches", seeds=(50064,)),
     case("keep writes over a snapshot", "once", seeds=(50136,)),
     case("read from an older snapshot", "reads", seeds=(50032, 50112)),
-    case("keep a second stream", "one stream", seeds=(90001, 90037)),
-    case("confirm at the relay", "locks", seeds=(90183,)),
+    case("keep a second stream", "one stream", seeds=SPLIT),
+    case("confirm at the relay", "locks", seeds=SPLIT),
     case("never suspect the leader", "silence", seeds=(60001, 60008, 60000)),
     case("agree with every suspicion", "silence", seeds=(60009, 60014, 60027)),
 ]

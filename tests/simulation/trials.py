@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from tests.simulation import regions
 from tests.simulation.clients import Holder
 from tests.simulation.plan import TIMEOUTS_MS
 from tests.zab.bodies import Kind, read_body
@@ -171,6 +172,8 @@ def _calm_leader(group: Group) -> Node | None:
     group.start()
     group.run(GO_ON_MS, group.all_serve)
     group.run(500)
+    if group.regions:
+        regions.one_stream(group)
     leader = group.leader()
     if not group.all_serve() or leader not in _dispensable(group):
         return None
@@ -213,3 +216,27 @@ def bad_link(group: Group) -> None:
     group.checks.demand(not left, "silence", what)
     group.heal()
     group.run(STEP_BACK_MS)
+
+
+def split_region(group: Group) -> None:
+    """An observer starts without reaching its neighbours. When the region has one stream again, it
+    is cut off with holders of locks behind its relay."""
+    fed = regions.fed(group)
+    if not fed:
+        return
+    group.count("trials:split region")
+    sid = group.random.choice(fed)
+    region = next(one for one in group.regions if sid in one)
+    group.network.cut_links |= {link for one in region for link in ((sid, one), (one, sid))}
+    group.nodes[sid].crash()
+    group.nodes[sid].start()
+    group.run(GO_ON_MS, group.all_serve)
+    group.heal()
+    regions.one_stream(group)
+    fed = [one for one in regions.fed(group) if one in region]
+    holders = _holders(group, group.nodes[fed[0]], TIMEOUTS_MS[:2]) if fed else []
+    group.log(0, "partition", sorted(region))
+    group.partition(*region)
+    group.run(3500)
+    group.heal()
+    _release(group, holders)

@@ -123,8 +123,14 @@ class ObserverMaster:
             for conn in conns:
                 self.state.out.append(SendPackets(conn, (packet,)))
         self._inform(conns, run)
+        self._admit_waiting()
+
+    def _is_ahead(self, link: LearnerLink) -> bool:
+        return link.last_zxid > self._informed and epoch_of(link.last_zxid) == self.epoch
+
+    def _admit_waiting(self) -> None:
         for link in list(self.links.values()):
-            if link.phase is LinkPhase.READY and link.last_zxid <= upto:
+            if link.phase is LinkPhase.READY and not self._is_ahead(link):
                 self._try_to_synchronise(link)
 
     def _inform(self, conns: list[int], txns: list[Txn]) -> None:
@@ -227,7 +233,7 @@ class ObserverMaster:
             link.enter(LinkPhase.ACK_EPOCH, self.state.now_ms, self.state.settings.init_ms)
         elif link.phase is LinkPhase.ACK_EPOCH and kind == Kind.ACK_EPOCH:
             link.last_zxid = zxid
-            if zxid > self._informed and epoch_of(zxid) == self.epoch:
+            if self._is_ahead(link):
                 link.enter(LinkPhase.READY, self.state.now_ms, 0)
             else:
                 self._synchronise(link)
@@ -265,6 +271,10 @@ class ObserverMaster:
         )
         snap = decision.kind == Kind.SNAP
         limit = settings.snap_syncs_max if snap else settings.diff_syncs_max
+        sync = Kind.SNAP if snap else Kind.DIFF
+        if link.relayed and sum(other.sync == sync for other in self.links.values()) >= limit:
+            link.enter(LinkPhase.READY, state.now_ms, 0)  # if refused, it would cross the line
+            return
         link.begins_sync(decision.kind, self.links.values(), limit)
         if snap:
             link.sending = True
@@ -338,6 +348,7 @@ class ObserverMaster:
             self._announce()
         if self.relay:
             self._beat()
+            self._admit_waiting()
             self._tell_leader()
 
     def _beat(self) -> None:

@@ -84,6 +84,16 @@ def test_a_server_that_starts_later_displaces_no_one_and_the_leader_counts_it() 
     assert sorted(one.sid for one in behind) == [1, 2, 4, 5, 6]
 
 
+def test_a_relay_that_is_at_its_limit_of_snapshots_lets_observers_wait() -> None:
+    group = region()
+    group.write(b"a")
+    group.settings = replace(group.settings, snap_syncs_max=1, force_snapshot=True)
+    serve(group, 4)
+    group.snapshot_ms = 3 * TICK
+    serve(group, 5, 6)
+    assert relays(group) == [None, 4, 4]
+
+
 def test_observers_whose_leader_is_in_their_region_connect_to_it() -> None:
     group = region(3, *EAST)
     serve(group, *EAST)
