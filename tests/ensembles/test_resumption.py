@@ -213,6 +213,27 @@ def test_writes_in_flight_on_a_broken_link_are_answered_or_sent_again():
         assert children(other, "/a") == names(4)
 
 
+@pytest.mark.parametrize("limit", [pytest.param(1000, marks=pytest.mark.slow), 4])
+def test_the_writes_of_a_client_that_has_moved_are_not_sent_again(limit):
+    """Beyond the limit its connection is not read, and so its end is not read either."""
+    with wired(far=(1,), globalOutstandingLimit=limit, **PATIENT) as (ensemble, lines):
+        port = ensemble.servers[1].port
+        client, bystander = connect(port), connect(port)
+        client.ask(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
+        lines[3].cut()
+        client.send(
+            *[wire.request(n, wire.SET_DATA, wire.set_data("/a", b"old", -1)) for n in range(2, 10)]
+        )
+        until(client.is_read)
+        client.drop()
+        session = {"session": client.session.session, "password": client.session.password}
+        moved = connect(ensemble.servers[2].port, **session)
+        moved.ask(wire.SET_DATA, wire.set_data("/a", b"new", -1))
+        lines[3].heal()
+        bystander.ask(wire.SYNC, wire.text("/"))
+        assert bystander.ask(wire.GET_DATA, wire.watched("/a")).string() == "new"
+
+
 def test_a_member_without_a_majority_answers_reads_and_then_closes():
     with Ensemble(3, **{"election.wait": "3s", "localSessionsEnabled": "true"}) as ensemble:
         leader = ensemble.leader()
@@ -340,6 +361,24 @@ def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit
             line.cut()
         with pytest.raises(Closed):  # it owns an ephemeral now
             read_until(reader, lambda: False)
+
+
+def test_a_write_whose_client_was_told_of_no_result_is_audited():
+    with wired(1, (4,), syncLimit=10, **STALE, **{"audit.enable": "true"}) as (ensemble, lines):
+        server = ensemble.servers[4]
+        client = connect(server.port)
+        lines[3].cut_answers()
+        xid = client.begin(wire.CREATE, wire.create("/unanswered", b"", wire.OPEN, 0))
+        until(
+            lambda: children(connect(ensemble.servers[3].port), "/") == ["unanswered", "zookeeper"]
+        )
+        for line in lines.values():
+            line.cut()
+        assert reply_to(client, xid).err == Err.CONNECTION_LOSS
+        for line in lines.values():
+            line.heal()
+        until(lambda: "/unanswered" in (server.data_dir / "zookeeper_audit.log").read_text())
+        until(lambda: client.call(wire.SYNC, wire.text("/"))[0] == 0)
 
 
 def test_an_observer_reads_on_no_longer_than_it_may():

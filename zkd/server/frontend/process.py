@@ -177,14 +177,24 @@ class FrontEnd:
             config, child.life, loop, log, clients, grant, to_peer, metrics, self._spare
         )
         self.resumption = Resumption(
-            config, child.life, loop, log, clients, grant, replica, to_peer, self.renewals, metrics
+            config,
+            child.life,
+            loop,
+            log,
+            clients,
+            grant,
+            replica,
+            to_peer,
+            self.renewals,
+            metrics,
+            self._unanswered,
         )
         counter = ConnectionCounter(config)
         self.rates = RateLimits(config, counter, loop, clients.touched)
         self.admission = Admission(config, counter, self.rates, Reserve(log))
         self.memory = MemoryGuard(config, log, replica, self.admission, ControlGroup().memory)
         self.other_frontends = OtherFrontEnds(
-            bus, self.board, self.admission, replica, from_peer, self.take_messages
+            bus, self.board, self.admission, replica, from_peer, self._take_messages_early
         )
         self.questions = Questions(bus)
         self.tenants = Tenants(loop, log, replica.watches, clients.touched)
@@ -242,6 +252,10 @@ class FrontEnd:
         """`_apply_more` will be called."""
         self._term: Term | None = None
         """The role of the next BEGIN."""
+        self._handling = False
+        """Within the handler of a message."""
+        self._generation = -1
+        """Of the tree, at the last BEGIN."""
         self._applied_at_tick = 0
         self._has_begun = False
         """The peer has begun once."""
@@ -451,7 +465,9 @@ class FrontEnd:
         frame, left = inbox.recv(timeout_s), MESSAGES_AT_ONCE
         while frame:
             message = decode(frame)
+            self._handling = True
             handlers[message[0]](message)
+            self._handling = False
             left -= 1
             if not left:
                 self.loop.call_soon(self.take_messages)
@@ -459,6 +475,12 @@ class FrontEnd:
             frame = inbox.read()
         if self.replica.started:
             self.apply_ready()
+
+    def _take_messages_early(self) -> None:
+        """Take messages in the middle of a client's request. They must not overtake the one that is
+        being handled, nor a change of the kept connections."""
+        if not self._handling and not self.resumption.kept:
+            self.take_messages()
 
     def _on_term(self, message: tuple[Any, ...]) -> None:
         self._term = Term(message)
@@ -478,7 +500,8 @@ class FrontEnd:
         if self.replica.applied != before:
             self.resumption.jumped(back=self.replica.applied < before)
         # The snapshot of another server is a state of the tree only with the rows behind it.
-        self.apply_ready(APPLY_S if self.from_peer.alone else NO_LIMIT)
+        earlier, self._generation = self._generation, self.replica.view.reader.generation
+        self.apply_ready(APPLY_S if self._generation == earlier else NO_LIMIT)
         self.shared.serving = True
         if not self._has_begun and not self.child.stopping:
             self._has_begun = True
@@ -515,6 +538,13 @@ class FrontEnd:
         """The peer's stream has a gap, or the peer does not know this front-end."""
         if self.config.distributed:
             self._on_role_over(keep=False)
+
+    def _unanswered(self, client: Client) -> None:
+        """The client's writes in flight will get no result, and may still be executed."""
+        if self.audit is not None:
+            self.audit.disconnected(client)
+        self.callers.disconnected(client, self.replica.applied)
+        client.reported = False
 
     def _spare(self, client: Client) -> bool:
         return self.resumption.cut_off(client)

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.bus.messages import CLAIM, CLIENT_SESSION, LOCAL, NO_GRANT, REVALIDATE, REVIVE, SYNCED
-from zkd.bus.txns import BODY, CONN, ERR, LIFE, ZXID
+from zkd.bus.txns import BODY, ERR, ZXID
 from zkd.jute.protocol import Op
 from zkd.jute.txn import HEADER
 from zkd.server.frontend import states
@@ -37,8 +37,10 @@ if TYPE_CHECKING:
 monotonic: Final = time.monotonic
 PING_AFTER_S: Final = 0.25
 """A request that is older may be waiting for a new leader: pings do not wait behind it."""
-RETRANSMITS: Final = 2
-"""The offset of tcpi_retransmits in Linux's `struct tcp_info`."""
+TCP_STATE: Final = 0
+TCP_RETRANSMITS: Final = 2
+"""Offsets in Linux's `struct tcp_info`."""
+ESTABLISHED: Final = 1
 
 
 class Term:
@@ -78,7 +80,10 @@ class Resumption:
         to_peer: ToPeer,
         renewals: Renewals,
         metrics: FrontEndMetrics,
+        unanswered: Callable[[Client], None],
     ) -> None:
+        """`unanswered` is called before a client's writes in flight are failed."""
+        self._unanswered = unanswered
         self.kept: dict[Client, Kept] = {}
         self.term: Term | None = None
         """None without a role, and in read-only mode."""
@@ -108,7 +113,8 @@ class Resumption:
 
     def remove(self, client: Client) -> None:
         """The client's connection has ended."""
-        self.kept.pop(client, None)
+        if self.kept.pop(client, None) is not None and not self.kept:
+            self._stop_timer()
 
     # -- the end of a role ---------------------------------------------------------------------
 
@@ -126,6 +132,7 @@ class Resumption:
                 closing.append(client)
         self._close(closing)
         if self._timer is None and self.kept:
+            self._to_peer.waiting_bytes = 0
             self._since = monotonic()
             self._timer = self._loop.call_later(self._config.election_wait / 1000, self._give_up)
         self.look(monotonic())
@@ -147,8 +154,13 @@ class Resumption:
         if client.standing == states.WAITING:
             self._to_peer.in_flight += len(sent)
         else:
-            self._to_peer.fail_requests(client)
+            self._fail_requests(client, kept)
         return True
+
+    def _fail_requests(self, client: Client, kept: Kept) -> None:
+        if kept.doubts and _sent(client):
+            self._unanswered(client)
+        self._to_peer.fail_requests(client)
 
     def _begin(self, client: Client, term: Term, standing: int) -> Kept:
         local = not client.trusted and not client.leased
@@ -203,6 +215,7 @@ class Resumption:
         self._stop_timer()
         waiting = [client for client in self.kept if client.standing == states.WAITING]
         self._close([client for client in waiting if not self.cut_off(client)])
+        self._to_peer.let_go()
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
@@ -226,7 +239,7 @@ class Resumption:
             self._begin(client, term, states.CUT_OFF)
             self._claim_soon(client)
         else:
-            self._to_peer.fail_requests(client)
+            self._fail_requests(client, kept)
         return True
 
     def _may_be_stale(self, client: Client) -> bool:
@@ -277,7 +290,7 @@ class Resumption:
         claimed, claims = [], []
         for client in [one for one in clients if one in self.kept]:
             kept = self.kept[client]
-            if not _is_present(client, now):
+            if not self._is_present(client, now):
                 self._drop(client, "the client may have moved to another server")
                 continue
             how = LOCAL if kept.local else 0
@@ -303,19 +316,26 @@ class Resumption:
         session, cxid, _, _, kind = HEADER.unpack_from(txn[BODY])
         client = self._clients.sessions.get(session)
         kept = None if client is None else self.kept.get(client)
-        if client is None or kept is None or kept.term is self.term:
+        if client is None or kept is None or kept.term is self.term or not kept.doubts:
             return txn
-        sent = [(entry[states.XID], entry[states.OP]) for entry in _sent(client)]
-        position = rules.answered(sent, cxid, kind) if kept.doubts else rules.NO_REQUEST
+        addressed = (txn[ZXID], self._life, client.number, cxid, *txn[ERR:])
+        if client.standing == states.CUT_OFF:
+            return addressed  # only for the audit log and the history
+        oldest = [(entry[states.XID], entry[states.OP]) for entry in client.pending[:1]]
+        position = rules.NO_REQUEST
+        if oldest and client.pending[0][states.STATE] == states.SENT:
+            position = rules.answered(oldest, cxid, kind)
+        if position < 0:
+            oldest = [(entry[states.XID], entry[states.OP]) for entry in _sent(client)]
+            position = rules.answered(oldest, cxid, kind)
+        if position == rules.NO_REQUEST:
+            return txn
+        kept.doubts -= 1
         if position == rules.UNKNOWN:
             self._drop(client, "the result of a write is unknown")
-        if position < 0:
-            mine = txn[LIFE] == self._life and txn[CONN] == client.number
-            return (txn[ZXID], 0, 0, 0, *txn[ERR:]) if mine else txn
-        kept.doubts -= 1
-        for xid, _ in sent[:position]:
+        for xid, _ in oldest[: max(position, 0)]:
             answer((client.number, xid, 0, SYNCED, None))
-        return (txn[ZXID], self._life, client.number, cxid, *txn[ERR:])
+        return addressed
 
     def claimed(self, tag: int, results: list[int]) -> None:
         """The answer to a claim: all that the earlier roles have left is applied."""
@@ -328,10 +348,10 @@ class Resumption:
         for (client, standing), created_with_ms in zip(claimed, results, strict=True):
             if client not in self.kept:
                 continue
-            if reason := self._obstacle(client, term, created_with_ms):
-                self._drop(client, reason)
-            elif client.standing != standing:
+            if client.standing != standing:
                 self._claim_soon(client)
+            elif reason := self._obstacle(client, term, created_with_ms):
+                self._drop(client, reason)
             else:
                 self._resume(client, asked, created_with_ms)
                 resumed += 1
@@ -347,11 +367,26 @@ class Resumption:
         kept = self.kept[client]
         if result < 0:
             return "session moved or expired"
-        if not _is_present(client, monotonic()):
+        if not self._is_present(client, monotonic()):
             return "the client may have moved to another server"
         relayed = kept.term.relayed or term.relayed
-        fenced = rules.is_fenced(kept.term.epoch, term.epoch, local=kept.local, relayed=relayed)
+        local = kept.local or not result
+        fenced = rules.is_fenced(kept.term.epoch, term.epoch, local=local, relayed=relayed)
         return "a write may still be applied" if kept.doubts and not fenced else ""
+
+    def _is_present(self, client: Client, now: float) -> bool:
+        """Whether the client has not given up its connection. The kernel knows of the end of a
+        connection that is not being read."""
+        heard_ms, answered_ms = int(client.heard * 1000), int(client.answered * 1000)
+        if now * 1000 > rules.present_until(heard_ms, answered_ms, client.timeout_ms):
+            return False
+        if client.trusted:
+            return True
+        info = _tcp_info(client)
+        if not info or info[TCP_STATE] != ESTABLISHED:
+            return False
+        fresh = now * 1000 < rules.fresh_until(heard_ms, client.timeout_ms)
+        return not info[TCP_RETRANSMITS] or (fresh and client not in self._to_peer.paused)
 
     def _resume(self, client: Client, asked: float, created_with_ms: int) -> None:
         del self.kept[client]
@@ -366,18 +401,13 @@ def _sent(client: Client) -> list[tuple[Any, ...]]:
     return [entry for entry in client.pending if entry[states.STATE] == states.SENT]
 
 
-def _is_present(client: Client, now: float) -> bool:
-    """Whether the client cannot have given up its connection for want of replies."""
-    heard_ms, answered_ms = int(client.heard * 1000), int(client.answered * 1000)
-    if now * 1000 > rules.present_until(heard_ms, answered_ms, client.timeout_ms):
-        return False
-    if client.trusted or now * 1000 < rules.fresh_until(heard_ms, client.timeout_ms):
-        return True
+def _tcp_info(client: Client) -> bytes:
+    """The beginning of the kernel's `struct tcp_info`; empty if the socket is closed."""
     sock = client.transport.get_extra_info("socket")
     if sock is None:
-        return False
+        return b""
     try:
-        info: bytes = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, RETRANSMITS + 1)
+        info: bytes = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_RETRANSMITS + 1)
     except OSError:
-        return False
-    return info[RETRANSMITS] == 0
+        return b""
+    return info

@@ -86,6 +86,8 @@ class ToPeer:
         self._keep_requests = keep_requests
         self.resumes = False
         """Connections may outlast a role, so a write may have to be sent again."""
+        self.waiting_bytes = 0
+        """Of the writes that have come since connections began to wait for a role."""
         self.importing: dict[int, set[int]] = {}
         """Connections that send large multis -> xids of multis that the peer has handed out."""
         self._ahead = 2 if config.distributed else 1
@@ -152,6 +154,9 @@ class ToPeer:
             client.state = states.CLOSING
         if waits:
             self.in_flight += 1
+            self.waiting_bytes += len(body)
+            if self.waiting_bytes > self._replica.cache_bytes:
+                self._pause(client)
         elif self._keeps(client, xid, op, body):
             return
         else:
@@ -181,9 +186,12 @@ class ToPeer:
                 if entry[states.STATE] == states.SENT
             ]
         )
+        if not requests:
+            return
         self.in_flight = max(self.in_flight - len(requests), 0)
         self._kept_writes[client] = requests
-        self._send_kept(client)
+        if not self._crowded():
+            self._send_kept(client)
         if requests:
             self._pause(client)
 
@@ -301,7 +309,9 @@ class ToPeer:
             for client in [
                 one
                 for one in self.paused
-                if len(one.pending) < self.in_flight_max and one not in self._kept_writes
+                if len(one.pending) < self.in_flight_max
+                and one not in self._kept_writes
+                and one.standing != states.WAITING
             ]:
                 self.paused.discard(client)
                 client.read_again()

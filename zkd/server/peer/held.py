@@ -32,6 +32,10 @@ class Held:
     def __len__(self) -> int:
         return sum([batch.count for batch in self._batches])
 
+    def size(self) -> int:
+        """The bytes of their messages."""
+        return sum([len(batch.frame) for batch in self._batches])
+
     def last(self, otherwise: int) -> int:
         """The zxid of the newest transaction; `otherwise` if none is held."""
         return self._batches[-1].last if self._batches else otherwise

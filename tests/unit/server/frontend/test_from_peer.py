@@ -8,6 +8,7 @@ from typing import Any
 from one_process import INCARNATION, LIFE, PEER_LIFE, InOneProcess
 
 from tests.harness import wire
+from tests.harness.waiting import until
 from zkd.bus import messages as bus
 from zkd.server.frontend import states
 from zkd.server.frontend.from_peer import NO_LIMIT, FromPeer
@@ -91,3 +92,23 @@ def test_without_a_grant_nobody_is_answered(front: InOneProcess) -> None:
     assert client.replies() == []
     assert client.state == states.CLOSED
     assert not front.shared.serving
+
+
+def test_no_message_overtakes_the_one_that_is_being_handled(front: InOneProcess) -> None:
+    """A handler may resume a client, whose request asks for what other front-ends have applied."""
+    frontend, order = front.peer.frontend, []
+
+    def first(message: tuple[Any, ...]) -> None:
+        front.peer.bus.send(frontend.child.name, LIFE, (bus.TENANTS,))
+        for _ in range(100):
+            frontend.other_frontends.ahead()
+            time.sleep(0.001)  # lets the second message arrive; the order holds either way
+        order.append("first")
+
+    frontend.handlers[bus.COUNTS] = first
+    frontend.handlers[bus.TENANTS] = lambda message: order.append("second")
+    frontend.board[0] = 1 << 40
+    front.peer.bus.send(frontend.child.name, LIFE, (bus.COUNTS,))
+    frontend.take_messages(30.0)
+    until(lambda: frontend.take_messages() or len(order) == 2)
+    assert order == ["first", "second"]

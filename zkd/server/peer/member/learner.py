@@ -123,7 +123,7 @@ class Learner(Role):
 
     def handle(self, link: FrontEndLink, items: list[Any]) -> None:
         if self._local is not None:
-            items = self._local.filter(link, items)
+            items = self._local.filter(link, items, self.barrier)
         conns, owners = link.conns, self._sessions.owners
         forwarded, life = self._forwarded, link.life
         for number, xid, op, payload in items:

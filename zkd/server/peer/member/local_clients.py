@@ -7,6 +7,7 @@ session, its end, a refusal. See `zkd/zab/local_sessions.py`.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,6 +28,7 @@ END: Final = -41
 REFUSE: Final = -42
 """payload = None: EPHEMERALONLOCALSESSION."""
 OWN: Final = frozenset({UPGRADE, END, REFUSE})
+Settle = Callable[[Callable[[int], None]], None]
 
 
 class LocalClients:
@@ -37,8 +39,10 @@ class LocalClients:
         self._frontends = frontends
         self._sessions = sessions
 
-    def filter(self, link: FrontEndLink, items: list[Any]) -> list[Any]:
-        """What is left for the role to do."""
+    def filter(
+        self, link: FrontEndLink, items: list[Any], settle: Settle | None = None
+    ) -> list[Any]:
+        """What is left for the role to do. `settle`: see `reattach`."""
         sessions = self._sessions
         local, owners, conns = sessions.local, sessions.owners, link.conns
         left = []
@@ -48,7 +52,7 @@ class LocalClients:
                 self.new(link, number, *payload)
                 continue
             if op == REATTACH and payload[0] in local:
-                self.reattach(link, number, *payload)
+                self.reattach(link, number, payload, settle)
                 continue
             conn = conns.get(number)
             session = conn.session if conn is not None else 0
@@ -84,12 +88,12 @@ class LocalClients:
         self,
         link: FrontEndLink,
         number: int,
-        session: int,
-        password: bytes,
-        timeout_ms: int,
-        identities: Any,
+        claim: tuple[int, bytes, int, Any],
+        settle: Settle | None = None,
     ) -> None:
-        """The session's client is back on this server."""
+        """The session's client is back on this server. `settle` calls its argument when the writes
+        of the earlier connection are through: clients reuse xids."""
+        session, password, timeout_ms, identities = claim
         sessions = self._sessions
         conn = Conn(link, number, session, tuple(map(tuple, identities)))
         link.conns[number] = conn
@@ -104,10 +108,17 @@ class LocalClients:
         timeout_ms = sessions.clamp(timeout_ms)
         self._own(conn, session, timeout_ms)
         answer = (session, timeout_ms, sessions.password(session))
-        if isinstance(old, Conn) and old.link is not link:
-            sessions.wait(old, link, conn, answer, monotonic())
+
+        def attach(_zxid: int) -> None:
+            if isinstance(old, Conn) and old.link is not link and old.number in old.link.conns:
+                sessions.wait(old, link, conn, answer, monotonic())
+            else:
+                self._frontends.attach(link, conn, answer)
+
+        if settle is None:
+            attach(0)
         else:
-            self._frontends.attach(link, conn, answer)
+            settle(attach)
 
     def expire(self, now_s: float) -> None:
         """End those that have been silent for too long."""

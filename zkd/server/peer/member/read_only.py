@@ -88,7 +88,7 @@ class ReadOnly(Role):
         session, tree = payload[0], self.validator.tree
         assert tree is not None
         if session in self._sessions.local:
-            self._local.reattach(link, number, *payload)
+            self._local.reattach(link, number, payload)
         elif session in tree.sessions:
             link.outbox.send(
                 (CLOSE_CONN, number, "an ensemble session is not served in read-only mode")

@@ -54,6 +54,8 @@ if TYPE_CHECKING:
 
 STORAGE_AFTER_S: Final = 0.01
 """By how much storage may hear later than clients what is committed."""
+BEGIN_BYTES: Final = 64 << 20
+"""No more of committed transactions are handed to front-ends with a BEGIN."""
 TIMER_S: Final = 0.001
 """The resolution of the loop's timers."""
 
@@ -133,7 +135,7 @@ class Service:
         serves = not role.leads or self._config.leader_serves
         if not serves or role.read_only:
             self.dismiss()
-        if not self.awaited:
+        if not self.awaited or self.held.size() > BEGIN_BYTES:
             self.flush()  # front-ends read from the disk what is committed
         if serves:
             self.begun = True
@@ -181,6 +183,8 @@ class Service:
         link = self._frontends.join(name, life)
         if link is None:
             return
+        for number in list(link.conns):  # it has closed them before it joins again
+            self._frontends.gone(link, number)
         if self.begun:
             self.hand_on()
             self._begin([link])
