@@ -24,6 +24,7 @@ DEFAULTS: dict[str, object] = {
     "initLimit": 20,
     "syncLimit": 10,
     "election.wait": 0,  # tests of other software stop a leader to make clients reconnect
+    "heartbeat.timeout": 0,  # so a busy test machine must not cause elections
 }
 
 

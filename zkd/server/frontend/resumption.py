@@ -377,16 +377,18 @@ class Resumption:
     def _is_present(self, client: Client, now: float) -> bool:
         """Whether the client has not given up its connection. The kernel knows of the end of a
         connection that is not being read."""
+        retransmitting = False
+        if not client.trusted:
+            info = _tcp_info(client)
+            if not info or info[TCP_STATE] != ESTABLISHED:
+                return False
+            retransmitting = info[TCP_RETRANSMITS] > 0
+        if retransmitting and client in self._to_peer.paused:
+            return False  # it counts as heard only because it is not read
         heard_ms, answered_ms = int(client.heard * 1000), int(client.answered * 1000)
-        if now * 1000 > rules.present_until(heard_ms, answered_ms, client.timeout_ms):
-            return False
-        if client.trusted:
-            return True
-        info = _tcp_info(client)
-        if not info or info[TCP_STATE] != ESTABLISHED:
-            return False
-        fresh = now * 1000 < rules.fresh_until(heard_ms, client.timeout_ms)
-        return not info[TCP_RETRANSMITS] or (fresh and client not in self._to_peer.paused)
+        return rules.is_present(
+            int(now * 1000), heard_ms, answered_ms, client.timeout_ms, retransmitting=retransmitting
+        )
 
     def _resume(self, client: Client, asked: float, created_with_ms: int) -> None:
         del self.kept[client]
