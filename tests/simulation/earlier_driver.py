@@ -23,6 +23,9 @@ _LATER = {
         "Stranger",
         "SendDoubt",
         "Suspected",
+        "AskNeighbour",
+        "AnswerNeighbour",
+        "Moved",
     ),
 }
 """The inputs and outputs that the driver names, and that this core never uses."""
@@ -43,6 +46,9 @@ def install() -> None:
     settings.Settings = _ignoring(settings.Settings, behind_master=False, side_connections=False)
     leases = sys.modules["zkd.zab.leases"] = types.ModuleType("leases")
     leases.NEVER = leases.Leases = None
+    neighbours = sys.modules["zkd.jute.neighbours"] = types.ModuleType("neighbours")
+    neighbours.Status = None
+    outputs.Connect.relay = False
     sys.modules["zkd.zab.resumption"] = types.ModuleType("resumption")
 
     from tests.simulation import plan
