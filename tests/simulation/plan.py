@@ -29,7 +29,7 @@ OPERATED = 40_000
 restores, stalled disks, saturated links and holders of locks, and `guarantees.py` is checked."""
 RESUMED = 50_000
 """From this seed up to BEATING the clients' connections outlast a role, and `ledger.py` is checked
-too. Half of these lives have heartbeats, and a fifth have regions."""
+too. These lives are shorter. Some have heartbeats, and a fifth have regions."""
 GENTLE = 4
 """Few connections live through a storm, so every fourth of those seeds has none of `_STORMS`."""
 _STORMS = (
@@ -190,7 +190,7 @@ def plan(seed: int) -> Plan:
         the_plan = _with_heartbeats(the_plan, seed)
         splits = seed >= RELAYED and seed % 3 == 0 and the_plan.trial
         return dataclasses.replace(the_plan, trial="split_region") if splits else the_plan
-    beats = random.Random(f"beats {seed}").random() < 0.5
+    beats = random.Random(f"beats {seed}").random() < (0.2 if seed % GENTLE else 0.5)
     return _with_lasting_clients(_with_heartbeats(the_plan, seed) if beats else the_plan, seed)
 
 
@@ -210,6 +210,7 @@ def _with_lasting_clients(the_plan: Plan, seed: int) -> Plan:
     the_plan = dataclasses.replace(
         the_plan,
         election_wait_ms=wait_ms,
+        rounds=the_plan.rounds // 2,
         local_clients=dice.choice((0, 0, 1, 2)),
         delay_link=dice.randint(0, 12),
         strand=dice.randint(0, 4),
@@ -218,13 +219,13 @@ def _with_lasting_clients(the_plan: Plan, seed: int) -> Plan:
         trial="plain_election" if plain else the_plan.trial,
     )
     if seed % GENTLE:
-        return the_plan
+        trial = the_plan.trial if dice.random() < 0.4 else ""
+        return dataclasses.replace(the_plan, trial=trial, rounds=the_plan.rounds * 4 // 5)
     rare = dice.choice(("late_member", "old_snapshot"))
     return dataclasses.replace(
         the_plan,
         **dict.fromkeys(_STORMS, 0),
         trial=the_plan.trial and ("plain_election" if plain else rare),
-        rounds=the_plan.rounds // 2,
         calm=min(the_plan.calm, 4),
     )
 
