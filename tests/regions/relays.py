@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import threading
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -80,6 +81,7 @@ class Reader:
 @contextlib.contextmanager
 def reading(address: tuple[str, int]) -> Iterator[Reader]:
     """A kazoo client of one server, which reads until the block ends."""
+    logging.getLogger("kazoo").setLevel(logging.ERROR)
     client = KazooClient(f"{address[0]}:{address[1]}", timeout=SESSION_S, connection_retry=RETRY)
     client.start(WITHIN_S)
     reader, over = Reader(time.monotonic()), threading.Event()

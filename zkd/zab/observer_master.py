@@ -156,7 +156,7 @@ class ObserverMaster:
 
     def pass_on_mark(self) -> None:
         """Tell the observers of a relay at once what the leader has called committed."""
-        if self.relay and self._mark is not self.state.freshness.latest:
+        if self.relay and self._mark != self.state.freshness.latest:
             self._announce()
 
     def _announce(self) -> None:
