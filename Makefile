@@ -15,7 +15,7 @@ BIN := $(VENV)/bin
 ZKD_PORT ?= 2181
 ZKD_DATA ?= zkd-data
 PYTEST_ARGS ?=
-SEEDS ?= 50000-59999
+SEEDS ?= 40000-59999
 JOBS ?= $(shell nproc)
 TEST_JOBS ?= $(shell expr $(JOBS) + 1)  # tests wait more than they compute
 # zkd's extra of that name, and what kazoo needs for it. Both are built, against libkrb5-dev.

@@ -188,7 +188,8 @@ def test_a_connect_request_that_was_given_up_does_not_take_the_session() -> None
 
 
 def test_members_count_all_sessions_and_keep_local_ones_over_an_election() -> None:
-    with wired(localSessionsEnabled="true", localSessionsUpgradingEnabled="true") as (ensemble, _):
+    settings = {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
+    with wired(**settings, **{"election.wait": 0}) as (ensemble, _):
         ports = [ensemble.servers[sid].port for sid in (1, 2, 3)]
         owner, local = (wire.Client(ports[0], timeout_ms=30000) for _ in range(2))
         with owner, local:

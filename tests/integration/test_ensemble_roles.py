@@ -129,7 +129,7 @@ def test_what_a_follower_refuses_waits_for_what_is_logged_and_not_committed(
             refused.get(timeout=30)
 
 
-def test_a_leader_that_stands_still_is_replaced_and_its_clients_are_sent_away(
+def test_a_leader_that_stands_still_is_replaced_and_its_clients_go_on(
     three: Ensemble,
 ) -> None:
     leader = three.leader()
@@ -138,8 +138,10 @@ def test_a_leader_that_stands_still_is_replaced_and_its_clients_are_sent_away(
     writer.more()
     with still(three.servers[leader]):
         writer.more()
-    until(lambda: is_closed(stale))
-    stale.drop()
+    written = len(writer.done)
+    with stale:
+        stale.ask(wire.SYNC, wire.text("/"))
+        assert len(stale.ask(wire.GET_CHILDREN, wire.watched("/w")).strings()) >= written
     three.alike(writer.stop())
 
 
