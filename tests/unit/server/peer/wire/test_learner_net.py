@@ -502,6 +502,9 @@ def test_links_work_under_tls(on_loop: OnLoop, tls: sockets.Security) -> None:
                     pass  # an alert
             await plain.close()
             assert len(pair.at_leader.learners) == 1
+            pair.learner.reset("it is silent")
+            await until(lambda: pair.at_leader.closed)
+            assert "reset" in pair.at_leader.closed[0]
 
     on_loop(work())
 
