@@ -78,7 +78,7 @@ def test_a_learner_that_is_cut_off_closes_a_client_before_its_lock_is_free(
 @slow
 @pytest.mark.parametrize("sid", [3, 4], ids=["its own client", "its observer's"])
 def test_a_leader_that_was_replaced_confirms_no_session(sid: int) -> None:
-    with wired(1, (1, 2, 3), syncLimit=100) as (ensemble, lines):
+    with wired(1, (1, 2, 3), syncLimit=100, **{"heartbeat.timeout": 0}) as (ensemble, lines):
         port = ensemble.servers[sid].port
         holder = Holder(port)
         lines[3].cut(callers_notice=True)

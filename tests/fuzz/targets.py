@@ -11,12 +11,13 @@ import contextlib
 import itertools
 import ssl
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, partial
 
 from tests.fuzz import web
 from tests.fuzz.front import PASSWORD, SESSION, Front
 from tests.harness import wire
+from tests.zab.group import SETTINGS, Group
 from tests.zab.hand import Hand, ack_epoch
 from tests.zab.rows import rows
 from zkd.jute import election, quorum
@@ -252,6 +253,41 @@ def voters_say() -> Iterator[bytes]:
     yield b"\0" + wire.long(1) + election.frame(old)
 
 
+@cache
+def _beating() -> Group:
+    group = Group(settings=replace(SETTINGS, side_connections=True))
+    group.identifying, group.beating = set(group.nodes), dict.fromkeys(group.nodes, 300)
+    group.start()
+    group.run(500)
+    return group
+
+
+def heartbeats(data: bytes) -> None:
+    """The members of an ensemble that serves get this from each other: as a message of the election
+    port, or as heartbeats on their side connections."""
+    doubt, beats = election.Doubt.read(data[1:]), []
+    with contextlib.suppress(Malformed):
+        beats = [one for one in quorum.PacketDecoder().feed(data[1:]) if one[0] == Kind.BEAT]
+    if doubt is None and not beats:
+        return
+    group = _beating()
+    for node in group.nodes.values():
+        if doubt is not None:
+            node.feed(inputs.Doubted(node.sid % 3 + 1, doubt))
+        for conn in [conn for conn in node.conns.values() if conn.side and beats]:
+            node.feed(inputs.Received(conn.id, beats))
+    group.run(SETTINGS.tick_ms // 4)
+    if not group.all_serve() or group.now > 30_000:
+        _beating.cache_clear()
+
+
+def members_beat() -> Iterator[bytes]:
+    for kind in (election.QUESTION, election.SILENT, election.OVER):
+        yield b"\0" + election.Doubt(kind, 3, 1, 400).encode()
+    for sent_ms in (0, 400, (1 << 63) - 1):
+        yield b"\0" + quorum.encode(Kind.BEAT, sent_ms, quorum.beat(300, not sent_ms))
+
+
 # -- logins ----------------------------------------------------------------------------------------
 
 
@@ -300,6 +336,7 @@ TARGETS = {
     "learner": Target(learner, learners_say),
     "remote": Target(remote, remote_learners_say),
     "voter": Target(voter, voters_say),
+    "heartbeats": Target(heartbeats, members_beat),
     "login": Target(login, servers_log_in),
     "web": Target(lambda data: web.stranger(pieces(data)), web.examples, elsewhere=True),
 }

@@ -12,6 +12,9 @@ from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd.jute.protocol import Err
 
+NO_HEARTBEATS = {"heartbeat.timeout": 0}
+"""Members stand still in these tests, and the leader has to stay."""
+
 
 def answers(client: wire.Client, count: int) -> list[tuple[int, int]]:
     """xid and error of the next replies."""
@@ -24,7 +27,7 @@ def answers(client: wire.Client, count: int) -> list[tuple[int, int]]:
 
 
 def test_a_request_at_a_follower_that_waited_too_long_is_answered_in_its_turn() -> None:
-    with Ensemble(3, tickTime=500, throttled_op_wait_time=1000) as ensemble:
+    with Ensemble(3, tickTime=500, throttled_op_wait_time=1000, **NO_HEARTBEATS) as ensemble:
         leader = ensemble.servers[ensemble.leader()]
         follower = ensemble.servers[ensemble.leader() % 3 + 1]
         client = wire.Client(follower.port)
@@ -44,7 +47,7 @@ def test_a_request_at_a_follower_that_waited_too_long_is_answered_in_its_turn() 
 
 
 def test_what_a_leader_answers_behind_a_sync_waits_for_it() -> None:
-    with Ensemble(3, tickTime=500) as ensemble:
+    with Ensemble(3, tickTime=500, **NO_HEARTBEATS) as ensemble:
         sid = ensemble.leader()
         leader = ensemble.servers[sid]
         others = [server for other, server in ensemble.servers.items() if other != sid]

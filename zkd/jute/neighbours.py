@@ -89,5 +89,6 @@ def delay(ms: int) -> bytes | None:
 
 
 def read_delay(data: bytes | None) -> int:
-    """The milliseconds of `delay`."""
-    return max(0, LONG.unpack_from(data)[0]) if data and len(data) >= LONG.size else 0
+    """The milliseconds of `delay`, small enough to be added to and passed on."""
+    ms: int = LONG.unpack_from(data)[0] if data and len(data) >= LONG.size else 0
+    return min(max(0, ms), 1 << 40)

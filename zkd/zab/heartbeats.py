@@ -15,12 +15,15 @@ from __future__ import annotations
 
 from typing import Final
 
+from zkd.jute.codec import Malformed
 from zkd.jute.quorum import Kind, Packet, beat, read_beat
 from zkd.zab.settings import Settings
 
 MARGIN: Final = 4
 REMEMBERED_MS: Final = 30_000
 """A gap or a round trip counts for at least this long, and for at most twice as long."""
+TIME_MAX: Final = 1 << 61
+"""A later time might not fit into a long when it is echoed."""
 OPENING: Final[Packet] = (Kind.BEAT, 0, None, None)
 """A learner asks for heartbeats. A leader without heartbeats ignores the packet."""
 
@@ -69,6 +72,8 @@ class Heartbeats:
         _, sent_ms, data, _ = packet
         if data is None:
             return
+        if not 0 <= sent_ms < TIME_MAX:
+            raise Malformed(f"BEAT with the time {sent_ms}")
         echo_ms, busy = read_beat(data)
         if echo_ms >= 0:
             self._measured(self._heard_ms - echo_ms)

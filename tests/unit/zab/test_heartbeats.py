@@ -8,7 +8,8 @@ import pytest
 
 from zkd.jute.codec import Malformed
 from zkd.jute.election import OVER, Doubt, Notification
-from zkd.jute.quorum import Kind
+from zkd.jute.neighbours import delay, read_delay
+from zkd.jute.quorum import Kind, beat
 from zkd.zab.heartbeats import REMEMBERED_MS, Heartbeats
 from zkd.zab.settings import Settings
 
@@ -103,6 +104,16 @@ def test_an_announced_silence_is_not_suspicious_and_is_not_measured():
 def test_a_short_beat_is_refused():
     with pytest.raises(Malformed, match="BEAT with 3 bytes"):
         Heartbeats(SETTINGS, 0).received((Kind.BEAT, 0, b"abc", None), 0)
+
+
+@pytest.mark.parametrize("sent_ms", [-1, -(1 << 63), (1 << 63) - 1])
+def test_a_time_that_could_not_be_echoed_is_refused(sent_ms):
+    with pytest.raises(Malformed, match="BEAT with the time"):
+        Heartbeats(SETTINGS, 0).received((Kind.BEAT, sent_ms, beat(-1, False), None), 0)
+
+
+def test_a_delay_of_any_size_can_be_passed_on():
+    assert read_delay(delay(read_delay(delay((1 << 63) - 1)) + 1000)) > 0
 
 
 def test_a_doubt_and_a_notification_are_not_taken_for_each_other():
