@@ -35,7 +35,7 @@ synced_followers p | followers that are up to date; leader only
 connection_drop_probability f max 0.0 | probability that connection_throttle refuses a new session
 watch_count f | watches
 synced_non_voting_followers p | non-voting followers that are up to date; leader only
-synced_observers p | observers that are up to date; leader or observer master only
+synced_observers p | up-to-date observers, also behind relays; leader, master or relay only
 auth_failed_count f tally | failed authentication attempts
 min_latency <latency.min | minimum request latency, in ms
 max_file_descriptor_count fpsa max | limit on open files for each process

@@ -515,7 +515,8 @@ class CatchUp:
         if self.phase is Phase.DISCOVERY:
             self._leader_info(packet)
         elif self.phase is Phase.HEAD:
-            self._head(packet)
+            if packet[0] != Kind.PING or self.relay is None:  # a relay may let this server wait
+                self._head(packet)
         elif self.phase is Phase.RECEIVING:
             raise DriverFault("packets arrived before the snapshot was received")
         else:

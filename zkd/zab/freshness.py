@@ -24,7 +24,7 @@ class Freshness:
 
     def mark(self, zxid: int, at_ms: int, delivered: int) -> None:
         """Note a mark. `delivered`: the last zxid that is delivered here."""
-        if len(self._marks) >= MARKS_MAX:
+        while self._marks and (self._marks[-1][0] >= zxid or len(self._marks) >= MARKS_MAX):
             self._marks.pop()
         self.latest = (zxid, at_ms)
         self._marks.append(self.latest)

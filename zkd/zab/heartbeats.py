@@ -43,7 +43,7 @@ class Heartbeats:
         self._window_ms = REMEMBERED_MS
         self._offset_ms: int | None = None
         """The other end's last time, minus `now_ms` at its arrival."""
-        self._busy = False
+        self.busy = False
         """The other end has announced a silence."""
 
     def _running_ms(self, now_ms: int) -> int:
@@ -77,11 +77,11 @@ class Heartbeats:
         echo_ms, busy = read_beat(data)
         if echo_ms >= 0:
             self._measured(self._heard_ms - echo_ms)
-        self._offset_ms, self._busy = sent_ms - now_ms, busy
+        self._offset_ms, self.busy = sent_ms - now_ms, busy
 
     def _measured(self, took_ms: int) -> None:
         """One measurement at most doubles the timeout: an outage says little about the line."""
-        if took_ms > self._longest_ms and not self._busy:
+        if took_ms > self._longest_ms and not self.busy:
             self._longest_ms = max(self._longest_ms, min(took_ms, 2 * self.timeout_ms // MARGIN))
 
     @property
@@ -97,4 +97,4 @@ class Heartbeats:
 
     def overdue(self, now_ms: int, timeouts: int = 1) -> bool:
         """Whether the other end has been silent for this many timeouts, without announcing it."""
-        return not self._busy and self.silent_ms(now_ms) >= timeouts * self.timeout_ms
+        return not self.busy and self.silent_ms(now_ms) >= timeouts * self.timeout_ms

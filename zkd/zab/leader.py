@@ -600,10 +600,14 @@ class Leader(Establishing):
             if state.oracle is not None:
                 self._try_to_commit()  # what the oracle alone is waited for
                 self._ask()
+        lease_ms = self.lease_ms()
+        if lease_ms >= now:
+            state.mark(0, lease_ms - state.settings.sync_ms)
         if now >= self._next_ping_ms:
             self._next_ping_ms = now + state.settings.tick_ms // 2
             self._ping([link for link in self.links.values() if link.phase in FORWARDING])
-            self.sides.announce(self.committed)
+            fresh_ms = state.freshness.fresh_ms(state.positions.delivered)
+            self.sides.announce(self.committed, 0 if fresh_ms is None else now - fresh_ms)
 
     def _ping(self, links: Sequence[LearnerLink]) -> None:
         packet = (Kind.PING, self.proposed, None, None)

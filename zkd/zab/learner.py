@@ -310,6 +310,8 @@ class Learner(CatchUp):
                         self.heartbeats = Heartbeats(state.settings, state.now_ms)
                         self._beat(self.heartbeats)
                     self.heartbeats.received(packet, state.now_ms)
+                    if self.master is not None and self.heartbeats.busy:
+                        self.master.leader_is_busy()
         except Malformed as fault:
             self._lose(str(fault))
 

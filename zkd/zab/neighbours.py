@@ -12,6 +12,7 @@ from collections.abc import Collection
 from typing import Final
 
 from zkd.jute.neighbours import ANY_LEADER, Stage, Status
+from zkd.zab.heartbeats import MARGIN
 from zkd.zab.outputs import AskNeighbour
 from zkd.zab.state import State
 
@@ -62,7 +63,8 @@ class Neighbours:
         """This server's status. `better` reads it with each tick, so a long gap is a hang."""
         now_ms, settings = self.state.now_ms, self.state.settings
         stood_ms, self._ran_ms = now_ms - self._ran_ms, now_ms
-        hung = stood_ms > (settings.heartbeat_timeout_ms or settings.sync_ms // 2)
+        timeout_ms = settings.heartbeat_timeout_ms or settings.sync_ms // 2
+        hung = stood_ms > max(timeout_ms, MARGIN * settings.period_ms)
         if hung and self._own.stage == Stage.SERVING:
             self._stage_ms = now_ms  # its observers may have another relay by now
         steady = now_ms - self._stage_ms >= settings.sync_ms

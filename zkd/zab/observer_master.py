@@ -72,6 +72,7 @@ class ObserverMaster:
         self.relay = relay
         self.owners = Owners()
         self._beat_ms = 0
+        self._busy_until_ms = 0
         self._told: list[int] = []
         """The observers that the last FEEDS named."""
         self._mark = state.freshness.latest
@@ -343,7 +344,7 @@ class ObserverMaster:
         if now >= self._next_ping_ms:
             self._next_ping_ms = now + self.state.settings.tick_ms // 2
             for link in self.links.values():
-                if link.phase in FORWARDING:
+                if link.phase in FORWARDING or (link.relayed and link.phase is LinkPhase.READY):
                     self._send(link, (Kind.PING, self._informed, None, None))
             self._announce()
         if self.relay:
@@ -354,7 +355,15 @@ class ObserverMaster:
     def _beat(self) -> None:
         """Ticks call this, and so do data: a long series of packets delays the next tick."""
         self._beat_ms = self.state.now_ms + self.state.settings.period_ms
-        self.sides.beat(busy=False)
+        self.sides.beat(busy=self.state.now_ms < self._busy_until_ms, relayed_only=True)
+
+    def leader_is_busy(self) -> None:
+        """The transaction that takes the leader long will take this server as long, a bit later."""
+        now_ms = self.state.now_ms
+        is_news = now_ms >= self._busy_until_ms
+        self._busy_until_ms = now_ms + self.state.settings.sync_ms
+        if self.relay and is_news:
+            self._beat()
 
     def _tell_leader(self) -> None:
         """Name the observers that are up to date, if they have changed."""

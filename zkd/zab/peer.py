@@ -166,10 +166,6 @@ class Peer:
             if role is not None:
                 role.tick()
             self._suspicion.tick(role)
-            if isinstance(role, Leader) and self.serving:
-                lease_ms = role.lease_ms()
-                if lease_ms >= state.now_ms:
-                    state.mark(0, lease_ms - state.settings.sync_ms)
             self._watch_disk()
             if isinstance(role, Leader) and role.retires and state.now_ms >= self._retires_at_ms:
                 role.retire(self.election.round + 1, self.election.heirs())

@@ -93,10 +93,11 @@ class Sides:
                 main.heartbeats = Heartbeats(self.state.settings, self.state.now_ms)
             main.heartbeats.received(packet, self.state.now_ms)
 
-    def beat(self, *, busy: bool) -> None:
+    def beat(self, *, busy: bool, relayed_only: bool = False) -> None:
         """Send a heartbeat to each learner that has asked for heartbeats."""
         for conn, main in self.mains.items():
-            if main.heartbeats is not None and main.conn in self._links:
+            wanted = main.relayed or not relayed_only
+            if wanted and main.heartbeats is not None and main.conn in self._links:
                 packet = main.heartbeats.packet(self.state.now_ms, busy=busy)
                 self.state.out.append(SendPackets(conn, (packet,)))
 

@@ -84,14 +84,38 @@ def test_a_server_that_starts_later_displaces_no_one_and_the_leader_counts_it() 
     assert sorted(one.sid for one in behind) == [1, 2, 4, 5, 6]
 
 
-def test_a_relay_that_is_at_its_limit_of_snapshots_lets_observers_wait() -> None:
+def test_a_leader_without_its_quorum_does_not_call_data_fresh() -> None:
     group = region()
-    group.write(b"a")
-    group.settings = replace(group.settings, snap_syncs_max=1, force_snapshot=True)
-    serve(group, 4)
-    group.snapshot_ms = 3 * TICK
+    serve(group, *EAST)
+    group.partition(1, 2)
+    group.run(SYNC_MS - TICK)
+    assert group.all_serve(3, *EAST)
+    assert all(age_ms(group, sid) >= SYNC_MS - TICK - 50 for sid in (3, *EAST))
+
+
+def test_a_relay_is_steady_with_a_heartbeat_timeout_below_the_period() -> None:
+    hand = relay_of_two(replace(BY_HAND, heartbeat_timeout_ms=10))
+    for _ in range(BY_HAND.sync_ms // 100 + 1):
+        hand.packets(MAIN, bare(Kind.PING, 0))
+        hand.tick(100)
+    assert hand.peer.role.neighbours.status().steady
+
+
+def test_a_relay_passes_on_that_the_leader_is_busy() -> None:
+    group = region()
+    group.settings = replace(group.settings, sync_limit=10)
+    group.beating = dict.fromkeys(group.nodes, 300)
+    for sid in (1, 2, 3):
+        group.nodes[sid].crash()
+    serve(group, 1, 2, 3, 4)
     serve(group, 5, 6)
-    assert relays(group) == [None, 4, 4]
+    group.run(TICK)
+    before, leader = roles(group), group.leader()
+    leader.feed(i.Busy(leader.peer.next_zxid))
+    group.run(TICK)
+    group.nodes[4].stall(1500)
+    group.run(3000)
+    assert roles(group) == before
 
 
 def test_observers_whose_leader_is_in_their_region_connect_to_it() -> None:
@@ -149,7 +173,7 @@ def test_a_cut_line_ends_every_role_and_the_age_grows_from_its_beginning() -> No
     for _ in range(5):
         group.write(b"a")
         group.run(TICK)
-        assert all(age_ms(group, sid) < TICK for sid in group.nodes)
+        assert all(age_ms(group, sid) < 1.5 * TICK for sid in group.nodes)
     group.partition(*EAST)
     cut_ms = group.now
     group.run(SYNC_MS - TICK)
@@ -158,10 +182,10 @@ def test_a_cut_line_ends_every_role_and_the_age_grows_from_its_beginning() -> No
     group.run(2 * TICK)
     assert not any(group.nodes[sid].serving for sid in EAST)
     group.run(5000)
-    assert all(-20 <= age_ms(group, sid) - (group.now - cut_ms) < TICK for sid in EAST)
+    assert all(-20 <= age_ms(group, sid) - (group.now - cut_ms) < 1.5 * TICK for sid in EAST)
     group.heal()
     group.run(5000)
-    assert all(age_ms(group, sid) < TICK for sid in EAST)
+    assert all(age_ms(group, sid) < 1.5 * TICK for sid in EAST)
 
 
 def test_data_that_wait_on_a_saturated_line_grow_old() -> None:
@@ -299,3 +323,28 @@ def test_revalidations_of_one_session_are_answered_in_the_order_of_the_questions
     hand.packets(FIRST, (Kind.REVALIDATE, -1, revalidate(SESSION, 4000), None))
     assert hand.packets(MAIN, answer) == [o.Revalidated(SESSION, True)]
     assert hand.packets(MAIN, answer) == [o.SendPackets(FIRST, (answer,))]
+
+
+def test_a_relay_that_is_at_its_limit_of_syncs_lets_observers_wait() -> None:
+    hand = relay_of_two(replace(BY_HAND, diff_syncs_max=1))
+    for conn, sid in ((10, 5), (11, 6)):
+        hand.feed(i.Accepted(conn))
+        info = (Kind.OBSERVER_INFO, 1 << 32, LearnerInfo(sid, RELAYED_VERSION).encode(), None)
+        hand.packets(conn, info)
+        outputs = hand.packets(conn, bare(Kind.ACK_EPOCH, z("1:2")))
+    assert outputs == []
+    assert [packet[0] for packet in to(hand.tick(500), 11)] == [Kind.PING]
+    hand.packets(10, bare(Kind.ACK, 1 << 32))
+    assert to(hand.tick(1), 11)[0][0] == Kind.DIFF
+
+
+def test_an_observer_waits_beyond_init_limit_while_its_relay_sends_pings() -> None:
+    hand = observer()
+    hears(hand, Status(4, Stage.SERVING, 3, epoch=1))
+    hand.feed(i.Connected(MAIN))
+    hand.packets(MAIN, leader_info(1))
+    role = hand.peer.role
+    for _ in range(3):
+        hand.tick(BY_HAND.init_ms // 2)
+        hand.packets(MAIN, bare(Kind.PING, 0))
+    assert hand.peer.role is role

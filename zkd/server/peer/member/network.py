@@ -393,7 +393,8 @@ class Network:
             if link.phase is LinkPhase.LIVE and not link.observer
         ]
         found = lag.behind(live, self._queued, int(monotonic() * 1000))
-        return {one.sid for one in found if one.waiting_ms <= self._config.tick_time}
+        prompt = {one.sid for one in found if one.waiting_ms <= self._config.tick_time}
+        return prompt - set(relayed(live))
 
     def _queued(self, conn: int) -> int:
         link = self.links.get(conn)
