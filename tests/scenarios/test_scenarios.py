@@ -101,6 +101,13 @@ OF_THE_SIMULATION = {
     *("admit strangers", "settle an id without a quorum", "count empty voters"),
     *("put nothing aside", "ignore the floor", "overlook a stalled disk"),
     *("serve without a lease", "confirm without a quorum", "offer no side connection"),
+    *("keep a second stream", "confirm at the relay"),
+    *("agree with every suspicion", "never suspect the leader"),
+    *("assume that replies arrive", "attach without a sync", "confirm without a claim"),
+    *("keep watches over a snapshot", "keep writes over a snapshot", "read from an older snapshot"),
+    *("reply with sessionmoved", "resend everything", "resend nothing", "resend without a fence"),
+    *("resume without a barrier", "resume without a presence check"),
+    "resume without a revalidation",
 }
 """They break its disk, need members that change, or break what zkd adds to the protocol that the
 files describe. tests/unit/zab has their tests."""
