@@ -200,6 +200,7 @@ regions: $(VENV)/.dev $(VENV)/.compiled system
 # What writing clients notice of 100 elections, beside Apache ZooKeeper: docs/development/tests.md.
 elections: $(VENV)/.dev $(VENV)/.compiled system
 	@./.ci/system-packages iproute2
+	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins  # as installed; restarts are faster
 	$(BIN)/python -m tests.elections $(ELECTIONS_ARGS)
 
 # Spark's standalone master through elections: docs/development/applications.md.
