@@ -30,15 +30,6 @@ def eager() -> Iterator[Ensemble]:
         yield ensemble
 
 
-def is_closed(client: wire.Client) -> bool:
-    """Look at something, as a client that has no other server."""
-    try:
-        client.call(wire.EXISTS, wire.watched("/w"))
-    except ConnectionError:
-        return True
-    return False
-
-
 @pytest.mark.parametrize("syncs", [slow("true"), "false"])
 def test_an_observer_reads_writes_and_counts_for_nothing(syncs: str) -> None:
     """Also one that does not wait for its disk."""
