@@ -3,16 +3,17 @@
     ushort D   ushort L   uint CRC-32 of the content   D deflated bytes   L literal bytes
 
 If D is 0, the literal bytes are the content. Otherwise they are patches (ushort offset, ushort
-size, bytes), which overwrite parts of the inflated bytes. Patches carry the IDs of the scheme
-`digest`, which contain password hashes. The window has zeros in their place, so the size of a frame
-does not show whether a client has guessed a part of a hash.
+size, bytes), which overwrite parts of the inflated bytes. Patches carry the IDs of the schemes
+`digest` and `auth`, which may contain a password or its hash. The window has zeros in their place,
+so the size of a frame does not show whether a client has guessed a part of an ID.
 Source: RFC 1951; RFC 7692 7.2.1 for the omitted end of each flush;
 docs/development/quorum-protocol.md 20.
 """
 
 from __future__ import annotations
 
-from collections import deque
+import heapq
+from collections.abc import Iterator
 from struct import Struct
 from typing import Final
 
@@ -24,15 +25,15 @@ from zkd.jute.codec import Malformed
 FRAME_BYTES: Final = 32 << 10
 """The longest content of a frame."""
 LEVEL: Final = 6
-DIGEST_ID_MAX: Final = 1024
+MASKED_ID_MAX: Final = 1024
 """The number of bytes of an ID that are kept out of the window."""
 
 _RAW: Final = -15
 _HEAD: Final = Struct(">HHI")
 _PATCH: Final = Struct(">HH")
 _END_OF_FLUSH: Final = b"\0\0\xff\xff"
-_DIGEST: Final = b"\0\0\0\x06digest"
-"""The scheme as it is encoded in ACLs and in authinfo. The length of the ID follows it."""
+_MASKED: Final = (b"\0\0\0\x06digest", b"\0\0\0\x04auth")
+"""The schemes as they are encoded in ACLs and in authinfo. The length of the ID follows each."""
 
 
 def stored(data: bytes) -> bytes:
@@ -41,46 +42,69 @@ def stored(data: bytes) -> bytes:
     return b"".join(_HEAD.pack(0, len(piece), crc32(piece)) + piece for piece in pieces)
 
 
-def _digest_ids(data: bytes) -> deque[tuple[int, int]]:
-    """The start and the end of each digest ID, in order and without overlaps. A value that imitates
-    an ID cannot hide a real one."""
-    spans: deque[tuple[int, int]] = deque()
-    covered, at = 0, data.find(_DIGEST)
+def _id_starts(data: bytes, scheme: bytes) -> Iterator[int]:
+    at = data.find(scheme)
     while at >= 0:
-        start = at + len(_DIGEST) + 4
-        size = min(int.from_bytes(data[start - 4 : start], "big"), DIGEST_ID_MAX)
-        start, end = max(start, covered), min(start + size, len(data))
+        yield at + len(scheme) + 4
+        at = data.find(scheme, at + len(scheme))
+
+
+def _masked_ids(data: bytes) -> Iterator[tuple[int, int]]:
+    """The start and the end of each masked ID, in order and without overlaps. A value that imitates
+    an ID cannot hide a real one."""
+    covered = 0
+    for at in heapq.merge(*(_id_starts(data, scheme) for scheme in _MASKED)):
+        size = min(int.from_bytes(data[at - 4 : at], "big"), MASKED_ID_MAX)
+        start, end = max(at, covered), min(at + size, len(data))
         if start < end:
-            spans.append((start, end))
+            yield start, end
             covered = end
-        at = data.find(_DIGEST, at + len(_DIGEST))
-    return spans
 
 
 class Deflater:
-    """The sending side."""
+    """The sending side. It deflates only as much as `take` asks for."""
 
     def __init__(self) -> None:
         self._stream = zlib_ng.compressobj(LEVEL, zlib_ng.DEFLATED, _RAW)
+        self._frames: Iterator[bytes] = iter(())
+        self.waiting = 0
+        """The number of bytes that were fed and are not deflated yet."""
+
+    def feed(self, data: bytes) -> None:
+        """Begin with `data`, which must not end within an ACL or an authinfo. Nothing may be
+        waiting."""
+        assert not self.waiting
+        self._frames, self.waiting = self._deflate(data), len(data)
+
+    def take(self, size: int) -> bytes:
+        """The frames of the next bytes that are waiting, less than `size` + FRAME_BYTES of them."""
+        count = -(-min(size, self.waiting) // FRAME_BYTES)
+        frames = b"".join([next(self._frames) for _ in range(count)])
+        self.waiting = max(0, self.waiting - count * FRAME_BYTES)
+        if not self.waiting:
+            self._frames = iter(())  # frees the data
+        return frames
 
     def frames(self, data: bytes) -> bytes:
-        """The frames of `data`, which must not end within an ACL or an authinfo."""
-        spans = _digest_ids(data)
-        parts: list[bytes | bytearray] = []
+        """Feed `data`, and take all of it."""
+        self.feed(data)
+        return self.take(len(data))
+
+    def _deflate(self, data: bytes) -> Iterator[bytes]:
+        spans = _masked_ids(data)
+        span = next(spans, None)
         for first in range(0, len(data), FRAME_BYTES):
             content = data[first : first + FRAME_BYTES]
-            masked, patches = bytearray(content), bytearray()
-            while spans and spans[0][0] < first + len(content):
-                start, end = spans.popleft()
-                if end > first + len(content):
-                    spans.appendleft((first + len(content), end))
+            masked, patches, last = bytearray(content), bytearray(), first + len(content)
+            while span is not None and span[0] < last:
+                start, end = span
+                span = (last, end) if end > last else next(spans, None)
                 hidden = content[start - first : end - first]
                 patches += _PATCH.pack(start - first, len(hidden)) + hidden
                 masked[start - first : end - first] = bytes(len(hidden))
             deflated = self._stream.compress(masked) + self._stream.flush(zlib_ng.Z_SYNC_FLUSH)
             deflated = deflated.removesuffix(_END_OF_FLUSH)
-            parts += (_HEAD.pack(len(deflated), len(patches), crc32(content)), deflated, patches)
-        return b"".join(parts)
+            yield _HEAD.pack(len(deflated), len(patches), crc32(content)) + deflated + patches
 
 
 class Inflater:

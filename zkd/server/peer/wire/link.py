@@ -12,8 +12,9 @@ to read: `begin_stream` hands the socket, or the bytes, to somebody else until `
 A peer that says nothing for the read timeout is taken for dead; the time that this side did not
 want to read, was itself writing by a producer, or stood still, does not count.
 
-After `compress` both directions are frames (compression.py). A round of the loop compresses or
-inflates about WRITE_BYTES at most.
+After `compress` both directions are frames (compression.py). In a round of the loop a link
+compresses about COMPRESS_BYTES, however large an item is and however often it is flushed, and
+inflates about WRITE_BYTES. The rest waits for the next round.
 """
 
 from __future__ import annotations
@@ -37,6 +38,8 @@ from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
 QUEUE_BYTES_MAX = 256 << 20
 WRITE_BYTES = 1 << 20
 """At most so much is handed to the transport at a time."""
+COMPRESS_BYTES = 128 << 10
+"""How much a link compresses in one round of the loop, which must also send heartbeats."""
 HIGH_WATER = 256 << 10
 FIRST_MAX = 4096
 """Longest first packet of a learner."""
@@ -148,6 +151,8 @@ class Link(asyncio.Protocol):
         self._heard = self._due = 0.0
         self._deflater: Deflater | None = None
         self._counted: Callable[[int, int], None] | None = None
+        self._compressed = 0
+        """The bytes compressed in this round. If not 0, a call of `_next_round` is scheduled."""
         self._inflater: Inflater | None = None
         self._inflating = False
         """A call of `_inflate` is scheduled."""
@@ -157,14 +162,23 @@ class Link(asyncio.Protocol):
         number of bytes before and after each compression."""
         self._deflater, self._inflater, self._counted = Deflater(), Inflater(), counted
 
-    def _encoded(self, data: bytes, *, compressible: bool = True) -> bytes:
-        if self._deflater is None or self._counted is None:
-            return data
-        if not compressible:
-            return stored(data)
-        frames = self._deflater.frames(data)
-        self._counted(len(data), len(frames))
+    def _compress_slice(self, deflater: Deflater, limit: int) -> bytes:
+        """The frames of as many waiting bytes as `limit` still allows in this round."""
+        before = deflater.waiting
+        frames = deflater.take(limit - self._compressed)
+        size = before - deflater.waiting
+        if not self._compressed:
+            self.loop.call_soon(self._next_round)
+        self._compressed += size
+        if self._producing is None:
+            self._queued -= size
+        if self._counted is not None:
+            self._counted(size, len(frames))
         return frames
+
+    def _next_round(self) -> None:
+        self._compressed = 0
+        self.flush()
 
     # -- sending -------------------------------------------------------------------------------
 
@@ -177,7 +191,8 @@ class Link(asyncio.Protocol):
     @property
     def queued_items(self) -> int:
         """What was sent and waits for the peer to read, counted by calls."""
-        return len(self._queue) + (self.queued_bytes > self._queued)
+        begun = self._deflater is not None and self._deflater.waiting > 0
+        return len(self._queue) + (begun or self.queued_bytes > self._queued)
 
     def send(self, data: bytes) -> None:
         """Queue encoded packets; they leave after this round of the loop."""
@@ -211,31 +226,43 @@ class Link(asyncio.Protocol):
         transport = self._transport
         if transport is None or self.closed or not self.ready.done():
             return
-        queue = self._queue
-        while queue and self._producing is None and not self._write_paused:
-            batch: list[bytes] = []
-            size = 0
-            while queue and size < WRITE_BYTES:
-                item = queue.popleft()
-                if not isinstance(item, bytes):
-                    queue.appendleft(item)
-                    break
-                batch.append(item)
-                size += len(item)
-            if batch:
-                self._queued -= size
-                data = batch[0] if len(batch) == 1 else b"".join(batch)
-                if self._deflater is None:
-                    transport.write(data)
-                    continue
-                transport.write(self._encoded(data))
-                if queue:
-                    self._flush_soon()
-                return
+        if self._deflater is not None:
+            self._flush_compressed(transport, self._deflater, COMPRESS_BYTES)
+            return
+        while self._queue and self._producing is None and not self._write_paused:
+            data = self._next_batch()
+            if data:
+                self._queued -= len(data)
+                transport.write(data)
+
+    def _flush_compressed(
+        self, transport: asyncio.Transport, deflater: Deflater, limit: int
+    ) -> None:
+        while self._compressed < limit and self._producing is None and not self._write_paused:
+            if deflater.waiting:
+                transport.write(self._compress_slice(deflater, limit))
+            elif self._queue:
+                deflater.feed(self._next_batch())
             else:
-                producer = queue.popleft()
-                assert not isinstance(producer, bytes)
-                self._producing = self.loop.create_task(self._produce(producer))
+                return
+
+    def _next_batch(self) -> bytes:
+        """Take whole items from the queue, which must not be empty. If the first item is a
+        producer, start it and return b""."""
+        queue = self._queue
+        batch: list[bytes] = []
+        size = 0
+        while queue and size < WRITE_BYTES:
+            item = queue.popleft()
+            if not isinstance(item, bytes):
+                if batch:
+                    queue.appendleft(item)
+                else:
+                    self._producing = self.loop.create_task(self._produce(item))
+                break
+            batch.append(item)
+            size += len(item)
+        return batch[0] if len(batch) == 1 else b"".join(batch)
 
     async def _produce(self, producer: Producer) -> None:
         reason = ""
@@ -368,10 +395,12 @@ class Link(asyncio.Protocol):
         if self.closed:
             return
         self.reason = self.reason or reason
+        transport = self._transport
         if self._producing is None:
             self.flush()
+        if self._deflater is not None and transport is not None:  # there is no next round
+            self._flush_compressed(transport, self._deflater, WRITE_BYTES)
         self._end()
-        transport = self._transport
         if transport is None or transport.is_closing():
             return
         if transport.can_write_eof():
@@ -566,9 +595,21 @@ class _Sink:
         return link._transport
 
     async def write(self, data: bytes, *, compressible: bool = True) -> None:
-        self._transport().write(self._link._encoded(data, compressible=compressible))
-        await self._link._writable.wait()
-        self._transport()
+        link, transport = self._link, self._transport()
+        deflater = link._deflater
+        if deflater is None or not compressible:
+            transport.write(data if deflater is None else stored(data))
+            await link._writable.wait()
+            self._transport()
+            return
+        deflater.feed(data)
+        while deflater.waiting:
+            if link._compressed < COMPRESS_BYTES:
+                transport.write(link._compress_slice(deflater, COMPRESS_BYTES))
+                await link._writable.wait()
+            else:
+                await asyncio.sleep(0)
+            self._transport()
 
     async def drained(self) -> None:
         transport = self._transport()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 import struct
 import zlib
@@ -45,6 +46,7 @@ def deflate(content: bytes, mode: int = zlib.Z_SYNC_FLUSH) -> bytes:
 def test_any_bytes_arrive_unchanged(step: int) -> None:
     rng, deflater = random.Random(step), Deflater()
     atoms = [IDENTITY, string("digest"), b"\xff" * 4, b"\0" * 3, bytes(9000), rng.randbytes(11000)]
+    atoms += [string("auth"), string("auth") + string("ann:password")]
     writes = [b"".join(rng.choices(atoms, k=rng.randrange(12))) for _ in range(30)]
     writes += [rng.randbytes(FRAME_BYTES), string("digest") * 8000, IDENTITY * 2000]
     frames = [rng.choice((deflater.frames, deflater.frames, stored))(data) for data in writes]
@@ -63,14 +65,15 @@ def test_small_values_gain_from_the_shared_window() -> None:
     [b"", bytes(FRAME_BYTES - 30), string("digest"), string("digest") + b"\0\0\0\x10"],
     ids=["alone", "across two frames", "after an imitation", "within an imitation"],
 )
-def test_a_guessed_password_hash_is_no_shorter_than_a_wrong_one(before: bytes) -> None:
+@pytest.mark.parametrize("masked", ["digest", "auth"])
+def test_a_guessed_password_is_no_shorter_than_a_wrong_one(before: bytes, masked: str) -> None:
     def size_of_guess(secret: str, scheme: str) -> int:
         deflater = Deflater()
         deflater.frames(before + string(scheme) + string(secret))
         return len(deflater.frames(SECRET.encode()))
 
     other = "bob:9f2kQw7LmZp0aVx3HcTy5uNbGd8="
-    assert size_of_guess(SECRET, "digest") == size_of_guess(other, "digest")
+    assert size_of_guess(SECRET, masked) == size_of_guess(other, masked)
     if not before:
         assert size_of_guess(SECRET, "public") < size_of_guess(other, "public")
 
@@ -148,5 +151,71 @@ def test_damaged_input_ends_the_link(on_loop: OnLoop) -> None:  # noqa: F811
             await until(lambda: pair.at_leader.closed)
             assert "the compressed stream is damaged" in pair.at_leader.closed[0]
             assert len(pair.at_leader.packets) == 1
+
+    on_loop(work())
+
+
+@pytest.mark.parametrize("way", ["flush", "producer"])
+def test_a_large_batch_is_compressed_over_many_rounds(on_loop: OnLoop, way: str) -> None:  # noqa: F811
+    batch = b"".join(encode(Kind.PROPOSAL, zxid, bytes(100_000)) for zxid in range(40))
+    rounds = [0]
+
+    def counted(before: int, _: int) -> None:
+        rounds[-1] += before
+
+    async def work() -> None:
+        async with Pair() as pair, asyncio.timeout(30):
+            pair.leader.compress(counted)
+            pair.learner.compress(lambda *_: None)
+            if way == "producer":
+                pair.leader.produce(lambda sink: sink.write(batch))
+            else:
+                pair.leader.put(batch)
+            for zxid in range(40, 60):
+                pair.leader.put(encode(Kind.COMMIT, zxid))
+                pair.leader.flush()
+            assert pair.leader.queued_bytes + rounds[0] == 400 + len(batch) * (way == "flush")
+            while len(pair.at_learner.packets) < 60:
+                rounds.append(0)
+                await asyncio.sleep(0)
+            assert [packet[1] for packet in pair.at_learner.packets] == list(range(60))
+            assert (pair.leader.queued_bytes, pair.leader.queued_items) == (0, 0)
+
+    on_loop(work())
+    assert sum(rounds) == len(batch) + 400
+    assert max(rounds) <= 320 << 10
+
+
+def test_an_id_between_two_rounds_is_masked(on_loop: OnLoop) -> None:  # noqa: F811
+    def size_of_guess(secret: str) -> int:
+        sizes: list[int] = []
+        value = bytes((128 << 10) - 16 - 12) + string("digest") + string(secret)
+
+        async def work() -> None:
+            async with Pair() as pair:
+                pair.leader.compress(lambda _, after: sizes.append(after))
+                pair.learner.compress(lambda *_: None)
+                for count, data in enumerate((value, SECRET.encode()), 1):
+                    pair.leader.send(encode(Kind.PROPOSAL, count, data))
+                    await until(lambda count=count: len(pair.at_learner.packets) == count)
+                assert pair.at_learner.packets[0][2] == value
+
+        on_loop(work())
+        return sizes[-1]
+
+    assert size_of_guess(SECRET) == size_of_guess("bob:9f2kQw7LmZp0aVx3HcTy5uNbGd8=")
+
+
+def test_the_last_packets_leave_although_the_round_is_used_up(on_loop: OnLoop) -> None:  # noqa: F811
+    async def work() -> None:
+        async with Pair() as pair:
+            pair.leader.compress(lambda *_: None)
+            pair.learner.compress(lambda *_: None)
+            pair.leader.put(encode(Kind.PROPOSAL, 1, bytes(300_000)))
+            pair.leader.flush()
+            pair.leader.put(encode(Kind.COMMIT, 2))
+            pair.leader.close("enough")
+            await until(lambda: pair.at_learner.closed)
+            assert [packet[1] for packet in pair.at_learner.packets] == [1, 2]
 
     on_loop(work())
