@@ -78,3 +78,11 @@ def test_a_purge_between_two_segments_is_logged(recorded, monkeypatch):
     monkeypatch.setattr(recording, "record", overtaken)
     gap = recorded.work()["history.gap"]
     assert (gap["after"], gap["upto"]) == ("0x3", "0x5")
+
+
+def test_a_new_recorder_reports_no_need_before_it_has_read_the_history(recorded):
+    """Otherwise storage would count the whole log as backlog after a restart of this process."""
+    recorded.recorder = Recorder(recorded.machine.config, recorded.log, Mock())
+    assert recorded.recorder.needed_above is None
+    recorded.work()
+    assert recorded.recorder.needed_above == recorded.machine.version.zxid

@@ -71,8 +71,9 @@ class Recorder:
         """What storage has said last; -1 before that."""
         self.lives: Iterable[int] = ()
         """The present lives of the server's processes."""
-        self.needed_above = 0
-        """The log has to keep the rows above this zxid."""
+        self.needed_above: int | None = None
+        """The log has to keep the rows above this zxid. None until the history has been read:
+        storage goes on with what it knows."""
         self._bytes = 0
         self._oldest_ms = 0
         """The time of the oldest transaction in the history; 0 if there is none."""

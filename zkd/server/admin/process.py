@@ -193,7 +193,7 @@ class Admin:
     def _ask_to_keep(self) -> None:
         """Inform storage which rows of the log the history still needs, if that has changed."""
         needed = self.recorder.needed_above
-        if self.storage is not None and needed != self._kept:
+        if self.storage is not None and needed is not None and needed != self._kept:
             self._kept = needed
             self.storage.send((KEEP, needed))
 
