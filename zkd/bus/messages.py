@@ -10,7 +10,7 @@ Who sends what to whom:
                            in an ensemble also CONFIRM, CLAIM
     front-end -> storage   JOIN
     peer      -> storage   OPEN, TXNS
-                           in an ensemble also COMMITTED, EPOCHS, TRUNCATE, INSTALL
+                           in an ensemble also COMMITTED, EPOCHS, TRUNCATE, INSTALL, LEARNERS_NEED
     peer      -> front-end BEGIN, TXNS, ANSWERS, GRANT, CLOSE_CONN, REJOIN
                            in an ensemble also COMMITTED, CONFIGURED, CONFIRMED, TERM
     storage   -> peer      OPENED, DURABLE, FAILED
@@ -124,6 +124,9 @@ the tree may hold changes of those up to `fuzzy_upto` already. With a reason the
 put aside first."""
 INSTALLED: Final = 24
 """(INSTALLED, incarnation, zxid, generation): INSTALL is durable."""
+LEARNERS_NEED: Final = 54
+"""(LEARNERS_NEED, incarnation, zxid): the rows of the log above this zxid are yet to be sent to a
+learner. It holds until the next such message, or the end of the incarnation."""
 CONFIGURED: Final = 25
 """(CONFIGURED, text, version, time_ms): what /zookeeper/config shows from the next BEGIN on."""
 CONFIRM: Final = 50

@@ -100,6 +100,8 @@ class Engine:
         self.effects_of = effects_of
         self.needed_above = MAX_ZXID
         """The history has not got the rows above this zxid yet: they are purged last."""
+        self.learners_need_above = MAX_ZXID
+        """The same for the rows that the peer of this incarnation has yet to send to learners."""
         self._migrating = migrating
         began = time.monotonic()
         log_path = find_log(self.log_dir)
@@ -259,6 +261,7 @@ class Engine:
         """The next incarnation, committed durably; its number. What was appended is kept, also
         what is not committed yet. LogFull while the disk is full."""
         self._alive()
+        self.learners_need_above = MAX_ZXID
         if self.full:
             # More than the room that the reserve itself has just given up: what goes on in nothing
             # but that is full again at once, and a voter that comes and goes unseats every leader.
@@ -532,10 +535,10 @@ class Engine:
             self._fold(0.0)
 
     def _purgeable(self) -> int:
-        """The last zxid that the log may lose. The history cannot hold a large or full log."""
+        """The last zxid that the log may lose. Nothing can hold a large or full log."""
         if self.full or self.keeper.used_bytes > self.keeper.hold_bytes:
             return self.tree.synced
-        return min(self.tree.synced, self.needed_above)
+        return min(self.tree.synced, self.needed_above, self.learners_need_above)
 
     def _fold(self, deadline: float) -> bool:
         """Fold what is committed into the tree's changes."""

@@ -14,7 +14,8 @@ A member of an ensemble begins each step in its own slot (stagger.py), unless th
 half its size since the step was due.
 
 The purge keeps `log_retain` rows, and fewer if they exceed `log_retain_bytes`. It also keeps the
-rows that the history has not copied, but only while the log is below `hold_bytes`.
+rows that the history has not copied or a learner is yet to be sent, but only while the log is below
+`hold_bytes`.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class LogKeeper:
         self.backlog_bytes = 0
         """An estimate of how much of that content the history has not copied."""
         self.hold_bytes = HOLD_BYTES_MAX
-        """The size of the log above which the purge does not wait for the history."""
+        """The size of the log above which the purge waits for neither history nor learners."""
         self._weigh_at = 0.0
         self._opened_end = log.end
         """Earlier rows count as no backlog: after a start, the history has not reported yet."""

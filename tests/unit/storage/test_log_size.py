@@ -100,3 +100,18 @@ def test_the_rows_of_an_earlier_run_are_no_backlog_before_the_history_has_report
         engine.needed_above = 0
         engine.work(0.01)
         assert engine.keeper.backlog_bytes == 0
+
+
+def test_a_transfer_holds_the_purge_within_the_same_limit_and_one_incarnation(tmp_path):
+    engine, model = started(tmp_path)
+    with closing(engine):
+        engine.learners_need_above = 3
+        write(engine, model, 15)
+        assert engine.log.first() == 4
+        assert engine.keeper.backlog_bytes == 0, "the history does not lag"
+        write(engine, model, 25)
+        assert engine.log.used_bytes() < 2.5 * MB
+        write(engine, model, 5)
+        assert engine.log.count(0) > 2
+        engine.open_incarnation()
+        work_until(engine, lambda: engine.log.count(0) == 2)

@@ -138,8 +138,9 @@ class OwnSettings:
         100_000,
         "Number of transactions that purging keeps in the transaction log, unless they exceed "
         "txnLogSizeLimitInKb (1 GB by default).",
-        note="Under load, the log can hold twice as many. Purging also waits for the history, "
-        "until the log reaches 2 GB or a tenth of the available disk space.",
+        note="Under load, the log can hold twice as many. Purging also waits for the history "
+        "and for members that are being synchronized, until the log reaches 2 GB or a tenth of "
+        "the available disk space (free space plus the log's own size).",
         minimum=0,
         reloadable=True,
     )

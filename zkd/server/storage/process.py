@@ -34,6 +34,7 @@ from zkd.bus.messages import (
     INSTALLED,
     JOIN,
     KEEP,
+    LEARNERS_NEED,
     OPEN,
     OPENED,
     QUERY,
@@ -332,6 +333,9 @@ class Storage:
             self.subscribers.join(message[1], message[2])
         elif kind == QUERY:
             self.bus.answer(message, self._reply)
+        elif kind == LEARNERS_NEED:
+            if message[1] == self.engine.incarnation:
+                self.engine.learners_need_above = message[2]
         elif message[1] == self.engine.incarnation and self.accepting:
             if self.committed:
                 self._commit()

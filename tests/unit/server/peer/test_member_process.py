@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from member_support import LIMITS, SERVERS, Loop
@@ -12,6 +13,7 @@ from peer_support import FRONT_END, LIFE, Child, configured
 
 from zkd.bus import messages as bus
 from zkd.server.peer.member.process import MemberProcess
+from zkd.storage.log import MAX_ZXID
 from zkd.zab import outputs as o
 from zkd.zab.votes import ServerState
 
@@ -112,3 +114,23 @@ def test_a_refusal_is_logged_once_for_each_leader_and_epoch(
     assert "after the next leader change" in refusal.reason
     assert not refusal.role_changed(o.RoleChanged(ServerState.FOLLOWING, 2))
     assert capfd.readouterr().err.count("member.cannot_follow") == 2
+
+
+def test_storage_hears_what_transfers_need_until_the_role_ends(server: Server) -> None:
+    server.hears(opened(1))
+    server.bus.take("storage")
+    server.peer.network.holds.hold("a transfer", 7)
+    server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
+    told = [one[1:] for one in server.bus.take("storage") if one[0] == bus.LEARNERS_NEED]
+    assert told == [(1, 7), (1, MAX_ZXID)]
+
+
+def test_an_unfinished_snapshot_is_discarded_when_the_member_serves(server: Server) -> None:
+    server.hears(opened(1))
+    server.loop.run()
+    remote = server.peer.network.remote
+    unfinished = remote._assembly = Mock()
+    server.peer.service.take = Mock()
+    server.peer._serving(Mock(role=ServerState.OBSERVING, epoch=1))
+    unfinished.discard.assert_called_once()
+    assert remote._assembly is None

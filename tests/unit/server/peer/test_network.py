@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from member_support import LIMITS, SERVERS, Member
@@ -12,9 +14,11 @@ from tests.zab.group import membership
 from tests.zab.hand import Hand
 from zkd.config import Config, load
 from zkd.jute.quorum import Kind, LearnerInfo, PacketDecoder
+from zkd.server.peer.member import network as network_module
 from zkd.server.peer.member.configurations import Configurations
 from zkd.server.peer.member.network import Network
 from zkd.server.peer.wire.link import Link
+from zkd.storage.log import MAX_ZXID
 from zkd.zab import outputs as o
 from zkd.zab.votes import ServerState
 
@@ -57,6 +61,7 @@ class Leading:
         config = config or member.config
         loop: Any = member.loop
         self.failures: list[BaseException] = []
+        self.needed: list[int] = []
         self.network = Network(
             loop,
             config,
@@ -68,6 +73,7 @@ class Leading:
             member.parts.validator.settings,
             member.metrics,
             self.failures.append,
+            self.needed.append,
         )
         member.carriers[o.SendPackets] = self.network.packets
         member.carriers[o.SendPing] = self.network.ping
@@ -157,3 +163,33 @@ def test_an_observer_asks_a_master_unless_the_leader_needs_its_vote(
     ((host, found), asked), *_ = leading.network.whom_to_ask(3)[0].items()
     assert (host, found) == (f"10.0.0.{asked}", port)
     assert (asked == 3) != observes
+
+
+def test_a_history_holds_the_purge_until_it_is_written_or_its_connection_ends(
+    leading: Leading,
+) -> None:
+    network, two, three = leading.network, Learner(leading, "two"), Learner(leading, "three")
+    network.on_learner(two.link)
+    network.on_learner(three.link)
+    network.history(o.SendHistory(1, 20, 30))
+    network.history(o.SendHistory(2, 10, 30))
+    assert leading.needed == [20, 10]
+    three.link.abort("gone")
+    assert leading.needed == [20, 10, 20]
+    leading.member.driver.core = None
+    asyncio.run(two.link._queue[-1](AsyncMock()))
+    assert leading.needed == [20, 10, 20, MAX_ZXID]
+
+
+@pytest.mark.parametrize(("outcome", "then"), [(40, 40), (OSError("no tree"), MAX_ZXID)])
+def test_a_snapshot_holds_the_purge_before_its_zxid_is_known(
+    leading: Leading, monkeypatch: pytest.MonkeyPatch, outcome: Any, then: int
+) -> None:
+    network, two = leading.network, Learner(leading, "two")
+    network.on_learner(two.link)
+    leading.member.driver.core = None
+    monkeypatch.setattr(network_module, "send_snapshot", AsyncMock(side_effect=[outcome]))
+    asyncio.run(network._snapshot(two.link, 1))
+    assert leading.needed == [0, then]
+    network.role_over()
+    assert leading.needed[-1] == MAX_ZXID

@@ -32,7 +32,7 @@ from zkd.server.peer.member.packet_log import PacketLog
 from zkd.server.peer.member.relay_port import RelayPort
 from zkd.server.peer.member.retry_delay import RetryDelay
 from zkd.server.peer.wire.election_port import ElectionNet
-from zkd.server.peer.wire.history import history
+from zkd.server.peer.wire.history import PurgeHolds, history
 from zkd.server.peer.wire.link import Link, Sink
 from zkd.server.peer.wire.progress import Progress
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
@@ -87,9 +87,10 @@ class Network:
         tree_settings: TreeSettings,
         metrics: MemberMetrics,
         failed: Callable[[BaseException], None],
+        needed: Callable[[int], None],
     ) -> None:
-        """`failed`: this process cannot go on, and why. OperatorError if something that secures
-        connections is missing."""
+        """`failed`: this process cannot go on, and why. `needed`: see `PurgeHolds`. OperatorError
+        if something that secures connections is missing."""
         self._loop = loop
         self._config = config
         self._configurations = configurations
@@ -139,7 +140,8 @@ class Network:
         self._stall_s = max(STALL_S, init_s)
         """How long the stream of a snapshot may stand still."""
         remote = settings.remote_settings(config, tree_settings, self._stall_s)
-        self.remote = Remote(remote, metrics.compressed)
+        self.holds = PurgeHolds(needed)
+        self.remote = Remote(remote, metrics.compressed, self.holds)
         self.election = ElectionNet(
             self._loop,
             settings.election_settings(config, security),
@@ -501,6 +503,7 @@ class Network:
         links = list(self.links.values())
         self.links.clear()
         self._numbers.clear()
+        self.holds.clear()
         for link in links:
             link.abort("the role has ended")
         self.drop_snapshot()
@@ -604,13 +607,17 @@ class Network:
         link = self.links.get(output.conn)
         if link is not None:
             link.produce(history(self._config.data_log_dir, output.after, output.upto))
-            self._tell_sent(link, output.conn)
+            self._tell_sent(link, output.conn, output.after)
 
-    def _tell_sent(self, link: Link, conn: int) -> None:
-        """Say when all that is queued is written."""
+    def _tell_sent(self, link: Link, conn: int, after: int) -> None:
+        """Say when all that is queued is written. Until then the log keeps its rows above
+        `after`."""
         progress = Progress(link)
+        self.holds.hold(progress, after)
+        link.ended.add_done_callback(lambda _: self.holds.release(progress))
 
         async def written(sink: Sink) -> None:
+            self.holds.release(progress)
             await sink.drained()
             progress.written()
             if self.links.get(conn) is link:
@@ -633,6 +640,7 @@ class Network:
 
     async def _snapshot(self, link: Link, conn: int) -> None:
         config = self._config
+        self.holds.hold(link, 0)  # the zxid of the snapshot is not known yet
         try:
             if link in self.remote.opening:
                 zxid = await self.remote.send_snapshot(link)
@@ -642,10 +650,12 @@ class Network:
                 )
         except (OSError, OperatorError, apsw.Error) as e:
             link.abort(f"the snapshot cannot be sent: {e}")
-            return
-        if self.links.get(conn) is link:
-            self._driver.feed(i.SnapshotStarted(conn, zxid))
-            self._tell_sent(link, conn)
+        else:
+            if self.links.get(conn) is link:
+                self._driver.feed(i.SnapshotStarted(conn, zxid))
+                self._tell_sent(link, conn, zxid)
+        finally:
+            self.holds.release(link)
 
     # -- receiving a snapshot ------------------------------------------------------------------
 

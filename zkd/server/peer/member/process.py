@@ -22,6 +22,7 @@ from zkd.bus.messages import (
     FAILED,
     INSTALLED,
     JOIN,
+    LEARNERS_NEED,
     OPENED,
     QUERY,
     REQUESTS,
@@ -129,6 +130,7 @@ class MemberProcess:
             parts.validator.settings,
             self.member_metrics,
             self.fail,
+            lambda zxid: parts.storage.order(LEARNERS_NEED, zxid),
         )
         self.divergence = Divergence(
             loop,
@@ -559,6 +561,7 @@ class MemberProcess:
         took_ms = self.member_metrics.serving(output.role)
         if not self.network.remote.agreed:  # between regions, progress extends initLimit
             settings.tell_slow_sync(took_ms, self.config)
+        self.network.remote.discard_received()
         self.network.retry_delay.kept()
         self.log.info("member.serving", role=output.role.name.lower(), epoch=output.epoch)
         if output.role is ServerState.LEADING:

@@ -1,17 +1,51 @@
-"""The producer that streams transactions from the log to a lagging learner."""
+"""The producer that streams transactions from the log to a lagging learner, and the holds that
+keep those transactions from being purged."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Hashable
 from contextlib import closing
 from pathlib import Path
 
 from zkd.base.errors import OperatorError
 from zkd.jute.quorum import encode_history
 from zkd.server.peer.wire.link import Producer, Sink
-from zkd.storage.log import LOG_NAME, LogReader
+from zkd.storage.log import LOG_NAME, MAX_ZXID, LogReader
 
 BATCH_BYTES = 128 << 10
+
+
+class PurgeHolds:
+    """The rows of the log that transfers to learners still need. Storage limits how long the purge
+    waits for them (zkd/storage/logkeeper.py)."""
+
+    def __init__(self, tell: Callable[[int], None]) -> None:
+        """`tell` gets the lowest held zxid whenever it changes; MAX_ZXID if there is no hold."""
+        self._tell = tell
+        self._told = MAX_ZXID
+        self._holds: dict[Hashable, int] = {}
+
+    def hold(self, transfer: Hashable, after: int) -> None:
+        """Keep the rows above `after` until `release` or `clear`."""
+        self._holds[transfer] = after
+        self._changed()
+
+    def release(self, transfer: Hashable) -> None:
+        """End the hold of a transfer, if it has one."""
+        self._holds.pop(transfer, None)
+        self._changed()
+
+    def clear(self) -> None:
+        """End all holds."""
+        self._holds.clear()
+        self._changed()
+
+    def _changed(self) -> None:
+        lowest = min(self._holds.values(), default=MAX_ZXID)
+        if lowest != self._told:
+            self._told = lowest
+            self._tell(lowest)
 
 
 def history(log_dir: Path, after: int, upto: int, *, vfs: str = "") -> Producer:

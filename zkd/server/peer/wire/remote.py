@@ -23,6 +23,7 @@ from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.jute.quorum import Kind, LearnerInfo, Packet, encode, name
 from zkd.server.peer.wire import snapshot_spool
+from zkd.server.peer.wire.history import PurgeHolds
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.progress import PROGRESS_S
 from zkd.server.peer.wire.remote_packets import COMPRESSION, PARTS, Position, Terms
@@ -69,7 +70,9 @@ class _Opening:
 class Remote:
     """The connections of one member to other regions, and their unfinished snapshots."""
 
-    def __init__(self, settings: RemoteSettings, counted: Callable[[int, int], None]) -> None:
+    def __init__(
+        self, settings: RemoteSettings, counted: Callable[[int, int], None], holds: PurgeHolds
+    ) -> None:
         """`counted`: see `Link.compress`."""
         self.opening: dict[Link, _Opening] = {}
         """The connections whose packets must pass through `received` and `greet`."""
@@ -82,7 +85,11 @@ class Remote:
         self._counted = counted
         self._features = PARTS | (COMPRESSION if settings.compress else 0)
         self._spools = snapshot_spool.Spools(
-            settings.data_dir, settings.log_dir, limit=settings.limit, stall_s=settings.stall_s
+            settings.data_dir,
+            settings.log_dir,
+            holds,
+            limit=settings.limit,
+            stall_s=settings.stall_s,
         )
         self._assembly: Assembly | None = None
         self._expiry: asyncio.TimerHandle | None = None

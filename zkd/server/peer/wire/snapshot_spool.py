@@ -20,6 +20,7 @@ from typing import Any, BinaryIO, Final
 from zkd.base.errors import OperatorError
 from zkd.jute.quorum import Kind, encode
 from zkd.server.peer.wire.compression import FRAME_BYTES
+from zkd.server.peer.wire.history import PurgeHolds
 from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link, Sink
 from zkd.server.peer.wire.remote_packets import ID_BYTES, Position
 from zkd.server.peer.wire.snapshots import Child
@@ -105,10 +106,13 @@ async def _outcome(child: Child) -> dict[str, Any] | OperatorError:
 class Spools:
     """The snapshots that this server sends to other regions, at most one for each learner."""
 
-    def __init__(self, data_dir: Path, log_dir: Path, *, limit: int, stall_s: float) -> None:
+    def __init__(
+        self, data_dir: Path, log_dir: Path, holds: PurgeHolds, *, limit: int, stall_s: float
+    ) -> None:
         """`limit`: the longest data of a packet. `stall_s`: how long the child may be idle."""
         self._data_dir = data_dir
         self._log_dir = log_dir
+        self._holds = holds
         self._part_bytes = min(PART_BYTES, limit)
         self._stall_s = stall_s
         self._spools: dict[int, Spool] = {}
@@ -132,6 +136,8 @@ class Spools:
             self.discard(sid)
             self._spools[sid] = spool
             spool.link = link
+        if not link.closed:  # otherwise the role may have ended, and its holds with it
+            self._holds.hold(spool, spool.zxid)
         link.ended.add_done_callback(lambda _: self._ended(link, sid))
         link.send(encode(Kind.SNAP_BEGIN, spool.zxid, Position(spool.id, offset).encode()))
         link.produce(lambda sink: self._produce(sink, link, spool, offset))
@@ -219,6 +225,7 @@ class Spools:
     def discard(self, sid: int) -> None:
         """Discard the snapshot for a learner, if there is one."""
         if (spool := self._spools.pop(sid, None)) is not None:
+            self._holds.release(spool)
             spool.close()
 
     def delivered(self, sid: int, link: Link) -> None:

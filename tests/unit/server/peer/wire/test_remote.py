@@ -23,12 +23,13 @@ from zkd.jute.codec import DEFAULT_LIMIT
 from zkd.jute.quorum import Kind, LearnerInfo, Packet, encode
 from zkd.server.peer.wire import snapshot_spool
 from zkd.server.peer.wire.compression import stored
+from zkd.server.peer.wire.history import PurgeHolds
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.server.peer.wire.remote import Remote, RemoteSettings
 from zkd.server.peer.wire.remote_packets import COMPRESSION, PARTS, Position, Terms
 from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
-from zkd.storage.log import LogReader
+from zkd.storage.log import MAX_ZXID, LogReader
 
 VERSION, EPOCH = b"\0\1\0\0", b"\0\0\0\3"
 FAR, NEAR = 4, 2
@@ -63,7 +64,8 @@ class Side(Events):
         super().__init__()
         places = directory, directory
         settings = RemoteSettings(FAR.__eq__, compress, *places, TREE, DEFAULT_LIMIT, 30)
-        self.remote = Remote(settings, lambda *_: None)
+        self.needed: list[int] = []
+        self.remote = Remote(settings, lambda *_: None, PurgeHolds(self.needed.append))
         self.directory = directory
         self.raw: list[Packet] = []
         self.tamper: Callable[[Link, Packet], Packet] = lambda _, packet: packet
@@ -140,8 +142,10 @@ class Two:
     async def install(self) -> None:
         """Install the snapshot, and check that nothing else is left."""
         self.learner.remote.installing()
+        assert self.leader.needed[-1] == ZXID
         self.up.send(encode(Kind.ACK, 4 << 32))
         await until(lambda: len(self.leader.packets) == 3)
+        assert self.leader.needed[-1] == MAX_ZXID
         await until(lambda: not spool_files(self.leader.directory) and not children())
 
 
@@ -212,6 +216,7 @@ def test_a_snapshot_resumes_after_each_cut(transfers, compress: bool, loop: str)
     async def scene(both: Two) -> None:
         await both.cut_transfer(100_000)
         assert both.learner.remote.resumable_from == 1
+        assert both.leader.needed == [ZXID], "the purge waits for the learner"
         await both.cut_transfer(CUT_AT + 200_000)
         assert await both.transfer() >= CUT_AT
         size = max(offset for kind, offset, _, _ in both.learner.raw if kind == Kind.SNAP_PART)
@@ -256,6 +261,7 @@ def test_both_sides_discard_a_snapshot_that_is_not_resumed(
         await until(lambda: not spool_files(both.leader.directory) and not children())
         assert [path.name for path in both.learner.directory.glob("tree-*.db")] == ["tree-1.db"]
         assert both.learner.remote.resumable_from is None
+        assert both.leader.needed == [ZXID, MAX_ZXID]
         assert await both.transfer() == 0
 
     transfers(scene)
