@@ -132,6 +132,7 @@ def test_a_snapshot_resumes_after_a_cut(masters: dict[str, str]) -> None:
 
     async def work() -> None:
         settings = {"tickTime": "1000", "initLimit": "6"} | masters
+        settings |= {"log.retain": "10", "history.retain": "off"}  # only the transfer keeps rows
         async with regions(ZKD, settings=settings) as (members, line):
             await members.start(*HOME[1:])
             await members.start(HOME[0])
@@ -148,6 +149,8 @@ def test_a_snapshot_resumes_after_a_cut(masters: dict[str, str]) -> None:
             line.cut()
             with connect(members, HOME[0]) as client:
                 client.ask(wire.CREATE, wire.create("/meanwhile", b"", wire.OPEN, 0))
+                for n in range(50):
+                    client.ask(wire.CREATE, wire.create(f"/meanwhile/{n}", b"", wire.OPEN, 0))
                 client.close()
             await until_async(has_given_up, 60, members.tails)
             line.heal()
