@@ -138,7 +138,7 @@ def test_the_table_fits_80_columns_with_long_names(monkeypatch, capsys):
     assert [shown.count(one) for one in ("0x12300abcdef", "zkd 0.10.0", "30000")] == [3] * 3
 
 
-def test_regions_sources_and_ages_are_shown_if_there_are_observers(capsys) -> None:
+def test_regions_sources_and_ages_are_shown_for_regions_and_waiting_observers(capsys) -> None:
     relayed = parse_mntr("zk_zkd_region\teast\nzk_zkd_fed_by\t1\nzk_zkd_data_age_seconds\t0.25\n")[
         0
     ]
@@ -149,5 +149,9 @@ def test_regions_sources_and_ages_are_shown_if_there_are_observers(capsys) -> No
     waiting = ServerStatus("c", error="no leader", facts=cut_off, waits=True)
     print_table(ensemble(*statuses, waiting, lines=THREE.replace("c:1:2", "c:1:2:observer")))
     assert capsys.readouterr().out.splitlines()[3].split() == ["3", "c", "waiting", "east", "61.5s"]
+    voters = answered("a", "leader"), answered("b", "follower")
+    waiting = ServerStatus("c", error="no leader", facts={"data_age_seconds": 61.5}, waits=True)
+    print_table(ensemble(*voters, waiting, lines=THREE.replace("c:1:2", "c:1:2:observer")))
+    assert capsys.readouterr().out.splitlines()[3].split() == ["3", "c", "waiting", "61.5s"]
     print_table(ensemble(*[answered("a", "follower", data_age_seconds=0.1)] * 3))
     assert "Age" not in capsys.readouterr().out

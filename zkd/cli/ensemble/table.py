@@ -12,8 +12,8 @@ _UNITS = "KMGT"
 TITLES = ("", "Server", "Role", "Zxid", "Lag", "Epoch", "ms", "Version", "Clients", "Disk")
 """The first column has the number of the member; `ms` is its average latency."""
 FEED_TITLES = ("Region", "From", "Age")
-"""Further columns, if the ensemble has observers or regions. `From` is the member that feeds this
-member, and `Age` the age of its data."""
+"""Further columns, if the ensemble has regions or an observer is cut off. `From` is the member that
+feeds this member, and `Age` the age of its data."""
 _NUMBERS = frozenset({"", "Lag", "Epoch", "ms", "Clients", "Disk", "From", "Age"})
 
 TWO_LEADERS = (
@@ -131,7 +131,9 @@ def print_table(ensemble: Ensemble) -> None:
 
     console = Console(highlight=False)
     table = Table(box=None, padding=(0, 1, 0, 0), header_style="bold")
-    has_feeds = any(not one.votes or "region" in one.status.facts for one in ensemble.members)
+    has_feeds = any(
+        "region" in one.status.facts or (one.waits and not one.votes) for one in ensemble.members
+    )
     for title in (*TITLES, *FEED_TITLES) if has_feeds else TITLES:
         table.add_column(
             title,
