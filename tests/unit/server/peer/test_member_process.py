@@ -15,6 +15,7 @@ from zkd.bus import messages as bus
 from zkd.server.peer.member.process import MemberProcess
 from zkd.storage.log import MAX_ZXID
 from zkd.zab import outputs as o
+from zkd.zab.outputs import Serving
 from zkd.zab.votes import ServerState
 
 
@@ -130,7 +131,6 @@ def test_an_unfinished_snapshot_is_discarded_when_the_member_serves(server: Serv
     server.loop.run()
     remote = server.peer.network.remote
     unfinished = remote._assembly = Mock()
-    server.peer.service.take = Mock()
-    server.peer._serving(Mock(role=ServerState.OBSERVING, epoch=1))
+    server.peer._serving(Serving(ServerState.OBSERVING, 1))
     unfinished.discard.assert_called_once()
     assert remote._assembly is None
