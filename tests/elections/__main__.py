@@ -77,10 +77,10 @@ def play(
             print(began, end=" ", file=sys.stderr, flush=True)
             done = running.play(KINDS[name])
             rounds.append((name, done))
-            told = f"{done.elections} elections, longest wait {done.wait_s:.3f} s"
-            told += "".join(f", {count} {fault.lower()}" for fault, count in done.faults.items())
-            print(told, file=sys.stderr)
-            print(f"{began} {told}", *done.details, sep="\n", file=log)
+            line = f"{done.elections} elections, longest wait {done.wait_s:.3f} s"
+            line += "".join(f", {count} {fault.lower()}" for fault, count in done.faults.items())
+            print(line, file=sys.stderr)
+            print(f"{began} {line}", *done.details, sep="\n", file=log)
         for complaint in running.members.complaints():
             print(complaint, file=sys.stderr)
     return ensemble == "apache" or not any(done.faults for _, done in rounds)

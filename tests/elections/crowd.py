@@ -70,7 +70,7 @@ class Crowd:
         self.tell("rest")
         self.tell("report")
         files = [json.loads((one.directory / "report.json").read_text()) for one in self.programs]
-        return {path: Report(**told) for file in files for path, told in file.items()}
+        return {path: Report(**fields) for file in files for path, fields in file.items()}
 
 
 @contextmanager

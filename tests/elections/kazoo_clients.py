@@ -78,9 +78,13 @@ class Client:
             self.in_flight -= 1
 
     def report(self) -> dict[str, object]:
-        told = {"writes": self.writes, "connections_lost": self.connections_lost, "seen": self.seen}
+        report = {
+            "writes": self.writes,
+            "connections_lost": self.connections_lost,
+            "seen": self.seen,
+        }
         self.writes, self.connections_lost, self.due = [], 0, 0.0
-        return told
+        return report
 
 
 def pace(clients: list[Client], pause_s: float) -> None:
