@@ -104,10 +104,11 @@ def test_clocks_that_jump_by_a_day_end_no_session_no_leader_and_no_ttl_node(
 
 @cases("ZZZ")
 def test_how_long_watchers_waited_for_an_event_over_an_election_is_counted(kinds: str) -> None:
-    """An interruption that no session can outlive does not count, so these live long."""
+    """An interruption that no session can outlive does not count, so these live long. A kept
+    connection is no interruption either."""
 
     async def work() -> None:
-        async with ensemble(kinds, settings=LONG) as members:
+        async with ensemble(kinds, settings=LONG | {"election.wait": "0"}) as members:
             await members.start_led_by(3)
             host, port = members.address(1)
             client = wire.Client(port, 20.0, host)

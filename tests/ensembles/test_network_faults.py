@@ -119,12 +119,11 @@ def test_a_minority_serves_no_write_and_catches_up_when_healed(
             asked = asyncio.create_task(lone.set("/alone", "parted"))
             await members.mode_is(alone, "")
             await load.served()
-            assert not asked.done() or not asked.result().answered
+            assert not (await asked).answered  # zkd closes the connection after election.wait
             load.note("heal")
             network.heal()
             await members.serving(alone)
             await members.caught_up()
-            assert not (await asked).answered
             assert (await lone.set("/alone", "healed")).answered
             await end(load, members)
         await lone.close()
