@@ -34,7 +34,7 @@ class Failures:
         self._attempts.clear()
 
     def refused(self, relay: Status, now_ms: int, pause_ms: int) -> None:
-        """A relay has not taken this server in."""
+        """A relay has not accepted this server."""
         attempt, times, _ = self._avoided.get(relay.sid, (relay.attempt, 0, 0))
         times = min(times, DOUBLINGS) if attempt == relay.attempt else 0
         self._avoided[relay.sid] = (relay.attempt, times + 1, now_ms + (pause_ms << times))

@@ -274,7 +274,7 @@ class ObserverMaster:
         limit = settings.snap_syncs_max if snap else settings.diff_syncs_max
         sync = Kind.SNAP if snap else Kind.DIFF
         if link.relayed and sum(other.sync == sync for other in self.links.values()) >= limit:
-            link.enter(LinkPhase.READY, state.now_ms, 0)  # if refused, it would cross the line
+            link.enter(LinkPhase.READY, state.now_ms, 0)  # or it would fetch from the leader
             return
         link.begins_sync(decision.kind, self.links.values(), limit)
         if snap:
@@ -358,7 +358,7 @@ class ObserverMaster:
         self.sides.beat(busy=self.state.now_ms < self._busy_until_ms, relayed_only=True)
 
     def leader_is_busy(self) -> None:
-        """The transaction that takes the leader long will take this server as long, a bit later."""
+        """A transaction that delays the leader will delay this relay too."""
         now_ms = self.state.now_ms
         is_news = now_ms >= self._busy_until_ms
         self._busy_until_ms = now_ms + self.state.settings.sync_ms

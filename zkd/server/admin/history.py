@@ -73,7 +73,7 @@ class Recorder:
         """The present lives of the server's processes."""
         self.needed_above: int | None = None
         """The log has to keep the rows above this zxid. None until the history has been read:
-        storage goes on with what it knows."""
+        storage keeps its previous value."""
         self._bytes = 0
         self._oldest_ms = 0
         """The time of the oldest transaction in the history; 0 if there is none."""

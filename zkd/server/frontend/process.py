@@ -255,7 +255,7 @@ class FrontEnd:
         self._handling = False
         """Within the handler of a message."""
         self._generation = -1
-        """Of the tree, at the last BEGIN."""
+        """The generation of the tree at the last BEGIN."""
         self._applied_at_tick = 0
         self._has_begun = False
         """The peer has begun once."""
@@ -477,8 +477,8 @@ class FrontEnd:
             self.apply_ready()
 
     def _take_messages_early(self) -> None:
-        """Take messages in the middle of a client's request. They must not overtake the one that is
-        being handled, nor a change of the kept connections."""
+        """Take messages in the middle of a client's request. Does nothing inside a handler, or
+        while connections are kept."""
         if not self._handling and not self.resumption.kept:
             self.take_messages()
 

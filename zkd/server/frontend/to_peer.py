@@ -87,7 +87,7 @@ class ToPeer:
         self.resumes = False
         """Connections may outlast a role, so a write may have to be sent again."""
         self.waiting_bytes = 0
-        """Of the writes that have come since connections began to wait for a role."""
+        """The size of the writes that have come since connections began to wait for a role."""
         self.importing: dict[int, set[int]] = {}
         """Connections that send large multis -> xids of multis that the peer has handed out."""
         self._ahead = 2 if config.distributed else 1

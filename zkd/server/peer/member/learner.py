@@ -306,7 +306,7 @@ class Learner(Role):
         timeout_ms = sessions.clamp(timeout_ms)
         self._metrics.connection_asked()
         previous = old if isinstance(old, Conn) else None
-        # Clients reuse xids, so the writes of the earlier connection have to be through first.
+        # Clients reuse xids, so the writes of the earlier connection have to complete first.
         answers: list[bool] = []
         self.revalidate(session, timeout_ms, answers.append)
         self.barrier(lambda _: self._attach(conn, timeout_ms, previous, valid=answers == [True]))

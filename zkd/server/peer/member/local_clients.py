@@ -92,7 +92,7 @@ class LocalClients:
         settle: Settle | None = None,
     ) -> None:
         """The session's client is back on this server. `settle` calls its argument when the writes
-        of the earlier connection are through: clients reuse xids."""
+        of the earlier connection have completed: clients reuse xids."""
         session, password, timeout_ms, identities = claim
         sessions = self._sessions
         conn = Conn(link, number, session, tuple(map(tuple, identities)))

@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 STORAGE_AFTER_S: Final = 0.01
 """By how much storage may hear later than clients what is committed."""
 BEGIN_BYTES: Final = 64 << 20
-"""No more of committed transactions are handed to front-ends with a BEGIN."""
+"""The maximum size of the committed transactions that front-ends get with a BEGIN."""
 TIMER_S: Final = 0.001
 """The resolution of the loop's timers."""
 
