@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 
 from tests.ensembles.load import clients
 from tests.ensembles.scenes import SNAP, Rejoin, cases, moved, need, same_trees
+from tests.ensembles.test_remote_members import secured
 from tests.harness import wire
 from tests.harness.admin import ON, ask, port_of
 from tests.harness.certificates import Authority
@@ -20,6 +22,8 @@ from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters_async
 from zkd.client.addresses import joined
 from zkd.client.server_status import inquire
+from zkd.jute.neighbours import RELAYED_VERSION
+from zkd.jute.quorum import Kind, LearnerInfo, encode
 
 WITHIN_S = 60.0
 EAST = (4, 5, 6)
@@ -116,14 +120,8 @@ def test_a_frozen_relay_and_an_election_at_home(kinds: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_follower_feeds_its_region_under_tls_and_can_take_the_lead(tmp_path: Path) -> None:
-    ca = Authority(tmp_path)
-    settings = {
-        "region.east": "1,4,5",
-        "sslQuorum": "true",
-        "ssl.quorum.keyStore.location": str(ca.issue("server")),
-        "ssl.quorum.trustStore.location": str(ca.trusted),
-    }
+def test_a_follower_feeds_its_region_under_tls_and_sasl_and_can_lead(tmp_path: Path) -> None:
+    settings = secured(tmp_path) | {"region.east": "1,4,5"}
 
     async def work() -> None:
         async with ensemble("ZZZZZ", observers=(4, 5), settings=settings) as members:
@@ -139,6 +137,64 @@ def test_a_follower_feeds_its_region_under_tls_and_can_take_the_lead(tmp_path: P
                 assert await fed_by(members, (2, 3, 4, 5)) == {2: 1, 3: 1, 4: 1, 5: 1}
                 await load.come_to_rest()
                 await same_trees(members)
+
+    asyncio.run(work())
+
+
+@pytest.mark.slow
+def test_a_neighbour_whose_certificate_is_rejected_is_named(tmp_path: Path) -> None:
+    """Server 2 reaches the leader, but its certificate is for another host than its own."""
+    ca = Authority(tmp_path)
+    settings = ONE_VOTER | {
+        "sslQuorum": "true",
+        "ssl.quorum.keyStore.location": str(ca.issue("server")),
+        "ssl.quorum.trustStore.location": str(ca.trusted),
+    }
+    misnamed = {"ssl.quorum.keyStore.location": str(ca.issue("other", ["localhost"]))}
+
+    async def work() -> None:
+        async with ensemble("ZZZ", observers=(2, 3), settings=settings) as members:
+            await members.start(1)
+            members.settings |= misnamed
+            await members.start(2)
+            members.settings |= settings
+            await members.start(3)
+            assert await fed_by(members, (2, 3)) == {2: 1, 3: 1}
+
+            async def warnings() -> list[str]:
+                return re.findall(r"region\.handshake_failed .*", members.log_from(3))
+
+            (warning,) = await until_async(warnings, WITHIN_S, members.tails)
+            assert "sid=2" in warning
+            assert "certificate" in warning
+
+    asyncio.run(work())
+
+
+@pytest.mark.slow
+def test_an_observer_waits_at_a_busy_relay_for_longer_than_init_limit() -> None:
+    """The test plays server 4, whose slow acknowledgement occupies the relay for 10 s."""
+    settings = ONE_VOTER | {"region.east": "2,3,4", "initLimit": "6", "syncLimit": "6"}
+    settings |= {"leader.maxConcurrentSnapSyncs": "1", "forceSnapshotSync": "true"}
+
+    async def work() -> None:
+        async with ensemble("ZZZZ", observers=(2, 3, 4), settings=settings) as members:
+            await members.start(1, 2)
+            relay = members.places[2]
+            reader, writer = await asyncio.open_connection(relay.host, relay.quorum_port)
+            writer.write(encode(Kind.OBSERVER_INFO, 0, LearnerInfo(4, RELAYED_VERSION).encode()))
+            await reader.read(100)
+            writer.write(encode(Kind.ACK_EPOCH, 0, bytes(4)))
+            await reader.readuntil(b"BenWasHere")
+            position = members.log_end(1)
+            members.spawn(3)
+            for byte in encode(Kind.ACK, 1 << 32):
+                await asyncio.sleep(0.5)
+                writer.write(bytes([byte]))
+            await members.serving(3)
+            writer.close()
+            assert await fed_by(members, (3,)) == {3: 2}
+            assert "learner.connected" not in members.log_from(1, position)
 
     asyncio.run(work())
 

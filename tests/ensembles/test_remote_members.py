@@ -41,17 +41,16 @@ async def rejoins_under_load(members: MixedEnsemble) -> None:
         await same_trees(members)
 
 
-@pytest.mark.slow
-def test_only_the_connection_between_regions_is_compressed(tmp_path: Path) -> None:
-    """With TLS and SASL."""
-    ca = Authority(tmp_path)
-    jaas = tmp_path / "jaas.conf"
+def secured(directory: Path) -> dict[str, str]:
+    """The settings for TLS and SASL between members."""
+    ca = Authority(directory)
+    jaas = directory / "jaas.conf"
     module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
     jaas.write_text(
         f'QuorumServer {{ {module} user_member="secret"; }};\n'
         f'QuorumLearner {{ {module} username="member" password="secret"; }};\n'
     )
-    secured = {
+    return {
         "sslQuorum": "true",
         "ssl.quorum.keyStore.location": str(ca.issue("server")),
         "ssl.quorum.trustStore.location": str(ca.trusted),
@@ -61,8 +60,11 @@ def test_only_the_connection_between_regions_is_compressed(tmp_path: Path) -> No
         "quorum.auth.serverRequireSasl": "true",
     }
 
+
+@pytest.mark.slow
+def test_only_the_connection_between_regions_is_compressed(tmp_path: Path) -> None:
     async def work() -> None:
-        async with ensemble("ZZZ", settings=APART | secured) as members:
+        async with ensemble("ZZZ", settings=APART | secured(tmp_path)) as members:
             await members.start_led_by(3)
             await rejoins_under_load(members)
             assert [compressed_with(members, sid) for sid in (1, 2, 3)] == [{3}, set(), {1}]

@@ -338,9 +338,9 @@ class Learner(CatchUp):
 
     # ---- the region
 
-    def neighbour_said(self, sid: int, status: Status | None) -> None:
+    def neighbour_said(self, sid: int, status: Status | None, *, answered: bool) -> None:
         if self.neighbours is not None:
-            self.neighbours.heard(sid, status)
+            self.neighbours.heard(sid, status, answered=answered)
             self._choose()
 
     def _pass_on_mark(self) -> None:

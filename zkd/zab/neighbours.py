@@ -1,7 +1,7 @@
 """The choice of who feeds a region: an observer joins a relay, waits for one, or becomes one.
 
     a member that a relay feeds has the stage NONE, so there are no cycles
-    a member's rank only rises while it runs, so two members never leave for each other
+    a member's rank only rises, except after a hang, so two members never leave for each other
 
 The rules and their reasons: docs/development/regions.md.
 """
@@ -53,6 +53,8 @@ class Neighbours:
         self._heard: dict[int, tuple[Status, int]] = {}
         self._silent: set[int] = set()
         """The neighbours that have not answered the first question."""
+        self._reached: set[int] = set()
+        """The neighbours that have answered the last question. Others may only be able to ask."""
         self._stage_ms = self._ran_ms = self._asked_ms = self._waits_since_ms = state.now_ms
         if not voter:
             self._silent = set(self._ask(()))
@@ -75,7 +77,7 @@ class Neighbours:
         return self._own.stage == Stage.ASKING
 
     def fetches(self) -> None:
-        """The leader has taken this server in. Its snapshot may take a while to begin."""
+        """The leader has accepted this server. Its snapshot may take a while to begin."""
         if self.relay is None:
             self.state.failures.interrupted = True
             self._enter(Stage.FETCHING)
@@ -116,8 +118,12 @@ class Neighbours:
         if self.relay is None and not self._own.voter and self.state.now_ms >= due_ms:
             self._ask(fed)
 
-    def heard(self, sid: int, status: Status | None) -> None:
+    def heard(self, sid: int, status: Status | None, *, answered: bool) -> None:
         """A neighbour has asked or answered. None: it could not be asked."""
+        if status is None:
+            self._reached.discard(sid)
+        elif answered:
+            self._reached.add(sid)
         self._silent.discard(sid)
         self._heard.pop(sid, None)
         if status is None or status.stage == Stage.NONE or sid not in self._members():
@@ -172,6 +178,8 @@ class Neighbours:
         for other in self._candidates():
             if rank(other) < rank(own):
                 break
+            if other.sid not in self._reached:
+                continue
             if other.stage == Stage.SERVING and (other.steady or own.stage != Stage.SERVING):
                 return other.sid
             if own.stage == Stage.FETCHING and self._is_worth_waiting(other):

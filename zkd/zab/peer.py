@@ -248,7 +248,7 @@ class Peer:
             elif isinstance(event, i.Revalidate):
                 role.revalidate(event.session, event.timeout_ms)
             elif isinstance(event, i.NeighbourAnswered):
-                role.neighbour_said(event.sid, event.status)
+                role.neighbour_said(event.sid, event.status, answered=True)
             elif role.master is not None:
                 self._dispatch_master(role.master, event)
         elif isinstance(event, i.Forward | i.Revalidate):
@@ -266,7 +266,7 @@ class Peer:
     def _neighbour_asks(self, event: i.NeighbourAsks) -> None:
         role, own = self.role, Status(self.state.sid)
         if isinstance(role, Learner) and role.neighbours is not None:
-            role.neighbour_said(event.status.sid, event.status)
+            role.neighbour_said(event.status.sid, event.status, answered=False)
             if role.over is None:
                 own = role.neighbours.status()
         elif role is None:

@@ -264,6 +264,18 @@ def test_a_relay_that_refuses_is_avoided_for_a_while() -> None:
     assert hand.peer.role is not role
 
 
+def test_an_observer_keeps_its_stream_until_the_relay_has_answered() -> None:
+    hand, relay = observer(), Status(4, Stage.SERVING, 3, epoch=1)
+    assert hears(hand) == [o.Connect(3)]
+    role = hand.peer.role
+    hand.feed(i.NeighbourAsks(1, relay))
+    hand.tick(1)
+    assert hand.peer.role is role
+    hears(hand, relay)
+    hand.tick(1)
+    assert hand.peer.role is not role
+
+
 def test_a_leader_refuses_an_observer_that_expects_a_relay() -> None:
     hand = Hand(3, rows("1:1-2"), accepted=1, current=1, members=MEMBERS)
     hand.serve()

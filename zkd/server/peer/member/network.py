@@ -29,7 +29,7 @@ from zkd.jute import quorum
 from zkd.jute.quorum import Kind, Packet, encode
 from zkd.server.peer.member import lag, settings
 from zkd.server.peer.member.packet_log import PacketLog
-from zkd.server.peer.member.relay_port import RelayPort
+from zkd.server.peer.member.relay_port import BIND_AGAIN_S, RelayPort
 from zkd.server.peer.member.retry_delay import RetryDelay
 from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.history import PurgeHolds, history
@@ -62,7 +62,6 @@ if TYPE_CHECKING:
     from zkd.tree.settings import TreeSettings
     from zkd.zab.peer import Peer
 
-BIND_AGAIN_S = 0.5
 LOOK_AT_LEARNERS_S = 0.25
 PART_WITHIN_S = 0.5
 """A server that stops waits so long for those that it led."""
@@ -108,7 +107,7 @@ class Network:
         """What comes behind a SNAP, by connection."""
         self._counter = itertools.count(1)
         self._role = 0
-        """MemberMetrics the roles: what was begun in an earlier one is dropped."""
+        """The number of the role. Work that was begun in an earlier role is dropped."""
         self._received: int | None = None
         """The generation of a snapshot that was received and is not installed."""
         self._listener: LearnerListener | None = None
@@ -573,12 +572,22 @@ class Network:
         kind = output.packets[0][0]
         if kind in _DIFFS:
             self._metrics.diff(self._under_way(Kind.DIFF))
+        elif kind == Kind.PING and self._is_kept_waiting(output.conn):
+            self.links[output.conn].set_read_timeout(self.link_settings.read_timeout_s)
         elif kind in GREETINGS:
             link = self.links.get(output.conn)
             if link is not None and link in self.remote.opening:
                 self.remote.greet(link, output.packets[0], partial(self._send, (output.conn,)))
                 return
         self._send((output.conn,), quorum.encode_all(output.packets))
+
+    def _is_kept_waiting(self, conn: int) -> bool:
+        """Whether an observer waits for its turn at this relay. It sends nothing meanwhile."""
+        role = self._driver.core.role if self._driver.core is not None else None
+        if not isinstance(role, Learner) or role.master is None or conn not in self.links:
+            return False
+        link = role.master.links.get(conn)
+        return link is not None and link.phase is LinkPhase.READY
 
     def proposals(self, output: o.SendProposals) -> None:
         self._send(output.conns, quorum.encode_proposals(output.txns), len(output.txns))
@@ -610,8 +619,8 @@ class Network:
             self._tell_sent(link, output.conn, output.after)
 
     def _tell_sent(self, link: Link, conn: int, after: int) -> None:
-        """Say when all that is queued is written. Until then the log keeps its rows above
-        `after`."""
+        """Notify the core when the queued data have been written. Until then the log keeps its
+        rows above `after`."""
         progress = Progress(link)
         self.holds.hold(progress, after)
         link.ended.add_done_callback(lambda _: self.holds.release(progress))

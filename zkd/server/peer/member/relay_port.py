@@ -19,6 +19,7 @@ from zkd.jute.neighbours import RELAYED_VERSION, Status
 from zkd.jute.quorum import Kind, LearnerInfo, Packet, encode
 from zkd.server.peer.member import settings
 from zkd.server.peer.wire.quorum_port import (
+    HandshakeFailed,
     LearnerEvents,
     LearnerListener,
     LinkSettings,
@@ -70,6 +71,8 @@ class RelayPort:
         self._askers: dict[int, Link] = {}
         self._tags = itertools.count(1)
         self._questions: set[asyncio.Task[None]] = set()
+        self._rejected: set[int] = set()
+        """The neighbours whose failed handshake has been logged."""
 
     # -- the port ------------------------------------------------------------------------------
 
@@ -184,6 +187,11 @@ class RelayPort:
                     await events.done.wait()
                 finally:
                     link.abort("answered")
+            self._rejected.discard(sid)
+        except HandshakeFailed as e:
+            if sid not in self._rejected:
+                self._rejected.add(sid)
+                logs.get("peer").warning("region.handshake_failed", sid=sid, reason=str(e))
         except OSError as e:
             logs.get("peer").debug("region.no_answer", sid=sid, reason=str(e) or "it timed out")
         if events.status is not None and events.status.sid == sid:

@@ -49,6 +49,10 @@ class LinkSettings:
     security: sockets.Security = sockets.PLAIN
 
 
+class HandshakeFailed(Exception):
+    """A port has accepted the connection, but TLS or the login has failed."""
+
+
 class LearnerEvents(LinkEvents, Protocol):
     """What a listener reports beyond what its links do."""
 
@@ -130,7 +134,7 @@ class LearnerListener:
             await sockets.adopt(self.loop, link, sock, settings.security, None)
         except OSError as e:
             self._entering.discard(link)
-            log.warning("learner.refused", peer=where, reason=str(e))
+            log.warning("learner.refused", peer=where, reason=str(e) or "it has disconnected")
 
     def entered(self, link: Link, packets: list[Packet]) -> None:
         """The first packet of a link has come: it is a learner's, perhaps with another one's
@@ -286,9 +290,12 @@ async def connect_once(
     events: LinkEvents,
     timeout_s: float,
 ) -> Link:
-    """One attempt of `connect`, which is not logged."""
+    """One attempt of `connect`, which is not logged. Raises OSError or HandshakeFailed."""
     sock, address = await sockets.dial(loop, addresses, timeout_s, settings.options)
-    return await _link(loop, sock, address, settings, events)
+    try:
+        return await _link(loop, sock, address, settings, events)
+    except OSError as e:
+        raise HandshakeFailed(str(e) or "it has disconnected") from e
 
 
 async def _dial(

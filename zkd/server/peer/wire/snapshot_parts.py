@@ -19,6 +19,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.server.peer.wire.remote_packets import Position
 from zkd.server.peer.wire.snapshots import Child, Received, generation_of
+from zkd.server.peer.wire.sockets import log
 from zkd.storage.generation import remove_tree
 from zkd.storage.reader import tree_path
 from zkd.tree.settings import TreeSettings
@@ -47,7 +48,7 @@ class Assembly:
         self._pipe: asyncio.Future[asyncio.StreamWriter] = self._loop.create_future()
         job = {"zxid": zxid, "limit": limit, "settings": asdict(settings), "framed": True}
         self.outcome = self._loop.create_task(self._run(job))
-        """The tree, or the reason why there is none."""
+        """The tree, or the reason for the failure."""
 
     async def _run(self, job: dict[str, Any]) -> Received | OperatorError:
         mine, its = socket.socketpair()
@@ -101,6 +102,9 @@ class Assembly:
         if self._child is not None:
             self._child.kill()
         self.outcome.cancel()
-        with contextlib.suppress(OSError, OperatorError, apsw.Error):
+        path = tree_path(self._data_dir, self._generation)
+        try:
             if generation_of(self._log_dir) < self._generation:
-                remove_tree(tree_path(self._data_dir, self._generation))
+                remove_tree(path)
+        except (OSError, OperatorError, apsw.Error) as e:
+            log.error("snapshot.not_removed", path=str(path), reason=str(e))
