@@ -21,7 +21,7 @@ from tests.harness.ports import free_port
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.wired import wired
-from tests.harness.words import metric, mode
+from tests.harness.words import four_letters, metric, mode
 from zkd.cli.leader import leader as leader_command
 from zkd.jute.protocol import Err
 from zkd.storage.tree import open_tree
@@ -391,6 +391,7 @@ def test_an_observer_reads_on_no_longer_than_it_may():
         for line in lines.values():
             line.cut()
         read_until(reader, lambda: not mode(port))
+        assert "refused; clients that still read: 1\n" in four_letters(port, "srvr")
         assert reader.call(wire.SYNC, wire.text("/"))[0] == Err.CONNECTION_LOSS
         with pytest.raises(Closed):
             read_until(reader, lambda: False)

@@ -71,6 +71,8 @@ class FrontEnd(TypedDict):
     watch_count: int
     trace_mask: int
     serving: NotRequired[bool]
+    kept: NotRequired[int]
+    """The connections that wait for a role, or read old data under `observer.maxStaleness`."""
     reload_refused: NotRequired[bool]
     applied: NotRequired[int]
     """The zxid up to which it serves."""
@@ -189,6 +191,12 @@ class Gathered:
         """The problems that no metric shows; `srvr` has a line for each."""
         refused = any(frontend.get("reload_refused") for frontend in self.answered)
         return ["the last reload was refused: see reload.refused in the log"] if refused else []
+
+    @property
+    def old_reads(self) -> str:
+        """A note on the clients that a server without a leader still answers, if it has any."""
+        kept = sum(frontend.get("kept", 0) for frontend in self.answered)
+        return f"new connections are refused; clients that still read: {kept}" if kept else ""
 
     @property
     def connections(self) -> list[Connection]:

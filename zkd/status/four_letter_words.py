@@ -146,7 +146,9 @@ def render(
             return b"null"
         return b"ro" if peer["read_only"] else b"rw"
     if peer is None or not peer["serving"]:
-        reason = [*_why_not_serving(peer), *_holds(peer)] if word in ("srvr", "stat") else []
+        reads = f"; {gathered.old_reads}" if gathered.old_reads else ""
+        why = [line + reads for line in _why_not_serving(peer)]
+        reason = [*why, *_holds(peer)] if word in ("srvr", "stat") else []
         return _text([NOT_SERVING, *reason, *_missing(gathered)])
     if word == "mntr":
         return _text(_mntr(gathered, named=not stranger or config.metrics_top_public))

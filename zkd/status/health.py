@@ -59,7 +59,7 @@ def _quorum(gathered: Gathered, config: Config) -> str:
 
 def _serving(gathered: Gathered, config: Config) -> str:
     if gathered.peer is not None and not gathered.peer["serving"]:
-        return "clients are disconnected"
+        return gathered.old_reads or "clients are disconnected"
     closed = [f["name"] for f in gathered.answered if not f["serving"]]
     return f"{', '.join(closed)} is not serving yet" if closed else ""
 

@@ -63,6 +63,7 @@ def _basic(shared: Shared) -> Reply:
         "applied": shared.replica.applied,
         "incarnation": shared.from_peer.incarnation,
         "serving": shared.serving,
+        "kept": len(shared.resumption.kept),
         "reload_refused": shared.child.reload_refused,
     }
 
