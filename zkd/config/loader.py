@@ -17,7 +17,7 @@ from types import MappingProxyType
 from typing import Any
 
 from zkd.base.errors import OperatorError
-from zkd.config import needs, reader, remembered, resolve
+from zkd.config import needs, reader, regions, remembered, resolve
 from zkd.config.findings import ConfigError, Finding, Level, UnknownKey
 from zkd.config.model import Config
 from zkd.config.reader import COMMAND_LINE, GivenKey, Settings
@@ -155,6 +155,8 @@ def _build(settings: Settings, source: Path | None) -> Config | None:
         resolve.check_my_id(settings, membership.servers, my_id)  # only myid leads to the port
         unknown_line = True
     resolve.check(settings, distributed, mine is not None or not whole or unknown_line)
+    for doubt in regions.doubts(settings.values.get("regions", {}), membership):
+        settings.add(Level.WARNING, doubt.key, doubt.what, doubt.mend)
     needs.judge(settings, membership, distributed=distributed or not whole)
     listening = _listening(
         settings, mine, listed=remembered.alike(membership, listed), agreed=agreed

@@ -22,6 +22,13 @@ from zkd.config.reader import COMMAND_LINE, Settings
 from zkd.config.runtime import default_runtime_dir
 from zkd.config.servers import Membership, ServerLine, faults
 
+_PLAUSIBLE = (
+    ("election.wait", "election_wait", range(100_000), "ms"),
+    ("heartbeat.timeout", "heartbeat_timeout", range(100, 1 << 63), "s"),
+    ("observer.maxStaleness", "observer_max_staleness", range(86_400_001), "ms"),
+)
+"""A key, its attribute, its plausible values in milliseconds, and the unit of other values."""
+
 HARMLESS_WORDS = frozenset(
     ("conf", "cons", "dirs", "dump", "envi", "hash", "isro", "mntr", "ruok", "srvr", "stat", "wchs")
 )
@@ -158,6 +165,7 @@ def check(settings: Settings, distributed: bool, has_client_address: bool) -> No
         settings.add(
             Level.WARNING, "maxSessionTimeout", what, "the value is in milliseconds, not in ticks"
         )
+    _check_units(settings)
     _check_sasl(settings)
     _check_providers(settings)
     _check_dangers(settings)
@@ -174,6 +182,15 @@ def check(settings: Settings, distributed: bool, has_client_address: bool) -> No
                 what = f"{key} is not set, but there are several servers"
                 settings.add(Level.ERROR, key, what, f"add a line such as {key}=10")
     _check_pending(settings, distributed)
+
+
+def _check_units(settings: Settings) -> None:
+    """Warn of a duration without a unit that is only plausible in another unit."""
+    for name, attribute, plausible_ms, meant in _PLAUSIBLE:
+        text, value = settings.raw.get(name, "").strip(), settings.values.get(attribute)
+        if text.isdecimal() and value and value not in plausible_ms:
+            what = f"{name}={text} means {show_ms(value)}"
+            settings.add(Level.WARNING, name, what, f"add a unit, as in {name}={text}{meant}")
 
 
 def _check_pending(settings: Settings, distributed: bool) -> None:

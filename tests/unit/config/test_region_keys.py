@@ -1,4 +1,4 @@
-"""The keys `region.NAME`."""
+"""The keys for regions and elections."""
 
 from __future__ import annotations
 
@@ -35,3 +35,37 @@ def test_a_wrong_line_is_named(tmp_path, lines: list[str], said: str) -> None:
         loaded(tmp_path, *lines)
     assert said in str(raised.value)
     assert f"zoo.cfg:{2 + len(lines)}" in str(raised.value)
+
+
+def warnings(config) -> list[str]:
+    return [one.what for one in config.warnings]
+
+
+@pytest.mark.parametrize(("east", "warned"), [("4,55", True), ("4,5,6", False), ("4", False)])
+def test_a_mistyped_server_id_is_noticed(tmp_path, east: str, warned: bool) -> None:
+    (tmp_path / "myid").write_text("1")
+    roles = {1: "", 2: "", 3: "", 4: ":observer", 5: ":observer"}
+    lines = [f"server.{sid}=zk{sid}:2888:3888{role}" for sid, role in roles.items()]
+    config = loaded(tmp_path, "initLimit=5", "syncLimit=5", *lines, f"region.east={east}")
+    found = [one for one in warnings(config) if "region" in one]
+    assert (
+        found == ["region.east: server 55 is not a member, and observer 5 has no region"] * warned
+    )
+
+
+@pytest.mark.parametrize(
+    ("line", "means"),
+    [
+        ("election.wait=4000", "4000s"),
+        ("heartbeat.timeout=1", "1ms"),
+        ("observer.maxStaleness=300000", "5000m"),
+        ("election.wait=4", None),
+        ("election.wait=4000s", None),
+        ("heartbeat.timeout=0", None),
+        ("heartbeat.timeout=3000", None),
+        ("observer.maxStaleness=300", None),
+    ],
+)
+def test_a_duration_in_the_wrong_unit_is_noticed(tmp_path, line: str, means: str | None) -> None:
+    found = [one for one in warnings(loaded(tmp_path, line)) if " means " in one]
+    assert found == ([f"{line} means {means}"] if means else [])
