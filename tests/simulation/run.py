@@ -256,9 +256,13 @@ class Life:
         self._restart(dice.sample(sids, dice.randint(1, len(sids))), dice.choice((20, 1000, 5000)))
 
     def _begins_anew(self, members: Membership) -> bool:
-        """Servers that have never served are a majority of this list: nothing tells them from those
-        of a new ensemble."""
-        return is_quorum(members, self.volumes.without_history())
+        """Whether servers that have never served are a majority of this list. They would look like
+        a new ensemble. If they are a majority with a server that has lost its log, the others
+        wait, because that majority might have committed a write (seed 56555)."""
+        group, empty = self.group, self.volumes.without_history()
+        if group.guarantees.checked:
+            empty |= {node.sid for node in group.nodes.values() if not node.disk.trusted}
+        return is_quorum(members, empty)
 
     def _restart(self, sids: Sequence[int], within_ms: int) -> None:
         self._lasts(within_ms + 300)

@@ -1,4 +1,4 @@
-"""300 seeds hold, and meet everything that can happen; `make simulation` does 10,000."""
+"""300 seeds hold, and meet everything that can happen; `make simulation` does 20,000."""
 
 from __future__ import annotations
 
