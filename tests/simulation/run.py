@@ -17,7 +17,7 @@ from functools import partial
 from tests.simulation import interruptions, lasting_clients, regions, trials
 from tests.simulation.clients import Client, Holder
 from tests.simulation.oracle import Oracle
-from tests.simulation.plan import Plan, grouped, plan
+from tests.simulation.plan import RESUMED, Plan, grouped, plan
 from tests.simulation.volumes import Volumes
 from tests.zab.checks import Violation, is_quorum
 from tests.zab.group import Group, membership_of
@@ -257,11 +257,16 @@ class Life:
 
     def _begins_anew(self, members: Membership) -> bool:
         """Whether servers that have never served are a majority of this list. They would look like
-        a new ensemble. If they are a majority with a server that has lost its log, the others
-        wait, because that majority might have committed a write (seed 56555)."""
-        group, empty = self.group, self.volumes.without_history()
-        if group.guarantees.checked:
-            empty |= {node.sid for node in group.nodes.values() if not node.disk.trusted}
+        a new ensemble. From RESUMED on, a lost log counts too, and so does a majority without the
+        settled ID (seeds 56555 and 59432; zab.md has the reasons)."""
+        empty = self.volumes.without_history()
+        if self.plan.seed >= RESUMED:
+            disks = {sid: node.disk for sid, node in self.group.nodes.items()}
+            empty |= {sid for sid, disk in disks.items() if not disk.trusted}
+            unnamed = {sid for sid, disk in disks.items() if not disk.identity.id}
+            settled = any(disk.identity.settled for disk in disks.values())
+            if self.plan.upgrade and settled and is_quorum(members, unnamed):
+                return True
         return is_quorum(members, empty)
 
     def _restart(self, sids: Sequence[int], within_ms: int) -> None:
