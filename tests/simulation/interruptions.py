@@ -133,6 +133,8 @@ def plain_election(group: Group) -> None:
     leader, dice = group.leader(), group.random
     if leader is None or not is_quorum(leader.members, set(group.nodes) - {leader.sid}):
         return
+    if leader.peer.role.retires:  # members cannot find a leader that their list does not name
+        return
     group.election_wait_ms = TRIAL_WAIT_MS
     clients = []
     for node in dice.sample(list(group.nodes.values()), 3):
