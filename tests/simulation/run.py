@@ -223,7 +223,8 @@ class Life:
         group.count("blackouts")
 
     def _reconfigure(self) -> None:
-        asked = self.group.reconfigure(self._any_members())
+        members = self._any_members()
+        asked = not self._loses_the_id(members) and self.group.reconfigure(members)
         self.group.count("reconfigurations proposed" if asked else "reconfigurations refused")
 
     def _any_members(self) -> Membership:
@@ -257,17 +258,20 @@ class Life:
 
     def _begins_anew(self, members: Membership) -> bool:
         """Whether servers that have never served are a majority of this list. They would look like
-        a new ensemble. From RESUMED on, a lost log counts too, and so does a majority without the
-        settled ID (seeds 56555 and 59432; zab.md has the reasons)."""
+        a new ensemble. From RESUMED on, a server that has lost its log counts as one of them."""
         empty = self.volumes.without_history()
         if self.plan.seed >= RESUMED:
-            disks = {sid: node.disk for sid, node in self.group.nodes.items()}
-            empty |= {sid for sid, disk in disks.items() if not disk.trusted}
-            unnamed = {sid for sid, disk in disks.items() if not disk.identity.id}
-            settled = any(disk.identity.settled for disk in disks.values())
-            if self.plan.upgrade and settled and is_quorum(members, unnamed):
-                return True
-        return is_quorum(members, empty)
+            empty |= {sid for sid, node in self.group.nodes.items() if not node.disk.trusted}
+        return is_quorum(members, empty) or self._loses_the_id(members)
+
+    def _loses_the_id(self, members: Membership) -> bool:
+        """Whether an upgrade has settled an ID that a majority of this list does not have. The
+        seeds below RESUMED keep their lives."""
+        identities = {sid: node.disk.identity for sid, node in self.group.nodes.items()}
+        settled = any(one.settled for one in identities.values())
+        if self.plan.seed < RESUMED or not self.plan.upgrade or not settled:
+            return False
+        return is_quorum(members, {sid for sid, one in identities.items() if not one.id})
 
     def _restart(self, sids: Sequence[int], within_ms: int) -> None:
         self._lasts(within_ms + 300)
