@@ -25,6 +25,7 @@ RELEASES = {
     "0.5.0": "4e925d74",
     "0.6.0": "7dd6d202",
     "0.7.0": "c7a182e9",
+    "0.8.0": "0711b76a",
 }
 """The commit of each release. A new release is one more line."""
 ROOT = Path(__file__).parents[2]
