@@ -13,7 +13,7 @@ can declare its version in `zkd_hookspec_version`; zkd refuses an unsupported ve
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
@@ -44,8 +44,10 @@ __all__ = [
     "CommitObserver",
     "Config",
     "Disconnect",
+    "Expired",
     "HistogramValue",
     "Identity",
+    "Login",
     "MetricFamily",
     "MetricKind",
     "MetricsExporter",
@@ -56,12 +58,14 @@ __all__ = [
     "PageRequest",
     "PushingExporter",
     "ReadMetrics",
+    "Redirect",
     "SnapshotFormat",
     "SnapshotNode",
     "SnapshotSource",
     "Span",
     "SummaryValue",
     "TraceExporter",
+    "Unavailable",
     "Value",
     "flag",
     "hookimpl",
@@ -135,6 +139,52 @@ class Disconnect(Exception):
     """Raised to close the connection without a reply, so that the client tries another server."""
 
 
+class Unavailable(Disconnect):
+    """Raised if the back end does not answer, so that the credentials cannot be judged.
+
+    The client is disconnected without a reply and tries again. HTTP callers get status 503.
+    """
+
+
+class Expired(AuthFailed):
+    """Raised for credentials that were genuine, but whose time is over.
+
+    Clients send all their earlier credentials again when they reconnect, and AUTHFAILED would close
+    them for good. Therefore the client port reports success and grants no identity. HTTP callers
+    get status 401.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class Login:
+    """The result of an authentication that can end or change.
+
+    - `identities`: the user first, then the user's groups.
+    - `expires_at`: the end of the login, in seconds since the Unix epoch, or None.
+    - `recheck_s`: the time after which the server calls `recheck`, or None.
+    - `state`: what the provider needs in `recheck`. The server keeps it in memory only.
+
+    A new login of the same user on the same connection replaces the earlier login, unless the
+    earlier login ends later. The server closes the connection when one of its logins ends.
+    """
+
+    identities: Sequence[Identity]
+    expires_at: float | None = None
+    recheck_s: float | None = None
+    state: object = field(default=None, repr=False, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Redirect:
+    """The beginning of a sign-in to the console at an identity provider.
+
+    The browser is sent to `url`. The server keeps `context` in memory for `finish_sign_in`.
+    """
+
+    url: str
+    context: object = field(default=None, repr=False, compare=False)
+
+
 class AuthExchange(ABC):
     """A multi-step authentication, as in SASL. Each attempt uses a new instance."""
 
@@ -153,10 +203,12 @@ class AuthExchange(ABC):
 class AuthProvider(ABC):
     """An authentication scheme (`org.apache.zookeeper.server.auth.AuthenticationProvider`).
 
-    `authenticate` and `begin_exchange` run outside the event loop and may block for up to
-    `auth.timeout`. All other methods must be pure: no I/O, no waiting, and the same result for the
-    same arguments, because the server may cache results. If such a call takes longer than 50 ms,
-    the server abandons it and the client must retry.
+    `authenticate`, `recheck`, `begin_exchange` and the methods for signing in run outside the event
+    loop and may block for up to `auth.timeout`. `authenticate` and `recheck` may also be `async`.
+
+    A pure method does no I/O, does not wait, and gives the same result for the same arguments,
+    because the server may cache results. If such a call takes longer than 50 ms, the server
+    abandons it and the client must retry.
     """
 
     scheme: str
@@ -165,13 +217,44 @@ class AuthProvider(ABC):
     is_authenticated: bool = True
     """Whether `auth:` in an ACL includes the identities of this scheme."""
 
-    @abstractmethod
-    def authenticate(self, data: bytes, origin: Origin) -> Sequence[Identity]:
-        """Return the identities that the credentials in `data` add to the connection.
+    bearer: bool = False
+    """Whether the HTTP header `Authorization: Bearer TOKEN` is a login of this scheme."""
 
-        May raise AuthFailed or Disconnect. An empty sequence means success without new identities.
-        After any other exception or a timeout, the client gets AUTHFAILED.
+    sign_in_label: str = ""
+    """The text of the console's button for a sign-in by redirect, or "" if there is none."""
+
+    @abstractmethod
+    def authenticate(
+        self, data: bytes, origin: Origin
+    ) -> Sequence[Identity] | Login | Awaitable[Sequence[Identity] | Login]:
+        """Return the login, or the identities that `data` adds for the life of the connection.
+
+        May raise AuthFailed, Expired, Disconnect or Unavailable. An empty sequence means success
+        without new identities. A timeout counts as Unavailable, any other exception as AuthFailed.
         """
+
+    def recheck(self, login: Login) -> Login | Awaitable[Login]:
+        """Return the current state of a login that has `recheck_s`. The result replaces `login`.
+
+        Raise AuthFailed to revoke the login. After Unavailable or a timeout, the login stays until
+        its `expires_at`, and the server calls this method again after `recheck_s`. Any other
+        exception revokes the login.
+        """
+        return login
+
+    def begin_sign_in(self, return_url: str, state: str) -> Redirect:
+        """Begin a sign-in by redirect. The browser must come back to `return_url` with `state`.
+
+        Called only if `sign_in_label` is set. May raise AuthFailed or Unavailable.
+        """
+        raise AuthFailed(f"scheme {self.scheme} has no sign-in by redirect")
+
+    def finish_sign_in(self, query: Mapping[str, str], context: object, origin: Origin) -> Login:
+        """Return the login of a browser that has come back with the parameters in `query`.
+
+        The server has verified `state`. May raise AuthFailed or Unavailable.
+        """
+        raise AuthFailed(f"scheme {self.scheme} has no sign-in by redirect")
 
     def begin_exchange(self, origin: Origin) -> AuthExchange | None:
         """Start a multi-step authentication, or return None if none is available.
@@ -202,6 +285,23 @@ class AuthProvider(ABC):
         """
         return (identity_id,)
 
+    def matches_path(self, identity_id: str, acl_id: str, path: str, permission: int) -> bool:
+        """Return whether the ACL entry `acl_id` applies to `identity_id` in one request.
+
+        `path` is the znode whose ACL is checked: the parent, for a create or a delete. `permission`
+        is one bit: READ 1, WRITE 2, CREATE 4, DELETE 8 or ADMIN 16. If a provider overrides this
+        method, the server calls it in place of `matches` and `acl_ids`. Must be pure.
+        """
+        return self.matches(identity_id, acl_id)
+
+    def is_group(self, identity_id: str) -> bool:
+        """Return whether an identity is a group. Must be pure.
+
+        A group matches ACL entries. It is not copied into ACLs by `auth:`, and it is not a user in
+        the audit log or the history.
+        """
+        return False
+
     def user_name(self, identity_id: str) -> str:
         """Return the part of an identity that whoAmI and the audit log may show. Must be pure."""
         return identity_id
@@ -209,6 +309,25 @@ class AuthProvider(ABC):
     def redact(self, acl_id: str) -> str:
         """Return `acl_id` without its secret, for the audit log and the history. Must be pure."""
         return acl_id
+
+    def reload(self, config: Config) -> bool:
+        """Use changed settings or secret files, and return True. May block.
+
+        Return False if the change needs a restart. After an exception, the provider must still work
+        with its earlier settings. The results of pure methods must not change.
+        """
+        return False
+
+    def metrics(self) -> Sequence[MetricFamily]:
+        """Return the provider's counters and gauges. Must not block. Names start with `zkd_`.
+
+        The server adds up the values of its processes.
+        """
+        return ()
+
+    def close(self) -> None:
+        """Release resources. Called when the process stops."""
+        return None
 
 
 # --- commit observers -----------------------------------------------------------------------
