@@ -558,7 +558,12 @@ class Life:
             leader.start()
             if group.run(HEAL_MS, self._settled):
                 return True
-        return group.run(HEAL_MS + self._until_retirement_ms(), self._settled)
+        if group.run(HEAL_MS + self._until_retirement_ms(), self._settled):
+            return True
+        if not self.volumes.rollback_has_cost_the_quorum():
+            return False
+        self._recover()
+        return group.run(HEAL_MS, self._settled)
 
     def _until_retirement_ms(self) -> int:
         """A leader that its list does not name hands over once a minute at most. Until then a

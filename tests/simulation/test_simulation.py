@@ -194,6 +194,11 @@ def test_a_wiped_voter_does_not_elect_one_that_crashed_before_the_first_transact
     assert run(41806).failure is None
 
 
+def test_an_ensemble_is_recovered_after_an_old_volume_has_cost_the_quorum() -> None:
+    """Two of three voters put their data aside, and then wait for an operator."""
+    assert run(41530).failure is None
+
+
 def test_a_configuration_whose_transaction_never_came_is_not_activated() -> None:
     """A learner had it from NEWLEADER, and was elected."""
     assert run(43057).failure is None

@@ -81,6 +81,12 @@ class Volumes:
         empty = self.without_history()
         return all(len(voters) >= 3 and not voters & empty for voters in self._voters())
 
+    def rollback_has_cost_the_quorum(self) -> bool:
+        """Whether most voters have put their data aside because of an old volume."""
+        voters = self.group.checks.voters
+        aside = self.group.guarantees.servers_with_data_aside()
+        return self.rolled_back and 2 * len(aside.intersection(voters)) > len(voters)
+
     def _all_know_their_id(self) -> bool:
         """Whether each server that has data and knows identities has a settled ID."""
         disks = [self.group.nodes[sid].disk for sid in self.group.identifying]

@@ -112,6 +112,9 @@ class Guarantees:
         self.group.count("put aside")
         self._put_aside.add((node.sid, node.delivered))
 
+    def servers_with_data_aside(self) -> set[int]:
+        return {sid for sid, _ in self._put_aside}
+
     def identified(self, node: Node, identity: EnsembleIdentity) -> None:
         """A server saves an identity."""
         timeline, new = node.disk.timeline, identity.known
