@@ -46,10 +46,10 @@
 
 enum {
 	OP_CREATE = 1, OP_DELETE = 2, OP_EXISTS = 3, OP_GET = 4, OP_SET = 5, OP_CHILDREN = 8,
-	OP_CHILDREN2 = 12, OP_CHECK = 13, OP_MULTI = 14, OP_CLOSE = -11
+	OP_CHILDREN2 = 12, OP_CHECK = 13, OP_MULTI = 14, OP_AUTH = 100, OP_CLOSE = -11
 };
 enum { ERR_OK = 0, ERR_NONODE = -101, ERR_NODEEXISTS = -110 };
-enum { XID_EVENT = -1, EVENT_CHANGED = 3, STATE_CONNECTED = 3 };
+enum { XID_EVENT = -1, XID_AUTH = -4, EVENT_CHANGED = 3, STATE_CONNECTED = 3 };
 enum { STAT_BYTES = 68, PASSWORD_BYTES = 16, PATH_MAX_BYTES = 1024, SERVERS_MAX = 16 };
 enum { PER_GROUP = 1000, LISTED_CHILDREN = 10, MULTI_SETS = 5, DRAIN_SECONDS = 30 };
 enum { MULTI_MAX_BYTES = 900000, CREATE_OVERHEAD_BYTES = 64 };   /* within jute.maxbuffer */
@@ -65,13 +65,14 @@ static const char *const BAD_NAMES[BAD_KINDS] = { "order", "error", "zxid", "dat
 /* ---------------------------------------------------------------------------------- options */
 
 static struct {
-	const char *servers, *workload, *root, *pids, *label, *tls, *script;
+	const char *servers, *workload, *root, *pids, *label, *tls, *script, *auth, *acl;
 	int conns, depth, size, keys, batch, timeout_ms, opening;
 	double seconds, warmup, reads, quiet, deferred;
 	uint64_t seed;
 	bool json, no_setup;
 } opt = {
 	.servers = "127.0.0.1:2181", .workload = "get", .root = "/zkbench", .pids = "", .label = "",
+	.acl = "world:anyone",
 	.conns = 8, .depth = 1, .size = 100, .keys = 10000, .batch = 100, .timeout_ms = 30000,
 	.opening = 40, .seconds = 5, .warmup = 1, .reads = 0.9, .seed = 1,
 };
@@ -440,7 +441,7 @@ struct pend { int32_t xid, op; uint32_t key, count; uint64_t sent, stamp; int64_
 
 #include "tls.h"
 
-enum state { OFF, CONNECTING, GREETING, READY, CLOSING, DEAD };
+enum state { OFF, CONNECTING, GREETING, LOGGING_IN, READY, CLOSING, DEAD };
 struct conn {
 	int fd, id;
 	void *ssl;                  /* NULL without --tls */
@@ -698,12 +699,20 @@ static struct pend *ask_read(struct conn *c, int op, const char *path, bool watc
 	return p;
 }
 
-static void put_open_acl(struct buf *b)
+static void put_scheme_and_rest(struct buf *b, const char *text)   /* SCHEME:REST */
+{
+	const char *colon = strchr(text, ':');
+	if (!colon)
+		die("--auth and --acl begin with a scheme and a colon");
+	put_buffer(b, text, (size_t)(colon - text));
+	put_string(b, colon + 1);
+}
+
+static void put_acl(struct buf *b)
 {
 	put_int(b, 1);
 	put_int(b, 31);
-	put_string(b, "world");
-	put_string(b, "anyone");
+	put_scheme_and_rest(b, opt.acl);
 }
 
 static struct pend *ask_create(struct conn *c, const char *path, uint32_t key, int flags)
@@ -713,7 +722,7 @@ static struct pend *ask_create(struct conn *c, const char *path, uint32_t key, i
 	p->key = key;
 	put_string(&c->out, path);
 	put_value(&c->out, key, 0);
-	put_open_acl(&c->out);
+	put_acl(&c->out);
 	put_int(&c->out, flags);
 	end(c, start);
 	return p;
@@ -870,6 +879,25 @@ static void handle_greeting(struct conn *c, struct body *b)
 	take_buffer(b, &n);
 	if (b->short_ || timeout <= 0 || !session || n != PASSWORD_BYTES)
 		wrong(BAD_FORMAT, "connection %d: no session (timeout %d)", c->id, timeout);
+	c->state = opt.auth ? LOGGING_IN : READY;
+	if (opt.auth) {
+		size_t start = frame_start(c);
+		put_int(&c->out, XID_AUTH);
+		put_int(&c->out, OP_AUTH);
+		put_int(&c->out, 0);
+		put_scheme_and_rest(&c->out, opt.auth);
+		frame_end(c, start);
+		flush(c);
+	}
+}
+
+static void handle_login(struct conn *c, struct body *b)
+{
+	int32_t xid = take_int(b);
+	take_long(b);
+	int32_t err = take_int(b);
+	if (xid != XID_AUTH || err)
+		die("connection %d: the login failed (xid %d, error %d)", c->id, xid, err);
 	c->state = READY;
 }
 
@@ -933,6 +961,8 @@ static void handle_frames(struct conn *c)
 		b->pos += 4 + n;
 		if (c->state == GREETING)
 			handle_greeting(c, &body);
+		else if (c->state == LOGGING_IN)
+			handle_login(c, &body);
 		else
 			handle_reply(c, &body);
 	}
@@ -1003,7 +1033,7 @@ static void open_all(struct conn *all, int n)
 		int ready = 0, busy = 0;
 		for (int i = 0; i < n; i++) {
 			ready += all[i].state >= READY;
-			busy += all[i].state == CONNECTING || all[i].state == GREETING;
+			busy += all[i].state > OFF && all[i].state < READY;
 		}
 		if (ready == n)
 			break;
@@ -1220,7 +1250,7 @@ static bool make_batch(struct conn *c)
 		put_multi_header(c, OP_CREATE, false);
 		put_string(&c->out, key_path(cursor));
 		put_value(&c->out, cursor, 0);
-		put_open_acl(&c->out);
+		put_acl(&c->out);
 		put_int(&c->out, 0);
 		p->count++;
 	}
@@ -1765,6 +1795,8 @@ static const char USAGE[] =
 	"  --label TEXT   copied into the JSON line\n"
 	"  --json         print one JSON line\n"
 	"  --tls FILE     speak TLS; key and certificate to show, in one PEM file\n"
+	"  --auth S:TEXT  log in with this scheme and credential\n"
+	"  --acl S:ID     new nodes grant all permissions to this identity (world:anyone)\n"
 	"exit status: 0 good, 1 wrong answers were counted, 2 could not run\n";
 
 static void parse(int argc, char **argv)
@@ -1777,7 +1809,7 @@ static void parse(int argc, char **argv)
 		{ "timeout", 1, 0, 'T' }, { "opening", 1, 0, 'o' }, { "no-setup", 0, 0, 'n' },
 		{ "seed", 1, 0, 'S' }, { "label", 1, 0, 'l' }, { "json", 0, 0, 'j' },
 		{ "tls", 1, 0, 'x' }, { "script", 1, 0, 'f' }, { "quiet", 1, 0, 'q' },
-		{ "deferred", 1, 0, 'D' },
+		{ "deferred", 1, 0, 'D' }, { "auth", 1, 0, 'a' }, { "acl", 1, 0, 'A' },
 		{ "help", 0, 0, 'h' }, { 0, 0, 0, 0 },
 	};
 	for (int o; (o = getopt_long(argc, argv, "", longs, NULL)) != -1;) {
@@ -1804,6 +1836,8 @@ static void parse(int argc, char **argv)
 		case 'f': opt.script = optarg; break;
 		case 'q': opt.quiet = atof(optarg); break;
 		case 'D': opt.deferred = atof(optarg); break;
+		case 'a': opt.auth = optarg; break;
+		case 'A': opt.acl = optarg; break;
 		case 'h': fputs(USAGE, stdout); exit(0);
 		default: fputs(USAGE, stderr); exit(2);
 		}
