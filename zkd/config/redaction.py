@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import re
+import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -61,6 +62,8 @@ _JAAS_PASSWORD: Final = re.compile(
     r"(?:\buser_[^\s=]+|password)\s*=\s*(?:\"((?:[^\"\\]|\\.)*)\"|'([^']*)'|([^\s;]+))",
     re.IGNORECASE,
 )
+_LEARNING: Final = threading.Lock()
+"""Plugins read their secrets in several threads."""
 
 
 def is_secret(name: str) -> bool:
@@ -204,6 +207,12 @@ class Redactor:
         for line in map(str.strip, text.splitlines()):
             self._learn(line, *re.split(r"\s*[=:\s]\s*", line, maxsplit=1)[1:])
 
+    def learn_declared(self, *secrets: str) -> None:
+        """Learn values that a plugin has declared secret, even if they are plain words."""
+        for secret in secrets:
+            as_bytes = repr(secret.encode(errors="replace"))[2:-1]
+            self._learn(secret, repr(secret)[1:-1], as_bytes, plain=True)
+
     def text(self, text: str) -> str:
         """The text with *** for each learned secret, and for logins and queries in URLs."""
         for secret in self._secrets:
@@ -229,14 +238,15 @@ class Redactor:
             if len(word) >= WORD_MIN and (unusual or _RANDOM_WORD.fullmatch(word)):
                 yield word
 
-    def _learn(self, *secrets: str) -> None:
-        found = set(self._secrets)
+    def _learn(self, *secrets: str, plain: bool = False) -> None:
+        found: set[str] = set()
         for secret in secrets:
             is_plain = len(secret) < LONG_WORD and _PLAIN_WORD.fullmatch(secret)
-            if len(secret) >= SECRET_MIN and (self._thorough or not is_plain):
+            if len(secret) >= SECRET_MIN and (plain or self._thorough or not is_plain):
                 escaped = (json.dumps(secret, ensure_ascii=only)[1:-1] for only in (True, False))
                 found.update((secret, *escaped))
-        self._secrets = sorted(found, key=len, reverse=True)
+        with _LEARNING:
+            self._secrets = sorted(found.union(self._secrets), key=len, reverse=True)
 
 
 def is_stray(name: str, value: str) -> bool:

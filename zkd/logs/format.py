@@ -16,7 +16,8 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Any
 
-from zkd.config.redaction import HIDDEN, SECRET_NAME, Redactor, hide
+from zkd.config.concealed import CONCEALED
+from zkd.config.redaction import HIDDEN, SECRET_NAME, hide
 
 LEVELS: Mapping[str, int] = MappingProxyType(
     {"debug": 10, "info": 20, "warning": 30, "error": 40, "critical": 50}
@@ -37,12 +38,11 @@ _MESSAGES = frozenset(("error", "reason", "what", "text", "trace", "detail", "me
 """Fields with free text, in which a library or a plugin can quote a setting."""
 _UNFIT = re.compile(r"[^A-Za-z0-9_]")
 """What no field of journald may have in its name."""
-_redactor = Redactor()
 
 
 def conceal(settings: Mapping[str, str]) -> None:
     """Hide the secrets of these settings in all further messages, also after a fork."""
-    _redactor.learn_settings(settings.items())
+    CONCEALED.learn_settings(settings.items())
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +143,7 @@ def _text(key: str, value: Any) -> str:
         return "-"
     is_message = key in _MESSAGES or isinstance(value, BaseException)
     text = _composed(value)
-    searched = (_redactor.text if is_message else hide)(text[:_SEARCHED_MAX])
+    searched = (CONCEALED.text if is_message else hide)(text[:_SEARCHED_MAX])
     return _cut(searched, max(0, len(text) - _SEARCHED_MAX))
 
 

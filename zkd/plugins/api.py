@@ -8,6 +8,9 @@ each process imports it after it has started. The module implements the hook for
 This API is stable within one `HOOKSPEC_VERSION`: base classes may gain methods with a default
 implementation, dataclasses may gain fields with a default value, and nothing else changes. A module
 can declare its version in `zkd_hookspec_version`; zkd refuses an unsupported version.
+
+A module can declare its settings in `zkd_settings`, a sequence of `Setting`. zkd then checks them
+before it calls the hook, and the hook gets their values from `read_settings`.
 """
 
 from __future__ import annotations
@@ -19,6 +22,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
 import pluggy
+
+from zkd.plugins.declared import Setting, SettingError, read_settings, settings
 
 if TYPE_CHECKING:
     from zkd.plugins.push_thread import PushThread
@@ -59,6 +64,8 @@ __all__ = [
     "PushingExporter",
     "ReadMetrics",
     "Redirect",
+    "Setting",
+    "SettingError",
     "SnapshotFormat",
     "SnapshotNode",
     "SnapshotSource",
@@ -69,6 +76,7 @@ __all__ = [
     "Value",
     "flag",
     "hookimpl",
+    "read_settings",
     "settings",
 ]
 
@@ -103,15 +111,6 @@ def flag(config: Config, key: str, default: bool) -> bool:
     """Return a boolean setting. Only `true` and `yes`, in any letter case, are true."""
     value = config.get(key)
     return default if value is None else value.strip().lower() in ("true", "yes")
-
-
-def settings(config: Config, plugin: str) -> dict[str, str]:
-    """Return the settings of `plugin` without their key prefix.
-
-    For `audit.log`, the line `plugin.audit.log.file=x` becomes `{"file": "x"}`.
-    """
-    prefix = f"plugin.{plugin}."
-    return {k.removeprefix(prefix): v for k, v in config.items() if k.startswith(prefix)}
 
 
 # --- authentication -------------------------------------------------------------------------

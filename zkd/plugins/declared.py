@@ -1,0 +1,261 @@
+"""The settings that a plugin declares, and their parsing. `zkd.plugins.api` exports both."""
+
+from __future__ import annotations
+
+import difflib
+import os
+import re
+import stat
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, Literal, get_args
+
+from zkd.base.errors import OperatorError
+from zkd.config import kinds
+from zkd.config.concealed import CONCEALED
+from zkd.config.redaction import HIDDEN
+from zkd.system import rights, textfiles
+
+SettingKind = Literal["text", "flag", "int", "duration", "list", "file"]
+
+FROM_FILE: Final = ".file"
+"""The suffix of the key that names the file with a secret."""
+SECRET_FILE_MAX: Final = 64 * kinds.KIB
+
+_NAME: Final = re.compile(r"[A-Za-z][\w-]*(\.[\w-]+)*", re.ASCII)
+_FLAGS: Final = {"true": True, "yes": True, "false": False, "no": False}
+_EXPECTED: Final = {
+    "flag": "true or false",
+    "int": "an integer",
+    "duration": "a duration with a unit, such as 500ms, 10s, 5m, 2h or 1d",
+    "file": "a path",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """The declaration of the key `plugin.KIND.NAME.name`, for the module's `zkd_settings`.
+
+    - `help`: one sentence, which `zkd config check` shows.
+    - `kind`: `text` (str), `flag` (bool), `int`, `duration` (float seconds), `list` (a tuple of the
+      strings between commas) or `file` (the absolute Path of a readable file).
+    - `default`: the value as it would be written in zoo.cfg.
+    - `secret`: zkd never prints the value, and `name.file=PATH` reads it from the first line of a
+      file. A secret of the kind `file` is a file that other users must not be able to read.
+    - `choices`: the allowed values of a text, or of the items of a list.
+    """
+
+    name: str
+    help: str
+    kind: SettingKind = "text"
+    default: str | None = None
+    required: bool = False
+    secret: bool = False
+    choices: Sequence[str] = ()
+
+    def __post_init__(self) -> None:
+        if not _NAME.fullmatch(self.name):
+            raise ValueError(f"{self.name!r} is not a valid name for a setting")
+        if self.kind not in get_args(SettingKind):
+            raise ValueError(f"setting {self.name} has the unknown kind {self.kind!r}")
+        if self.default is None:
+            return
+        if not isinstance(self.default, str):
+            raise TypeError(f"the default of setting {self.name} must be a str, as in zoo.cfg")
+        try:
+            _parsed(self, self.default)
+        except SettingError as error:
+            raise ValueError(f"the default of setting {self.name}: {error.problem}") from None
+
+
+class SettingError(ValueError):
+    """Raised by a hook or by `reload` for a setting that cannot be used.
+
+    `name` is the setting without the plugin's prefix. `problem` says what is wrong, and `mend` says
+    what to do. zkd shows both with the full key.
+    """
+
+    def __init__(self, name: str, problem: str, mend: str = "") -> None:
+        super().__init__(name, problem, mend)
+        self.name = name
+        self.problem = problem
+        self.mend = mend
+
+    def __str__(self) -> str:
+        return f"{self.name}: {self.problem}"
+
+
+class _Values(Mapping[str, Any]):
+    """The values of a plugin's settings. Its repr has no secrets."""
+
+    def __init__(self, declared: Sequence[Setting], values: Mapping[str, Any]) -> None:
+        self._secrets = {setting.name for setting in declared if setting.secret}
+        self._values = values
+
+    def __getitem__(self, name: str) -> Any:
+        return self._values[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._values)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __repr__(self) -> str:
+        return repr({name: HIDDEN if name in self._secrets else self[name] for name in self})
+
+
+def settings(config: Mapping[str, str], plugin: str) -> dict[str, str]:
+    """Return the settings of `plugin` without their key prefix.
+
+    For `audit.log`, the line `plugin.audit.log.file=x` becomes `{"file": "x"}`.
+    """
+    prefix = f"plugin.{plugin}."
+    return {k.removeprefix(prefix): v for k, v in config.items() if k.startswith(prefix)}
+
+
+def read_settings(
+    config: Mapping[str, str], plugin: str, declared: Sequence[Setting]
+) -> Mapping[str, Any]:
+    """Return the value of each declared setting of `plugin` (`auth.ldap`), or None if it is unset.
+
+    Each call reads the secret files again. Raises SettingError for an unknown, missing or malformed
+    setting, and for a file that cannot be read.
+    """
+    values, errors = examine(settings(config, plugin), declared)
+    if errors:
+        raise errors[0]
+    return _Values(declared, values)
+
+
+def examine(
+    given: Mapping[str, str], declared: Sequence[Setting]
+) -> tuple[dict[str, Any], list[SettingError]]:
+    """Return the valid values and all errors of the `given` settings, and conceal the secrets."""
+    known = by_key(declared)
+    meant = {name: _nearest(name, known) for name in given if name not in known}
+    errors = [_unknown(name, other, known) for name, other in meant.items()]
+    misspelt = {known[other].name for other in meant.values() if other}
+    values = {}
+    for setting in declared:
+        try:
+            values[setting.name] = _value(setting, given)
+        except SettingError as error:
+            if setting.name not in misspelt or error.name in given:
+                errors.append(error)
+    return values, errors
+
+
+def by_key(declared: Sequence[Setting]) -> dict[str, Setting]:
+    """Return each setting by its name, and each secret also by the name for its file."""
+    files = {one.name + FROM_FILE: one for one in declared if _is_secret_value(one)}
+    return {one.name: one for one in declared} | files
+
+
+def _is_secret_value(setting: Setting) -> bool:
+    return setting.secret and setting.kind != "file"
+
+
+def _nearest(name: str, known: Mapping[str, Setting]) -> str:
+    lowered = {key.lower(): key for key in known}
+    close = difflib.get_close_matches(name.lower(), lowered, n=1, cutoff=0.6)
+    return lowered[close[0]] if close else ""
+
+
+def _unknown(name: str, meant: str, known: Mapping[str, Setting]) -> SettingError:
+    listed = f"remove the line; the plugin's settings are: {', '.join(known) or 'none'}"
+    return SettingError(name, "unknown setting", f"did you mean {meant}?" if meant else listed)
+
+
+def _value(setting: Setting, given: Mapping[str, str]) -> Any:
+    name = setting.name
+    text = given[name].strip() if name in given else setting.default
+    if _is_secret_value(setting):
+        text = _secret(name, given, text)
+    if setting.required and (not text or _parsed(setting, text) == ()):
+        other = f" or {name}{FROM_FILE}" if _is_secret_value(setting) else ""
+        problem = "the setting is required, but " + ("missing" if text is None else "empty")
+        raise SettingError(name, problem, f"set {name}{other}: {setting.help}")
+    value = None if text is None else _parsed(setting, text)
+    if isinstance(value, Path):
+        _content(name, value, 0)
+    elif setting.secret and isinstance(value, tuple):
+        CONCEALED.learn_declared(*value)
+    return value
+
+
+def _secret(name: str, given: Mapping[str, str], text: str | None) -> str | None:
+    """Return the secret in the file that `given` names, or else `text`."""
+    CONCEALED.learn_declared(text or "")
+    key = name + FROM_FILE
+    if key not in given:
+        if name in given and not text:
+            raise SettingError(name, "the secret is empty", "set a value, or remove the line")
+        return text
+    if name in given:
+        raise SettingError(key, f"{name} is set too", "remove one of the two lines")
+    path = _parsed(Setting(key, "", "file"), given[key].strip())
+    if path is None:
+        raise SettingError(key, "the path is empty", "specify a file, or remove the line")
+    data = _content(key, path, SECRET_FILE_MAX + 1)
+    mend = "write the secret on the first line"
+    if len(data) > SECRET_FILE_MAX:
+        raise SettingError(key, f"{path} is larger than {kinds.show_bytes(SECRET_FILE_MAX)}", mend)
+    try:
+        secret = textfiles.text_of(data, str(path), "").partition("\n")[0]
+    except OperatorError as error:
+        raise SettingError(key, error.what, error.mend) from None
+    if not secret.strip():
+        raise SettingError(key, f"{path} contains no secret", mend)
+    CONCEALED.learn_declared(secret, secret.strip())
+    return secret
+
+
+def _content(name: str, path: Path, size: int) -> bytes:
+    """Return the first bytes of a regular file. Opening a named pipe does not block."""
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
+        try:
+            if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+                raise SettingError(name, f"{path} is not a regular file", "specify a file")
+            return os.read(descriptor, size)
+        finally:
+            os.close(descriptor)
+    except OSError as error:
+        mend = rights.how_to_read(path, error, "specify an existing file")
+        raise SettingError(name, f"{path} cannot be read: {error.strerror}", mend) from None
+
+
+def _parsed(setting: Setting, text: str) -> Any:
+    try:
+        value = _of_kind(setting.kind, text)
+    except (KeyError, ValueError, OverflowError):
+        raise _malformed(setting, text, _EXPECTED[setting.kind]) from None
+    if setting.choices and setting.kind in ("text", "list"):
+        for item in value if setting.kind == "list" else (value,):
+            if item not in setting.choices:
+                raise _malformed(setting, item, f"one of {', '.join(setting.choices)}")
+    return value
+
+
+def _malformed(setting: Setting, text: str, expected: str) -> SettingError:
+    shown = "the value" if setting.secret else repr(text[:80])
+    return SettingError(setting.name, f"{shown} is not valid", f"specify {expected}")
+
+
+def _of_kind(kind: SettingKind, text: str) -> Any:
+    if kind == "flag":
+        return _FLAGS[text.lower()]
+    if kind == "int":
+        return kinds.INT.read(text).value
+    if kind == "duration":
+        # A bare number would be milliseconds to some readers and seconds to others.
+        if text != "0" and (text.startswith(("-", "0x", "0X")) or not text[-1:].isalpha()):
+            raise ValueError(text)
+        return kinds.MS.read(text).value / kinds.SECOND
+    if kind == "list":
+        return kinds.WORDS.read(text).value
+    if kind == "file":
+        return kinds.PATH.read(text).value.absolute() if text else None
+    return text
