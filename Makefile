@@ -123,7 +123,7 @@ secured-pages: $(VENV)/.dev system
 bench: $(VENV)/.dev $(VENV)/.compiled system
 	$(BIN)/python -m tests.bench.run $(BENCH_ARGS)
 
-# Kafka, Solr, HBase and others under faults, on zkd and on Apache ZooKeeper: docs/compatibility.md.
+# Kafka, Solr, HBase and others under faults, on both servers: docs/development/applications.md.
 applications: $(VENV)/.dev $(VENV)/.compiled system
 	@tests/applications/patroni/install-postgresql
 	$(BIN)/python -m tests.applications $(APPLICATIONS)

@@ -1,4 +1,4 @@
-"""The results of runs as the tables of docs/compatibility.md."""
+"""The results of runs as the tables of docs/development/applications.md."""
 
 from __future__ import annotations
 
@@ -34,8 +34,9 @@ def page(run: Run) -> str:
     return f"applications/{run.name.partition('-')[0]}.md"
 
 
-def title(run: Run) -> str:
-    return f"[{run.application}]({page(run)}) {run.version}"
+def title(run: Run, docs: str = "") -> str:
+    """The application as a link. `docs` leads from the linking page to docs/."""
+    return f"[{run.application}]({docs}{page(run)}) {run.version}"
 
 
 def runs(results: Results) -> str:
@@ -47,7 +48,7 @@ def runs(results: Results) -> str:
         else:
             ours, control = (str(found.get(kind, "not run")) for kind in (ZKD, APACHE))
             outcome = [ours, control.partition(":")[0]]
-        rows.append([title(run), run.work, run.faults, *outcome])
+        rows.append([title(run, "../"), run.work, run.faults, *outcome])
     return _table(["Application", "Workload", "Faults", "zkd", CONTROL], rows)
 
 

@@ -15,11 +15,17 @@ PAGES = {run.application: table.page(run) for run in RUNS}
 
 
 def test_the_table_has_every_run_as_it_is_defined():
-    section = (ROOT / "docs/compatibility.md").read_text().partition("## Applications\n")[2]
+    section = (ROOT / "docs/development/applications.md").read_text().partition("## Results\n")[2]
     first = re.search(r"(?:^\|.*\n)+", section, re.MULTILINE)[0]
     rows = [line[2:-2].split(" | ") for line in first.splitlines()[2:]]
-    assert [row[:3] for row in rows] == [[table.title(run), run.work, run.faults] for run in RUNS]
+    defined = [[table.title(run, "../"), run.work, run.faults] for run in RUNS]
+    assert [row[:3] for row in rows] == defined
     assert all(row[3].startswith("passed") for row in rows)
+
+
+def test_the_manual_lists_exactly_these_applications_with_their_versions():
+    section = (ROOT / "docs/compatibility.md").read_text().split("\n## ")[1]
+    assert set(re.findall(r"(?m)^- (.*)", section)) == {table.title(run) for run in RUNS}
 
 
 def test_the_readme_names_exactly_these_applications_with_their_pages():

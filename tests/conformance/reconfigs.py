@@ -50,7 +50,7 @@ Answer = tuple[int, tuple[str, ...]]
 
 @dataclass(slots=True)
 class Outcome:
-    """`found`: differences. `allowed`: those of docs/compatibility.md, by kind. `answers`: zkd's,
+    """`found`: differences. `allowed`: the documented ones, by kind. `answers`: zkd's,
     by form of the request and error code."""
 
     found: list[str] = field(default_factory=list)
