@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import os
 import re
+import shlex
 import stat
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from typing import Any, Final, Literal, get_args
 from zkd.base.errors import OperatorError
 from zkd.config import kinds
 from zkd.config.concealed import CONCEALED
+from zkd.config.findings import Finding, Level
 from zkd.config.redaction import HIDDEN
 from zkd.system import rights, textfiles
 
@@ -147,10 +149,51 @@ def examine(
     return values, errors
 
 
+def problems(
+    given: Mapping[str, str], declared: Sequence[Setting], *, permissions: bool = True
+) -> list[SettingError]:
+    """Return all errors of the `given` settings.
+
+    With `permissions`, a secret file that every user of the machine can read is an error too.
+    """
+    errors = examine(given, declared)[1]
+    for name, setting, path in files(given, declared):
+        if permissions and setting.secret and rights.open_to_others(path):
+            mend = (
+                f"chmod o= {shlex.quote(str(path))}; if other users have had access to this "
+                "machine, create a new secret"
+            )
+            errors.append(SettingError(name, f"any user on this machine can read {path}", mend))
+    return errors
+
+
+def files(
+    given: Mapping[str, str], declared: Sequence[Setting]
+) -> Iterator[tuple[str, Setting, Path]]:
+    """Yield the name, the declaration and the path of each setting that specifies a file."""
+    for name, setting in by_key(declared).items():
+        text = given.get(name, setting.default if name == setting.name else None)
+        if text and "\0" not in text and names_file(name, setting):
+            yield name, setting, Path(text.strip()).absolute()
+
+
+def names_file(name: str, setting: Setting) -> bool:
+    """Return whether the value of a key from `by_key` is a path."""
+    return setting.kind == "file" or name != setting.name
+
+
+def finding(plugin: str, error: SettingError) -> Finding:
+    """Return the error for the operator: with the full key, and without secrets."""
+    key = f"plugin.{plugin}.{error.name}"
+    mend = str(error.mend) or "correct the setting; see the plugin's documentation"
+    what = f"{key}: {CONCEALED.text(str(error.problem))}"
+    return Finding(Level.ERROR, key, what, mend=CONCEALED.text(mend))
+
+
 def by_key(declared: Sequence[Setting]) -> dict[str, Setting]:
     """Return each setting by its name, and each secret also by the name for its file."""
-    files = {one.name + FROM_FILE: one for one in declared if _is_secret_value(one)}
-    return {one.name: one for one in declared} | files
+    in_files = {one.name + FROM_FILE: one for one in declared if _is_secret_value(one)}
+    return {one.name: one for one in declared} | in_files
 
 
 def _is_secret_value(setting: Setting) -> bool:

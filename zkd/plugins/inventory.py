@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from zkd.base.errors import OperatorError
 from zkd.plugins import loader
-from zkd.plugins.api import Config
+from zkd.plugins.api import KINDS, Config
 from zkd.plugins.guard import Provenance
 from zkd.plugins.loader import KINDS_OF_ROLE, Role
 
@@ -23,8 +23,8 @@ _PROCESSES: dict[Role, str] = {
 class Row:
     """One plugin in the list.
 
-    `state` is used, off (by the configuration) or refused. `offers` contains the names of its
-    schemes, observers, formats, exporters or sinks. `reason` explains a refusal.
+    `state` is used, off (disabled or not configured) or refused. `offers` contains the names of
+    its schemes, observers, formats, exporters or sinks. `reason` explains a refusal.
     """
 
     plugin: str
@@ -47,30 +47,35 @@ def rows(config: Config) -> list[Row]:
     known = {plugin.source for plugin in installed}
     demands = {key: value for key, value in config.items() if key.startswith("authProvider.")}
     others = {key: value for key, value in config.items() if key not in demands}
+    by_plugin = {key: value for key, value in demands.items() if value.startswith("plugin:")}
+    loaded = loader.gather(others | by_plugin, KINDS)
+    loaded.close()
+    loader.demand(others, loaded)
+    misconfigured = {one.source.plugin for one in loaded.refused if one.findings}
     for key, value in demands.items():
         try:
-            loader.load({**others, key: value}, "peer")
+            if misconfigured.isdisjoint(loader.required_auth({key: value})):
+                loader.demand({**others, key: value}, loaded)
         except OperatorError as error:
             missing.append(Row(key, "auth", value, "-", False, (), "refused", (), error.what))
-    for role in _PROCESSES:
-        loaded = loader.load(others, role)
-        for kind in KINDS_OF_ROLE[role]:
-            for one in loaded.of_kind(kind):
-                names = offers.setdefault(str(one.source), [])
-                name = one.item.scheme if kind == "auth" else one.item.name
-                if name not in names:
-                    names.append(name)
-        for refusal in loaded.refused:
-            refused.setdefault(str(refusal.source), refusal.reason)
-            if refusal.source not in known:
-                known.add(refusal.source)
-                kind = refusal.source.plugin.partition(".")[0]
-                row = _row(refusal.source, kind, "refused", (), refusal.reason)
-                missing.append(replace(row, shipped=False))
+    for kind in KINDS:
+        for one in loaded.of_kind(kind):
+            names = offers.setdefault(str(one.source), [])
+            name = one.item.scheme if kind == "auth" else one.item.name
+            if name not in names:
+                names.append(name)
+    for refusal in loaded.refused:
+        refused.setdefault(str(refusal.source), refusal.reason)
+        if refusal.source not in known:
+            known.add(refusal.source)
+            kind = refusal.source.plugin.partition(".")[0]
+            row = _row(refusal.source, kind, "refused", (), refusal.reason)
+            missing.append(replace(row, shipped=False))
     found = []
     for plugin in installed:
         reason = refused.get(str(plugin.source), "")
-        state = "refused" if reason else "used" if plugin.enabled else "off"
+        is_on = plugin.enabled and plugin.source not in loaded.off
+        state = "refused" if reason else "used" if is_on else "off"
         offered = tuple(offers.get(str(plugin.source), ()))
         found.append(_row(plugin.source, plugin.kind, state, offered, reason))
     return found + missing

@@ -4,7 +4,8 @@
 
 A plugin is imported only in the last step, so a process never imports a plugin that is disabled or
 belongs to another process. A plugin error becomes a `Refusal` with the plugin's distribution and
-version, not an exception. Only a required auth plugin that cannot be used raises OperatorError.
+version, not an exception. OperatorError is raised only for an auth plugin that is required and
+cannot be used, or that has a wrong setting.
 
 The configuration selects plugins as follows:
 
@@ -17,24 +18,32 @@ The configuration selects plugins as follows:
 - audit, only with `audit.enable`: the plugins in `audit.sinks`, otherwise the plugin in
   `audit.impl.class=plugin:NAME`, otherwise `audit.log`.
 - traces: the plugin in `trace.exporter`; by default `traces.otlp`, if `trace.rate` is set.
+
+A plugin that declares a required setting is off if the configuration neither names the plugin nor
+has any of its settings. It is imported, but its hook is not called.
 """
 
 from __future__ import annotations
 
+import difflib
 import re
-from collections.abc import Iterable
+import threading
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
-from functools import lru_cache
+from functools import lru_cache, partial
 from importlib.metadata import Distribution, EntryPoint, entry_points
 from typing import Any, Final, Generic, Literal, TypeVar
 
 import pluggy
 
 from zkd.base.errors import OperatorError
+from zkd.config.concealed import CONCEALED
+from zkd.config.findings import Finding, Level
 from zkd.config.redaction import Redactor
 from zkd.installation import DISTRIBUTION, FORMER_DISTRIBUTION
-from zkd.plugins import hookspecs
+from zkd.plugins import declared, hookspecs
 from zkd.plugins.api import (
     ENTRY_POINT_GROUP,
     HOOKSPEC_VERSION,
@@ -46,9 +55,12 @@ from zkd.plugins.api import (
     CommitObserver,
     Config,
     MetricsExporter,
+    Setting,
+    SettingError,
     SnapshotFormat,
     TraceExporter,
     flag,
+    settings,
 )
 from zkd.plugins.guard import Faults, Late, Provenance, described, run_limited
 
@@ -65,6 +77,8 @@ KINDS_OF_ROLE: Final[dict[Role, tuple[str, ...]]] = {
 
 IMPORT_LIMIT_S: Final = 10.0
 """The time limit for importing one plugin and calling its hook."""
+CLOSE_LIMIT_S: Final = 0.3
+"""The time limit for closing auth providers. All processes together have 1.7 s to stop."""
 
 JAVA_PROVIDERS: Final = {
     f"org.apache.zookeeper.server.auth.{java}": name
@@ -104,10 +118,11 @@ class Loaded(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """A plugin that is not used, with a one-sentence reason."""
+    """A plugin that is not used, with a one-sentence reason and its wrong settings, if any."""
 
     source: Provenance
     reason: str
+    findings: tuple[Finding, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +147,10 @@ class PluginSet:
     tracers: list[Loaded[TraceExporter]] = field(default_factory=list)
     refused: list[Refusal] = field(default_factory=list)
     faults: Faults = field(default_factory=Faults)
+    declared: dict[str, Sequence[Setting]] = field(default_factory=dict)
+    """The settings of each imported plugin that declares them, by the plugin's name."""
+    off: list[Provenance] = field(default_factory=list)
+    """The plugins that are not configured."""
 
     def of_kind(self, kind: str) -> list[Loaded[Any]]:
         lists: dict[str, list[Any]] = {
@@ -144,6 +163,26 @@ class PluginSet:
         }
         return lists[kind]
 
+    def close(self, limit_s: float = CLOSE_LIMIT_S) -> None:
+        """Close all auth providers at the same time, and abandon the calls that are late."""
+        closers = []
+        for one in self.auth:
+            if overrides(one.item, "close"):
+                arguments = (one.source, "close", one.item.close)
+                thread = threading.Thread(target=self.faults.attempt, args=arguments, daemon=True)
+                thread.start()
+                closers.append((one.source, thread))
+        deadline = time.monotonic() + limit_s
+        for source, thread in closers:
+            thread.join(max(0.0, deadline - time.monotonic()))
+            if thread.is_alive():
+                self.faults.report(source, "late", f"did not return within {limit_s:g} s in close")
+
+
+def overrides(provider: AuthProvider, method: str) -> bool:
+    """Return whether a provider has its own implementation of an optional method."""
+    return getattr(type(provider), method) is not getattr(AuthProvider, method)
+
 
 class _Refused(Exception):
     def __init__(self, what: str, reason: str, error: BaseException | None = None) -> None:
@@ -151,6 +190,12 @@ class _Refused(Exception):
         self.what = what
         self.reason = reason
         self.error = error
+
+
+class _WrongSettings(Exception):
+    def __init__(self, errors: Sequence[SettingError]) -> None:
+        super().__init__()
+        self.errors = errors
 
 
 def installed(config: Config, points: Iterable[EntryPoint] | None = None) -> list[Installed]:
@@ -248,22 +293,104 @@ def check_required(config: Config, points: Iterable[EntryPoint] | None = None) -
             raise _missing(name, key, "it is disabled by plugins.disabled")
 
 
+def unclaimed(config: Config, points: Iterable[EntryPoint] | None = None) -> Iterator[Finding]:
+    """Yield a warning for each plugin that has settings and is not installed.
+
+    Reads only metadata, so the supervisor can call it.
+    """
+    keys = {".".join(key.split(".")[1:3]): key for key in config if key.startswith("plugin.")}
+    names = {plugin.source.plugin for plugin in installed(config, points)} if keys else set()
+    for name, key in keys.items():
+        first = name.partition(".")[0]
+        meant = difflib.get_close_matches(name, names, n=1, cutoff=0.8) or sorted(
+            other for other in names if other.partition(".")[2] == first
+        )
+        # A plugin may read keys of any other form.
+        if name not in names and (meant or first in KINDS):
+            mend = (
+                "install the plugin (`zkd plugins` lists the installed plugins), or remove its keys"
+            )
+            if meant:
+                mend = f"did you mean plugin.{meant[0]}.*?"
+            what = f"{key} has no effect, because no plugin {name} is installed"
+            yield Finding(Level.WARNING, key, what, mend=mend)
+
+
+def is_off(config: Config, plugin: str, declarations: Sequence[Setting]) -> bool:
+    """Return whether a plugin requires settings, and the configuration does not mention it."""
+    return (
+        any(one.required and one.default is None for one in declarations)
+        and not settings(config, plugin)
+        and plugin not in named(config)
+        and plugin not in required_auth(config)
+    )
+
+
 def load(
     config: Config,
     role: Role,
     points: Iterable[EntryPoint] | None = None,
     *,
     limit_s: float = IMPORT_LIMIT_S,
+    permissions: bool = True,
 ) -> PluginSet:
     """Import the plugins of this role and call their hooks. Call this only after the fork.
 
-    The only exception raised is OperatorError, if a required auth plugin cannot be used. `limit_s`
-    applies to the import and the hook of each plugin together.
+    The only exception raised is OperatorError: a required auth plugin cannot be used, or an auth
+    plugin has a wrong setting. `limit_s` applies to the import and the hook of each plugin
+    together. With `permissions`, a secret file that every user can read is a wrong setting.
     """
     points = list(entry_points(group=ENTRY_POINT_GROUP) if points is None else points)
     kinds = KINDS_OF_ROLE[role]
+    plugins = gather(config, kinds, points, limit_s=limit_s, permissions=permissions)
+    if "auth" in kinds:
+        auth = (one for one in plugins.refused if one.source.plugin.startswith("auth."))
+        if wrong := [finding for refusal in auth for finding in refusal.findings]:
+            raise first_of(wrong)
+        demand(config, plugins, points)
+    return plugins
+
+
+def first_of(findings: Sequence[Finding]) -> OperatorError:
+    """Return the first finding as an error, which mentions the number of the others."""
+    others = f" (and {len(findings) - 1} more; see `zkd config check`)" if findings[1:] else ""
+    return OperatorError(findings[0].what + others, mend=findings[0].mend)
+
+
+def gather(
+    config: Config,
+    kinds: Collection[str],
+    points: Iterable[EntryPoint] | None = None,
+    *,
+    limit_s: float = IMPORT_LIMIT_S,
+    permissions: bool = True,
+    calls: Callable[[Installed, bool], bool] = lambda _plugin, _declares: True,
+) -> PluginSet:
+    """Load the plugins of these kinds as `load` does, but return all errors as refusals.
+
+    `calls(plugin, declares_settings)` decides whether the hook of an imported plugin is called.
+    """
     plugins = PluginSet()
     taken: dict[str, Provenance] = {}
+
+    def ask(plugin: Installed, point: EntryPoint) -> list[object]:
+        name, module = point.name, _imported(point)
+        declarations = _declarations(module)
+        if declarations is not None:
+            plugins.declared[name] = declarations
+            if is_off(config, name, declarations):
+                plugins.off.append(plugin.source)
+                return []
+            given = settings(config, name)
+            if errors := declared.problems(given, declarations, permissions=permissions):
+                raise _WrongSettings(errors)
+        if not calls(plugin, declarations is not None):
+            return []
+        try:
+            return _call_hook(module, name, plugin.kind, config)
+        except SettingError as error:
+            raise _WrongSettings([error]) from None
+
     for plugin, point in _found(config, points):
         if not plugin.enabled or (plugin.kind not in kinds and plugin.kind in KINDS):
             continue
@@ -271,13 +398,19 @@ def load(
         try:
             if (other := taken.setdefault(source.plugin, source)) is not source:
                 raise _Refused("hook", f"the name is taken by {other}")
-            items = _load_one(point, plugin, config, limit_s)
+            items = _load_one(plugin, partial(ask, plugin, point), limit_s)
+        except _WrongSettings as wrong:
+            CONCEALED.learn_settings(config.items())
+            findings = tuple(declared.finding(source.plugin, error) for error in wrong.errors)
+            reason = "; ".join(f"{one.what} ({one.mend})" for one in findings)
+            plugins.refused.append(Refusal(source, reason, findings))
+            plugins.faults.report(source, "hook", f"is not used: {reason}")
         except _Refused as refused:
-            reason = Redactor(config).text(refused.reason)
+            reason = Redactor(config).text(CONCEALED.text(refused.reason))
             plugins.refused.append(Refusal(source, reason))
             plugins.faults.report(source, refused.what, f"is not used: {reason}", refused.error)
-            continue
-        plugins.of_kind(plugin.kind).extend(Loaded(source, item) for item in items)
+        else:
+            plugins.of_kind(plugin.kind).extend(Loaded(source, item) for item in items)
     for name, key in named(config).items():
         if name.partition(".")[0] in kinds and name not in taken:
             source = Provenance(name, "not installed", "-")
@@ -285,21 +418,21 @@ def load(
             plugins.faults.report(
                 source, "import", f"is required by {key}, but it is not installed"
             )
-    if "auth" in kinds:
-        _demand(config, plugins, points)
     return plugins
 
 
-def _load_one(point: EntryPoint, plugin: Installed, config: Config, limit_s: float) -> list[object]:
-    if plugin.kind not in KINDS or not _NAME.fullmatch(point.name.partition(".")[2]):
+def _load_one(plugin: Installed, ask: Callable[[], list[object]], limit_s: float) -> list[object]:
+    """Run `ask`, which imports the plugin and calls its hook, in a helper thread."""
+    name = plugin.source.plugin
+    if plugin.kind not in KINDS or not _NAME.fullmatch(name.partition(".")[2]):
         raise _Refused(
             "hook",
-            f"its entry point is named {point.name!r}, not KIND.NAME with KIND one of "
+            f"its entry point is named {name!r}, not KIND.NAME with KIND one of "
             + ", ".join(KINDS),
         )
     try:
-        return run_limited(point.name, lambda: _ask(point, plugin.kind, config), limit_s)
-    except _Refused:
+        return run_limited(name, ask, limit_s)
+    except (_Refused, _WrongSettings):
         raise
     except Late as late:
         raise _Refused("late", f"import and hook {late}") from None
@@ -309,9 +442,7 @@ def _load_one(point: EntryPoint, plugin: Installed, config: Config, limit_s: flo
         raise _Refused("import", described(error), error) from None
 
 
-def _ask(point: EntryPoint, kind: str, config: Config) -> list[object]:
-    """Import and validate the module, call its hook and check the result, in a helper thread."""
-    hook = hookspecs.HOOK_OF_KIND[kind]
+def _imported(point: EntryPoint) -> object:
     module = point.load()
     version = getattr(module, "zkd_hookspec_version", HOOKSPEC_VERSION)
     if version not in HOOKSPEC_VERSIONS:
@@ -319,9 +450,28 @@ def _ask(point: EntryPoint, kind: str, config: Config) -> list[object]:
         raise _Refused(
             "hook", f"it was written for hook version {version}, but zkd supports {served}"
         )
+    return module
+
+
+def _declarations(module: object) -> tuple[Setting, ...] | None:
+    """Return the settings that a module declares, or None if it has no `zkd_settings`."""
+    found = getattr(module, "zkd_settings", None)
+    if found is None:
+        return None
+    if not isinstance(found, (list, tuple)) or not all(isinstance(one, Setting) for one in found):
+        raise _Refused("rubbish", f"zkd_settings is {_short(found)}, not a list of Setting")
+    keys = [key for one in found for key in declared.by_key([one])]
+    if twice := [key for key in keys if keys.count(key) > 1]:
+        raise _Refused("rubbish", f"zkd_settings declares {twice[0]} twice")
+    return tuple(found)
+
+
+def _call_hook(module: object, name: str, kind: str, config: Config) -> list[object]:
+    """Validate the module, call its hook and check the result."""
+    hook = hookspecs.HOOK_OF_KIND[kind]
     manager = pluggy.PluginManager(PROJECT)
     manager.add_hookspecs(hookspecs)
-    manager.register(module, point.name)
+    manager.register(module, name)
     manager.check_pending()
     caller = getattr(manager.hook, hook)
     if not caller.get_hookimpls():
@@ -348,7 +498,8 @@ def _checked(answers: list[object], kind: str, hook: str) -> list[object]:
     return items
 
 
-def _demand(config: Config, plugins: PluginSet, points: Iterable[EntryPoint]) -> None:
+def demand(config: Config, plugins: PluginSet, points: Iterable[EntryPoint] | None = None) -> None:
+    """Raise OperatorError unless `plugins` has a provider of every required auth plugin."""
     check_required(config, points)
     serving = {loaded.source.plugin for loaded in plugins.auth}
     reasons = {refusal.source.plugin: refusal.reason for refusal in plugins.refused}

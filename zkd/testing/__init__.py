@@ -18,14 +18,28 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from zkd.testing.auth_contract import AuthCase, AuthProviderContract
     from zkd.testing.members import Ensemble, Member
     from zkd.testing.throwaway import Server, ServerFailed
 
-__all__ = ["Ensemble", "Member", "Server", "ServerFailed", "ensemble", "server"]
+__all__ = [
+    "AuthCase",
+    "AuthProviderContract",
+    "Ensemble",
+    "Member",
+    "Server",
+    "ServerFailed",
+    "ensemble",
+    "server",
+]
 
 
 def __getattr__(name: str) -> Any:
-    """Import a server class on first use."""
+    """Import a class on first use."""
+    if name in ("AuthCase", "AuthProviderContract"):
+        from zkd.testing import auth_contract
+
+        return getattr(auth_contract, name)
     if name in ("Ensemble", "Member"):
         from zkd.testing import members
 

@@ -57,7 +57,7 @@ class Server:
         self.folder = Path(tempfile.mkdtemp(prefix="zkd-"))
         self.data_dir = self.folder / "data"
         self.log = self.folder / "log"
-        self._settings = {key: _text(value) for key, value in (settings or {}).items()}
+        self._settings = {key: setting_text(value) for key, value in (settings or {}).items()}
         self._fixed_port = "clientPort" in self._settings
         self.port = int(self._settings.get("clientPort", 0)) or stable_ports(1)[0]
         self._process: subprocess.Popen[bytes] | None = None
@@ -248,7 +248,7 @@ def _becomes_ready(ready: socket.socket, process: subprocess.Popen[bytes], withi
     return False
 
 
-def _text(value: object) -> str:
+def setting_text(value: object) -> str:
     """Format a setting's value for zoo.cfg."""
     if isinstance(value, bool):
         return "true" if value else "false"

@@ -22,11 +22,11 @@ from typing import Final
 
 from zkd.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily, Page
+from zkd.plugins.families import is_sound
 from zkd.plugins.guard import Faults, Late, Provenance, run_limited
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.commits import decode
 from zkd.server.admin.cursors import Cursor, CursorFile
-from zkd.server.admin.families import is_sound
 
 log = logging.getLogger("zkd.admin.observers")
 

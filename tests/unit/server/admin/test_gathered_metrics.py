@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from zkd.metrics.instruments import Histogram, Sizes, Summary, SummarySet
 from zkd.plugins.api import HistogramValue, MetricFamily, SummaryValue
-from zkd.server.admin.families import is_sound
+from zkd.plugins.families import is_sound
 from zkd.server.admin.metrics import as_families
 from zkd.server.storage.metrics import seconds_left
 

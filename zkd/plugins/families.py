@@ -41,3 +41,13 @@ def is_sound(family: object) -> bool:
 
 def _matches(pattern: re.Pattern[str], text: object) -> bool:
     return isinstance(text, str) and pattern.fullmatch(text) is not None
+
+
+def is_countable(family: object) -> bool:
+    """Whether this is a sound counter or gauge, whose values can be added up over processes."""
+    return (
+        isinstance(family, MetricFamily)
+        and is_sound(family)
+        and all(isinstance(n, (int, float)) and abs(n) < 2**63 for n in family.samples.values())
+        and family.kind in ("counter", "gauge")
+    )
