@@ -67,6 +67,9 @@ class Registry:
     def matches_any(self, identities: object, wanted: object) -> bool:
         return False
 
+    def is_group(self, scheme: str, id_: str) -> bool:
+        return False
+
     def is_authenticated(self, scheme: str) -> bool:
         return False
 

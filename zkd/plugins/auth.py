@@ -18,7 +18,7 @@ uncached call to a suspended provider, the registry raises `Undecided`. All thes
 and counted. (`org.apache.zookeeper.server.auth.ProviderRegistry`;
 docs/development/client-protocol.md 11.)
 
-Except for `authenticate` and `step`, methods must be called from the process's event loop thread.
+The methods of this module are for one thread at a time. The calls that may block are in logins.py.
 """
 
 from __future__ import annotations
@@ -27,21 +27,14 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeVar
 
-from zkd.plugins.api import (
-    AuthExchange,
-    AuthFailed,
-    AuthProvider,
-    Config,
-    Disconnect,
-    Identity,
-    Origin,
-)
+from zkd.plugins.api import AuthProvider, Config, Identity, Origin
 from zkd.plugins.guard import Faults, Late, Limited, Provenance
 from zkd.plugins.loader import Loaded, PluginSet, required_auth
+from zkd.plugins.logins import SASL as SASL
+from zkd.plugins.logins import LoginCalls, as_identities
 from zkd.tree.acl import UNDECIDED
 from zkd.tree.errors import Undecided
 
@@ -58,10 +51,6 @@ LATE_MAX: Final = 3
 OFF_S: Final = 60.0
 """How long a provider is suspended. A paused machine must not lose a scheme forever."""
 
-
-LOGINS_MAX: Final = 16
-"""The maximum number of concurrent `authenticate` calls per scheme."""
-
 KEPT_MAX: Final = 65_536
 """The maximum number of cached results per provider. When it is exceeded, the cache is cleared."""
 
@@ -73,9 +62,6 @@ CLIENTS_CHARS_MAX characters.
 
 KEPT_CHARS_MAX: Final = 1024
 """Calls with longer arguments are not cached, because anyone can send an ACL with a long ID."""
-
-SASL: Final = "sasl"
-"""The scheme whose provider receives SASL packets."""
 
 BUILT_IN: Final = frozenset({"world", "auth", "super", UNDECIDED})
 
@@ -93,7 +79,7 @@ class _Slot:
         self._limit_s = limit_s
         self._direct = loaded.source.shipped
         self._helper = Limited(self.scheme)
-        self.threads = ThreadPoolExecutor(LOGINS_MAX, f"login {self.scheme}")
+        self.has_groups = type(self.provider).is_group is not AuthProvider.is_group
         self._kept: dict[tuple[str, ...], Any] = {}
         self._lists = _lists_ids(self.provider)
         self._authenticated: bool | None = None
@@ -231,7 +217,7 @@ class _Meant(NamedTuple):
     """The client's IDs for which `matches` must be called, by scheme."""
 
 
-class AuthRegistry:
+class AuthRegistry(LoginCalls):
     """The registry of active schemes, used by the front-ends and the peer.
 
     `plugins` comes from `zkd.plugins.loader.load`. If two plugins provide the same scheme, the
@@ -242,7 +228,7 @@ class AuthRegistry:
     def __init__(
         self, plugins: PluginSet, config: Config | None = None, *, limit_s: float = PURE_LIMIT_S
     ) -> None:
-        self._faults = plugins.faults
+        super().__init__(plugins.faults)
         self._slots: dict[str, _Slot] = {}
         named = required_auth(config or {})
         for loaded in sorted(plugins.auth, key=lambda entry: entry.source.plugin not in named):
@@ -266,6 +252,7 @@ class AuthRegistry:
             )
         else:
             self._slots[scheme] = _Slot(loaded, self._faults, limit_s)
+            self._activate(loaded)
 
     @property
     def schemes(self) -> tuple[str, ...]:
@@ -349,7 +336,7 @@ class AuthRegistry:
                 answer = slot.on_connect(origin)
             except Undecided:
                 answer = [(UNDECIDED, slot.scheme)]
-            checked = _identities(answer)
+            checked = as_identities(answer)
             if checked is None:
                 self._faults.report(
                     slot.source,
@@ -364,75 +351,25 @@ class AuthRegistry:
         """Return whether `on_connect` would call all its providers, that is, none is suspended."""
         return not any(slot.off for slot in self._connecting)
 
-    def threads(self, scheme: str) -> ThreadPoolExecutor | None:
-        """Return the thread pool for `authenticate` and `step`, or None for an unknown scheme.
+    def is_group(self, scheme: str, identity_id: str) -> bool:
+        """Return whether an identity is a group. Raises Undecided.
 
-        Each scheme has its own pool, so that a hanging scheme does not block the others.
+        If the provider fails, the identity counts as a group, so that `auth:` does not copy it.
         """
         slot = self._slots.get(scheme)
-        return None if slot is None else slot.threads
+        if slot is None or not slot.has_groups:
+            return False
+        return slot.ask("is_group", slot.provider.is_group, identity_id, bool, True)
 
-    def authenticate(self, scheme: str, data: bytes, origin: Origin) -> tuple[Identity, ...]:
-        """Return the identities that an auth packet grants.
-
-        May block, so the caller runs it in a thread, waits up to auth.timeout and treats a timeout
-        as AuthFailed. Raises only AuthFailed (also for an unknown scheme) and Disconnect.
-        """
-        slot = self._slots.get(scheme)
-        if slot is None:
-            raise AuthFailed(f"no provider for scheme {scheme}")
-        try:
-            answer = slot.provider.authenticate(data, origin)
-        except (AuthFailed, Disconnect):
-            raise
-        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._faults.report(slot.source, "raised", "raised an exception in authenticate", error)
-            raise AuthFailed(f"the provider of scheme {scheme} failed") from None
-        identities = _identities(answer)
-        if identities is None:
-            self._faults.report(
-                slot.source, "rubbish", "returned something other than identities from authenticate"
-            )
-            raise AuthFailed(f"the provider of scheme {scheme} failed")
-        return identities
-
-    def step(
-        self, login: AuthExchange | None, token: bytes, origin: Origin
-    ) -> tuple[AuthExchange | None, bytes | None]:
-        """Run one step of a SASL authentication, starting the exchange if `login` is None.
-
-        Return the exchange (None if no provider offers one) and the reply. Blocks and raises like
-        `authenticate`.
-        """
-        slot = self._slots.get(SASL)
-        if slot is None:
-            return None, None
-        try:
-            login = login or slot.provider.begin_exchange(origin)
-            answer = login.step(token) if login is not None else None
-            found = login.identities if login is not None else None
-        except (AuthFailed, Disconnect):
-            raise
-        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._faults.report(
-                slot.source, "raised", "raised an exception during SASL authentication", error
-            )
-            raise AuthFailed(f"the provider of scheme {SASL} failed") from None
-        known = found is None or _identities(found) is not None
-        if not known or not isinstance(answer, bytes | None):
-            self._faults.report(
-                slot.source, "rubbish", "returned an invalid value during SASL authentication"
-            )
-            raise AuthFailed(f"the provider of scheme {SASL} failed")
-        return login, answer
-
-    def count_late(self, scheme: str) -> None:
-        """Log and count a call to `authenticate` that timed out."""
-        slot = self._slots.get(scheme)
-        if slot is not None:
-            self._faults.report(
-                slot.source, "late", "did not return from authenticate within its time limit"
-            )
+    def without_groups(self, identities: Sequence[Identity]) -> list[Identity]:
+        """Return the identities that are not known to be groups."""
+        kept = []
+        for scheme, own_id in identities:
+            with suppress(Undecided):
+                if self.is_group(scheme, own_id):
+                    continue
+            kept.append((scheme, own_id))
+        return kept
 
     def user_name(self, scheme: str, identity_id: str) -> str | None:
         """Return the name that whoAmI and the audit log show, or None for an unknown scheme."""
@@ -446,7 +383,7 @@ class AuthRegistry:
 
     def users(self, identities: Sequence[Identity]) -> str | None:
         """Return the comma-separated user names for an audit entry, or None if there are none."""
-        names = (self.user_name(scheme, own_id) for scheme, own_id in identities)
+        names = (self.user_name(*identity) for identity in self.without_groups(identities))
         return ",".join(name for name in names if name and name.strip()) or None
 
     def redact(self, scheme: str, acl_id: str) -> str:
@@ -477,18 +414,3 @@ def _lists_ids(provider: AuthProvider) -> bool:
 
 def _are_strings(answer: object) -> bool:
     return isinstance(answer, (list, tuple)) and all(isinstance(one, str) for one in answer)
-
-
-def _identities(answer: object) -> tuple[Identity, ...] | None:
-    """Return `answer` as identities, or None if it is not a list or tuple of string pairs."""
-    if not isinstance(answer, (list, tuple)):
-        return None
-    checked: list[Identity] = []
-    for pair in answer:
-        if not isinstance(pair, tuple) or len(pair) != 2:
-            return None
-        scheme, own_id = pair
-        if not isinstance(scheme, str) or not isinstance(own_id, str) or not scheme:
-            return None
-        checked.append((scheme, own_id))
-    return tuple(checked)

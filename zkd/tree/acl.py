@@ -46,6 +46,9 @@ class AclRegistry(Protocol):
     def is_authenticated(self, scheme: str) -> bool:
         """Does `auth:` stand for identities of this scheme? False for one without provider."""
 
+    def is_group(self, scheme: str, id_: str) -> bool:
+        """Is this identity a group, which `auth:` does not stand for?"""
+
 
 ENTRIES_KEY: Final = "acl.limit.entries"
 BYTES_KEY: Final = "acl.limit.bytes"
@@ -319,6 +322,7 @@ def fix_up(
             if any(registry.is_authenticated(one) for one in undecided_schemes(identities)):
                 raise Undecided
             own = [one for one in identities if registry.is_authenticated(one[0])]
+            own = [one for one in own if not registry.is_group(one[0], one[1])]
             if not own:
                 raise ClientRefusal(Err.INVALID_ACL)
             expanded_bytes += _size_of(own)

@@ -129,6 +129,9 @@ class NoRegistry:
     def matches_any(self, identities: object, wanted: object) -> bool:
         return False
 
+    def is_group(self, scheme: str, id_: str) -> bool:
+        return False
+
     def is_authenticated(self, scheme: str) -> bool:
         return True
 

@@ -184,6 +184,9 @@ class Registry:
     def matches_any(self, identities: tuple[Identity, ...], wanted: Collection[Identity]) -> bool:
         return not set(identities).isdisjoint(wanted)
 
+    def is_group(self, scheme: str, id_: str) -> bool:
+        return False
+
     def is_authenticated(self, scheme: str) -> bool:
         return scheme == "digest"
 

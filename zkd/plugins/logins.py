@@ -1,0 +1,242 @@
+"""The calls to auth providers that may block: `authenticate`, `recheck` and the steps of SASL.
+
+`LoginCalls` is the base class of `AuthRegistry` (auth.py), which adds the pure methods. All methods
+of `LoginCalls` can be called from any thread. The results of providers are validated here, and
+whatever a provider raises becomes AuthFailed, Expired, Disconnect or Unavailable.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import math
+import threading
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
+
+from zkd.plugins.api import (
+    AuthExchange,
+    AuthFailed,
+    AuthProvider,
+    Disconnect,
+    Expired,
+    Identity,
+    Login,
+    Origin,
+    Unavailable,
+)
+from zkd.plugins.guard import Faults
+from zkd.plugins.loader import Loaded
+
+LOGINS_MAX: Final = 16
+"""The maximum number of concurrent `authenticate` calls per scheme."""
+
+TIMEOUT_S: Final = 5.0
+"""The default of `auth.timeout`."""
+
+SASL: Final = "sasl"
+"""The scheme whose provider receives SASL packets."""
+
+PLAIN: Final = object()
+"""The `state` of a login for which the provider has returned a plain sequence of identities."""
+
+
+class _OwnLoop:
+    """The event loop of one `async` provider. Its thread starts with the first call."""
+
+    def __init__(self, scheme: str) -> None:
+        self._scheme = scheme
+        self._lock = threading.Lock()
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    def result(self, work: Awaitable[object], timeout_s: float) -> object:
+        """Wait for `work`. After `timeout_s`, cancel it and raise TimeoutError."""
+        with self._lock:
+            if self._loop is None:
+                self._loop = asyncio.new_event_loop()
+                name = f"login loop {self._scheme}"
+                threading.Thread(target=self._loop.run_forever, name=name, daemon=True).start()
+        future = asyncio.run_coroutine_threadsafe(_without_exit(work), self._loop)
+        try:
+            return future.result(timeout_s)
+        finally:
+            future.cancel()
+
+
+async def _without_exit(work: Awaitable[object]) -> object:
+    try:
+        return await work
+    except SystemExit as error:  # it would stop the loop
+        raise RuntimeError("the provider tried to exit") from error
+
+
+class _Scheme:
+    """One provider with its threads and its event loop."""
+
+    def __init__(self, loaded: Loaded[AuthProvider]) -> None:
+        self.loaded = loaded
+        self.name = loaded.item.scheme
+        self.threads = ThreadPoolExecutor(LOGINS_MAX, f"login {self.name}")
+        self.loop = _OwnLoop(self.name)
+
+
+class LoginCalls:
+    """The blocking calls to the providers of one process.
+
+    `timeout_s` is `auth.timeout`. An `async` method is cancelled after that time. Other methods
+    cannot be interrupted, so the caller makes the call in a thread and limits its own wait.
+    """
+
+    def __init__(self, faults: Faults) -> None:
+        self._faults = faults
+        self._active: dict[str, _Scheme] = {}
+
+    def _activate(self, loaded: Loaded[AuthProvider]) -> None:
+        self._active[loaded.item.scheme] = _Scheme(loaded)
+
+    def providers(self) -> Sequence[Loaded[AuthProvider]]:
+        """Return the providers that are in use, one for each scheme."""
+        return [active.loaded for active in self._active.values()]
+
+    def threads(self, scheme: str) -> ThreadPoolExecutor | None:
+        """Return the thread pool for the calls of a scheme, or None for an unknown scheme.
+
+        Each scheme has its own pool, so that a hanging scheme does not block the others.
+        """
+        active = self._active.get(scheme)
+        return None if active is None else active.threads
+
+    def login(
+        self, scheme: str, data: bytes, origin: Origin, timeout_s: float = TIMEOUT_S
+    ) -> Login:
+        """Return the login that credentials grant. Its `identities` are a tuple.
+
+        Raises AuthFailed (also for an unknown scheme), Expired, Disconnect and Unavailable.
+        """
+        return self.ask_for_login(
+            scheme, "authenticate", lambda provider: provider.authenticate(data, origin), timeout_s
+        )
+
+    def recheck(self, scheme: str, login: Login, timeout_s: float = TIMEOUT_S) -> Login:
+        """Return the current state of a login. Raises like `login`."""
+        return self.ask_for_login(
+            scheme, "recheck", lambda provider: provider.recheck(login), timeout_s
+        )
+
+    def authenticate(self, scheme: str, data: bytes, origin: Origin) -> tuple[Identity, ...]:
+        """Return only the identities of `login`, for a caller that does not keep them."""
+        return tuple(self.login(scheme, data, origin).identities)
+
+    def ask_for_login(
+        self,
+        scheme: str,
+        method: str,
+        call: Callable[[AuthProvider], object],
+        timeout_s: float = TIMEOUT_S,
+    ) -> Login:
+        """Return the validated result of `call(provider)`. `method` names the call in the log."""
+        active = self._active.get(scheme)
+        if active is None:
+            raise AuthFailed(f"no provider for scheme {scheme}")
+        source = active.loaded.source
+        try:
+            answer = call(active.loaded.item)
+            if inspect.isawaitable(answer):
+                answer = active.loop.result(answer, timeout_s)
+        except (AuthFailed, Disconnect):
+            raise
+        except TimeoutError:
+            raise Unavailable("the auth provider timed out") from None
+        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
+            self._faults.report(source, "raised", f"raised an exception in {method}", error)
+            raise AuthFailed(f"the provider of scheme {scheme} failed") from None
+        if not isinstance(answer, Login) and method == "authenticate":
+            answer = Login(answer, state=PLAIN)  # type: ignore[arg-type]
+        try:
+            login = checked_login(answer)
+        except ValueError as problem:
+            self._faults.report(source, "rubbish", f"returned {problem} from {method}")
+            raise AuthFailed(f"the provider of scheme {scheme} failed") from None
+        if login.expires_at is not None and login.expires_at <= time.time():
+            raise Expired("the end of the login is in the past")
+        return login
+
+    def step(
+        self, login: AuthExchange | None, token: bytes, origin: Origin
+    ) -> tuple[AuthExchange | None, bytes | None]:
+        """Run one step of a SASL authentication, starting the exchange if `login` is None.
+
+        Return the exchange (None if no provider offers one) and the reply. Raises like `login`.
+        """
+        active = self._active.get(SASL)
+        if active is None:
+            return None, None
+        source = active.loaded.source
+        try:
+            login = login or active.loaded.item.begin_exchange(origin)
+            answer = login.step(token) if login is not None else None
+            found = login.identities if login is not None else None
+        except (AuthFailed, Disconnect):
+            raise
+        except TimeoutError:
+            raise Unavailable("the auth provider timed out") from None
+        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
+            self._faults.report(
+                source, "raised", "raised an exception during SASL authentication", error
+            )
+            raise AuthFailed(f"the provider of scheme {SASL} failed") from None
+        known = found is None or as_identities(found) is not None
+        if not known or not isinstance(answer, bytes | None):
+            self._faults.report(
+                source, "rubbish", "returned an invalid value during SASL authentication"
+            )
+            raise AuthFailed(f"the provider of scheme {SASL} failed")
+        return login, answer
+
+    def count_late(self, scheme: str, method: str = "authenticate") -> None:
+        """Log and count a call that timed out."""
+        active = self._active.get(scheme)
+        if active is not None:
+            text = f"did not return from {method} within its time limit"
+            self._faults.report(active.loaded.source, "late", text)
+
+
+def checked_login(answer: object) -> Login:
+    """Return a copy of a provider's login. Raises ValueError, whose text describes the mistake."""
+    if not isinstance(answer, Login):
+        raise ValueError("something other than a Login")  # noqa: TRY004
+    identities = as_identities(answer.identities)
+    if identities is None:
+        raise ValueError("something other than identities")
+    expires_at = _seconds(answer.expires_at, "expires_at")
+    recheck_s = _seconds(answer.recheck_s, "recheck_s")
+    if recheck_s is not None and recheck_s <= 0:
+        raise ValueError("a login whose recheck_s is not positive")
+    return Login(identities, expires_at, recheck_s, answer.state)
+
+
+def _seconds(value: object, name: str) -> float | None:
+    if value is None:
+        return None
+    if isinstance(value, int) and not isinstance(value, bool) and value.bit_length() < 1024:
+        return float(value)
+    if isinstance(value, float) and math.isfinite(value):
+        return float(value)
+    raise ValueError(f"a login whose {name} is not a finite number")
+
+
+def as_identities(answer: object) -> tuple[Identity, ...] | None:
+    """Return `answer` as identities, or None if it is not a list or tuple of string pairs."""
+    if not isinstance(answer, (list, tuple)):
+        return None
+    checked: list[Identity] = []
+    for pair in answer:
+        if not isinstance(pair, tuple) or len(pair) != 2:
+            return None
+        scheme, own_id = pair
+        if not isinstance(scheme, str) or not isinstance(own_id, str) or not scheme:
+            return None
+        checked.append((scheme, own_id))
+    return tuple(checked)
