@@ -28,6 +28,7 @@ from typing import Any, Final
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.config.omission import Omission, read_paths
 from zkd.plugins.api import (
     Commit,
     CommitObserver,
@@ -43,7 +44,7 @@ from zkd.plugins.api import (
 from zkd.snapshots.current import CurrentTree, open_current
 from zkd.tree.paths import is_valid
 from zkd.tree.settings import TreeSettings
-from zkd_change_stream.store import MAX_ZXID, Event, Reading, Store
+from zkd_change_stream.store import MAX_ZXID, OMITTED, Event, Reading, Store
 
 log = logging.getLogger("zkd.change_stream")
 
@@ -82,6 +83,7 @@ class ChangeStream(CommitObserver):
             emulate_353=flag(config, "emulate353TTLNodes", False),
         )
         self._retain = int(own.get("retain.bytes", RETAIN_BYTES))
+        self._omission = Omission(read_paths(config.get("history.omit", "")))
         self._store: Store | None = None
         self._lock = threading.Lock()
         self.more = threading.Condition()
@@ -98,7 +100,7 @@ class ChangeStream(CommitObserver):
     def _opened(self) -> Store:
         with self._lock:
             if self._store is None:
-                store = Store(self.path, self._retain)
+                store = Store(self.path, self._retain, self._omission)
                 if store.zxid < 0:
                     self._begin(store, 0)
                 self._store = store
@@ -297,12 +299,15 @@ class Reader:
         return self._may_read(event.then) and self._may_read(event.last)
 
     def _shown(self, event: Event) -> dict[str, Any]:
-        shown: dict[str, Any] = {"kind": event.kind, "path": event.path}
+        kind = event.kind.removesuffix(OMITTED)
+        shown: dict[str, Any] = {"kind": kind, "path": event.path}
         if event.version is not None:
             shown["version"] = event.version
-        if event.owner and event.kind == "create":
+        if event.owner and kind == "create":
             shown["ephemeral"] = True
-        if self._with_data and event.kind in ("create", "set_data"):
+        if kind != event.kind:
+            shown["omitted"] = True
+        elif self._with_data and kind in ("create", "set_data"):
             try:
                 shown["data"] = None if event.data is None else event.data.decode()
             except UnicodeDecodeError:

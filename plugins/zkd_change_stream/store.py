@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 import apsw
 
 from zkd.base.ensemble_identity import EPOCH_JUMP
+from zkd.config.omission import Omission
 from zkd.plugins.api import Change, Commit, SnapshotNode
 from zkd.system import rights
 
@@ -39,6 +40,9 @@ BUSY_MS: Final = 5000
 WEIGHT: Final = 100
 """The size of an event in bytes, excluding its path and data."""
 KINDS: Final = frozenset(("create", "delete", "set_data", "set_acl"))
+OMITTED: Final = ":omitted"
+"""Ends the kind of an event whose data is not stored (history.omit). Earlier releases send no data
+for such a kind."""
 PUT: Final = "INSERT OR REPLACE INTO event VALUES(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 DELETIONS: Final = (
     "CREATE INDEX IF NOT EXISTS deletion ON event(path, zxid, n) WHERE kind = 'delete'"
@@ -83,9 +87,11 @@ def connect(path: Path) -> apsw.Connection:
 
 
 class Store:
-    """The writer of the store. `retain` is the number of bytes of events to keep."""
+    """The writer of the store. `retain` is the number of bytes of events to keep. The values that
+    `omission` covers are not stored."""
 
-    def __init__(self, path: Path, retain: int) -> None:
+    def __init__(self, path: Path, retain: int, omission: Omission | None = None) -> None:
+        self._omission = omission
         self.path = path
         self._retain = retain
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -190,10 +196,14 @@ class Store:
 
     def _take(self, commit: Commit) -> None:
         for n, (change, acl) in enumerate(self._changes(commit)):
-            values = (commit.zxid, n, commit.time_ms, commit.session, change.kind, change.path)
-            more = (change.data, change.version, change.owner, acl)
+            kind: str = change.kind
+            data = change.data
+            if self._omission and self._omission.omits(change.path or "", data):
+                kind, data = kind + OMITTED, None
+            values = (commit.zxid, n, commit.time_ms, commit.session, kind, change.path)
+            more = (data, change.version, change.owner, acl)
             self._db.execute(PUT, (*values, *more))
-            self._size += WEIGHT + len(change.path or "") + len(change.data or b"")
+            self._size += WEIGHT + len(change.path or "") + len(data or b"")
 
     def _changes(self, commit: Commit) -> Iterator[tuple[Change, int]]:
         """Yield the znode changes of a transaction, each with the ID of its ACL."""

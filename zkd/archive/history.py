@@ -12,7 +12,7 @@ from zkd.archive import lineage, times
 from zkd.archive.callers import Caller
 from zkd.archive.changes import ChangeFinder, HistoryEntry
 from zkd.archive.packing import Damaged
-from zkd.archive.segment import Segment, time_of
+from zkd.archive.segment import Segment, is_same_transaction, time_of
 from zkd.archive.store import Store
 from zkd.archive.timeline import Span, Timeline, timelines
 from zkd.base.ensemble_identity import EnsembleIdentity
@@ -310,15 +310,14 @@ def _shared_end(timeline: Timeline, span: Span, earlier: Timeline, its: Span) ->
     last = min(span.last, its.last)
     if last <= max(span.first, its.first):
         return 0
-    body = timeline.transaction(last)
-    return last if body is not None and body == earlier.transaction(last) else 0
+    return last if is_same_transaction(timeline.transaction(last), earlier.transaction(last)) else 0
 
 
 def _add_callers(segment: Segment, other: Timeline) -> None:
     """Add to a segment the callers that another member has recorded for its transactions."""
     for same in other.segments(segment.after, segment.last):
         own = segment.part(same.last - 1, same.last)
-        if own is not None and own[0] == same[-1]:
+        if own is not None and is_same_transaction(own[0], same[-1]):
             segment.callers = [*segment.callers, *same.callers]
 
 

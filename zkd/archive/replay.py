@@ -14,6 +14,7 @@ import apsw
 
 from zkd.archive.changes import needles_of_subtree
 from zkd.archive.history import Point
+from zkd.archive.omitted_files import insert_placeholders
 from zkd.archive.packing import Damaged
 from zkd.archive.segment import Segment
 from zkd.archive.timeline import Timeline
@@ -37,13 +38,13 @@ FLUSH_BYTES: Final = 32 << 20
 
 @contextmanager
 def tree_at(
-    point: Point, settings: TreeSettings, below: str, progress: Progress
+    point: Point, settings: TreeSettings, below: str, progress: Progress, *, partial: bool
 ) -> Iterator[TreeReader]:
     """Open the tree of a point in a temporary file, in which only the subtree `below` is right.
-    Raises OperatorError."""
+    `partial`: see `write_tree_at`. Raises OperatorError."""
     with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
         place = point.timeline, point.zxid, Path(scratch)
-        path = write_tree_at(*place, settings, below=below, progress=progress)
+        path = write_tree_at(*place, settings, below=below, progress=progress, partial=partial)
         with closing(TreeReader(path)) as reader:
             yield reader
 
@@ -62,19 +63,40 @@ def write_tree_at(
     *,
     below: str = "/",
     progress: Progress | None = None,
+    partial: bool = False,
 ) -> Path:
     """Write the tree at `zxid` into a directory, as a snapshot of zkd; its path.
 
-    With `below` only that subtree is right in the file, and digests are not compared. Raises
-    OperatorError, and leaves no file then."""
+    With `below` only that subtree is right in the file, and digests are not compared. A
+    history that has omitted values is refused, unless the tree may be `partial`: it then has
+    placeholders, and no server may get the file. Raises OperatorError, and leaves no file then."""
     path = folder / f"snapshot.{zxid:x}.zkd"
+    lacks_values = False
+
+    def note(lacking: bool) -> None:
+        nonlocal lacks_values
+        lacks_values |= lacking
+        if lacking and not partial:
+            raise OperatorError(
+                f"the whole tree at 0x{zxid:x} cannot be restored, because this history omits "
+                "values (history.omit)",
+                timeline.store.where,
+                "restore a backup or a snapshot; on a running server, --live and --path restore "
+                "all other znodes",
+            )
+
+    def bodies(segments: Iterable[Segment], needles: list[bytes]) -> Iterator[bytes]:
+        for segment in segments:
+            note(segment.lacks_values)
+            yield from segment.containing(needles)
+
     try:
         base, certain = _write_base(timeline, zxid, path)
+        note(insert_placeholders(path))
         needles = needles_of_subtree(below if certain else "/")
         segments = _counted(timeline.unbroken(base, zxid), zxid, progress)
-        bodies = (body for segment in segments for body in segment.containing(needles))
-        agrees = _replay(path, bodies, zxid, settings)
-        if not agrees and needles == [b""]:
+        agrees = _replay(path, bodies(segments, needles), zxid, settings)
+        if not agrees and needles == [b""] and not lacks_values:
             raise Damaged(
                 f"the tree at 0x{base:x} and the transactions after it do not match the server's "
                 f"digest at 0x{zxid:x}",

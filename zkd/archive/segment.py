@@ -1,6 +1,6 @@
 """A segment: consecutive transactions and their callers, in memory and as the content of a file.
 
-    a line of JSON: format, after, count, callers
+    a line of JSON: format, after, count, callers; with history.omit also filtered and mark
     the length of each transaction: 4 bytes, little-endian
     the transactions, as they are in the log
 
@@ -10,6 +10,7 @@ A server makes segments of all that it logs, so nothing here runs Python code fo
 from __future__ import annotations
 
 import json
+import os
 import struct
 import time
 from bisect import bisect_right
@@ -23,10 +24,14 @@ from zkd.archive.callers import Caller
 from zkd.archive.manifest import FORMAT, require_format
 from zkd.archive.names import SegmentFile
 from zkd.archive.packing import Damaged
+from zkd.base.omitted import MARK
 from zkd.jute.txn import HEADER_BYTES
 
 SEGMENT_BYTES: Final = 8 << 20
 """A segment ends when its transactions reach this size."""
+WITH_OMITTED_VALUES: Final = 2
+"""The format of a segment that lacks values. Earlier releases refuse it instead of taking its
+placeholders for data."""
 
 _ZXID_AND_TIME: Final = struct.Struct(">12xqq")
 _TIME: Final = struct.Struct(">20xq")
@@ -48,13 +53,27 @@ def time_of(body: bytes) -> int:
     return int(_ZXID_AND_TIME.unpack_from(body)[1])
 
 
+def is_same_transaction(one: bytes | None, other: bytes | None) -> bool:
+    """Whether two timelines have the same transaction. Only the headers are compared, because a
+    history may lack values and digests."""
+    return one is not None and other is not None and one[:HEADER_BYTES] == other[:HEADER_BYTES]
+
+
 class Segment(Sequence[bytes]):
     """The transactions that follow the zxid `after`, at least one. `content`: all of them, one
-    behind the other; `lengths`: the bytes of each."""
+    behind the other; `lengths`: the bytes of each. `is_filtered`: the transactions have no digests,
+    and may have placeholders for values (omitting.py)."""
 
     def __init__(
-        self, after: int, content: bytes, lengths: Sequence[int], callers: Sequence[Caller] = ()
+        self,
+        after: int,
+        content: bytes,
+        lengths: Sequence[int],
+        callers: Sequence[Caller] = (),
+        *,
+        is_filtered: bool = False,
     ) -> None:
+        self.is_filtered = is_filtered
         self.after = after
         self.content = content
         self.lengths = lengths
@@ -74,7 +93,13 @@ class Segment(Sequence[bytes]):
         content = b"".join(one.content for one in segments)
         lengths = [length for one in segments for length in one.lengths]
         callers = list(dict.fromkeys(caller for one in segments for caller in one.callers))
-        return cls(segments[0].after, content, lengths, callers)
+        is_filtered = any(one.is_filtered for one in segments)
+        return cls(segments[0].after, content, lengths, callers, is_filtered=is_filtered)
+
+    @property
+    def lacks_values(self) -> bool:
+        """Whether one of the transactions has a placeholder."""
+        return self.is_filtered and MARK in self.content
 
     @cached_property
     def _offsets(self) -> list[int]:
@@ -100,7 +125,8 @@ class Segment(Sequence[bytes]):
             return None
         content = self.content[self._offsets[begin] : self._offsets[end]]
         before = zxid_of(self[begin - 1]) if begin else self.after
-        return Segment(before, content, self.lengths[begin:end], self.callers)
+        lengths = self.lengths[begin:end]
+        return Segment(before, content, lengths, self.callers, is_filtered=self.is_filtered)
 
     def in_order_of_time(self) -> Segment:
         """The transactions before the first one whose time goes back. If each file ends there, the
@@ -110,7 +136,8 @@ class Segment(Sequence[bytes]):
         if count is None:
             return self
         content = self.content[: self._offsets[count]]
-        return Segment(self.after, content, self.lengths[:count], self.callers)
+        lengths = self.lengths[:count]
+        return Segment(self.after, content, lengths, self.callers, is_filtered=self.is_filtered)
 
     def sessions(self) -> set[int]:
         """The sessions that its transactions belong to."""
@@ -139,7 +166,14 @@ class Segment(Sequence[bytes]):
         """The content of its file before it is compressed, in pieces."""
         head = {"format": FORMAT, "after": self.after, "count": len(self), "callers": self.callers}
         lengths = struct.pack(f"<{len(self)}I", *self.lengths)
-        return [json.dumps(head).encode() + b"\n", lengths, self.content]
+        content = self.content
+        if self.is_filtered:
+            head["filtered"] = True
+        if self.lacks_values:
+            mark = os.urandom(len(MARK))
+            head |= {"format": WITH_OMITTED_VALUES, "mark": mark.hex()}
+            content = content.replace(MARK, mark)
+        return [json.dumps(head).encode() + b"\n", lengths, content]
 
     @classmethod
     def decode(cls, data: bytes, where: str) -> Segment:
@@ -147,11 +181,17 @@ class Segment(Sequence[bytes]):
         try:
             begin = data.index(b"\n") + 1
             head = json.loads(data[:begin])
-            require_format(head["format"], where)
+            lacks_values = head["format"] == WITH_OMITTED_VALUES and "mark" in head
+            if not lacks_values:
+                require_format(head["format"], where)
             lengths = struct.unpack_from(f"<{int(head['count'])}I", data, begin)
             content = data[begin + 4 * len(lengths) :]
+            if lacks_values:
+                content = content.replace(bytes.fromhex(head["mark"]), MARK)
             if sum(lengths) != len(content) or min(lengths) < HEADER_BYTES:
                 raise ValueError("wrong lengths")
-            return cls(int(head["after"]), content, lengths, list(map(Caller.of, head["callers"])))
+            callers = list(map(Caller.of, head["callers"]))
+            is_filtered = lacks_values or "filtered" in head
+            return cls(int(head["after"]), content, lengths, callers, is_filtered=is_filtered)
         except (ValueError, KeyError, TypeError, struct.error) as error:
             raise Damaged("this file is not a transaction segment", where) from error

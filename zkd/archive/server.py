@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from itertools import count
 from pathlib import Path
@@ -18,12 +18,16 @@ import apsw
 
 from zkd.archive.callers import Callers, read_journal
 from zkd.archive.names import SegmentFile, SnapshotFile
+from zkd.archive.omitted_files import copy_without_values, stored_paths
+from zkd.archive.omitting import without_values
 from zkd.archive.packing import PIECE_BYTES, packed
 from zkd.archive.segment import SEGMENT_BYTES, Segment, now_ms, time_of
 from zkd.archive.store import FolderStore, Store
 from zkd.archive.timeline import Span, Timeline
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
+from zkd.config.omission import Omission
+from zkd.jute.codec import Malformed
 from zkd.storage import database, identity
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
 from zkd.storage.generation import remove_tree
@@ -50,14 +54,18 @@ class ServerTimeline(Timeline):
     store: FolderStore
     is_present = True
 
-    def __init__(self, data_dir: Path, log_dir: Path, committed: int | None = None) -> None:
+    def __init__(
+        self, data_dir: Path, log_dir: Path, committed: int | None = None, omit: Iterable[str] = ()
+    ) -> None:
         """`committed`: up to where a member's log is committed; without it only what its tree holds
-        counts. Raises OperatorError."""
+        counts. The log and the tree are read without the values below the paths in `omit`, and
+        below the paths with which the server was started last. Raises OperatorError."""
         self.data_dir, self.log_dir = data_dir, log_dir
         path = find_log(log_dir)
         if not path.exists():
             mend = "specify the server's configuration file or its dataDir"
             raise OperatorError("no zkd server data found", str(log_dir), mend)
+        self.omission = Omission([*omit, *stored_paths(data_dir)])
         with self._explained():
             self.log = LogReader(path, cache_bytes=0)
             try:
@@ -109,7 +117,7 @@ class ServerTimeline(Timeline):
     def _explained(self) -> Iterator[None]:
         try:
             yield
-        except (apsw.Error, UnicodeDecodeError) as error:
+        except (apsw.Error, UnicodeDecodeError, Malformed) as error:
             mend = "run this as the server's user or as root; see `zkd check`"
             raise OperatorError(
                 f"the server's data cannot be read: {error}", str(self.data_dir), mend
@@ -179,7 +187,8 @@ class ServerTimeline(Timeline):
         if len(sessions) * FEW_CALLERS > len(segment):
             sessions = segment.sessions()
         segment.callers = self.callers.within(sessions, begin, segment.last)
-        return segment
+        with self._explained():
+            return without_values(segment, self.omission) if self.omission else segment
 
     # -- snapshots -----------------------------------------------------------------------------
 
@@ -248,14 +257,17 @@ class ServerTimeline(Timeline):
             remove_tree(copy)
             os.close(os.open(copy, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
             with closing(database.open_reader(source, CACHE_BYTES)) as db:
-                db.pragma("query_only", False)
-                db.pragma("synchronous", "off")
-                db.execute("VACUUM INTO ?", (str(copy),))
+                if self.omission:
+                    copy_without_values(db, copy, self.omission)
+                else:
+                    db.pragma("query_only", False)
+                    db.pragma("synchronous", "off")
+                    db.execute("VACUUM INTO ?", (str(copy),))
             time_ms = now_ms()
             with closing(apsw.Connection(str(copy))) as db:
                 db.pragma("synchronous", "off")
                 put_meta(db, {"taken_ms": time_ms, identity.META_KEY: self._ensemble.text()})
-                meta = TreeMeta.read(db, copy)
+                meta = TreeMeta.read(db, copy, may_lack_values=True)
         except (apsw.Error, OSError) as error:
             if not source.exists():
                 raise SnapshotUnavailable("the server's tree was replaced", str(source)) from error
@@ -274,6 +286,26 @@ class ServerTimeline(Timeline):
         if following is not None:
             time_ms = max(time_ms, following.first_ms)
         return SnapshotFile(timeline, meta.zxid, time_ms)
+
+
+class BackupSource(ServerTimeline):
+    """A server's timeline with all values that the server still has. A segment lacks values only
+    if the history has omitted them and the log has been purged."""
+
+    def __init__(self, data_dir: Path, log_dir: Path, committed: int | None = None) -> None:
+        super().__init__(data_dir, log_dir, committed)
+        self.omission = Omission()
+
+    def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
+        for segment in super().segments(after, upto):
+            done = segment.after
+            for logged in self._logged(done, segment.last) if segment.is_filtered else ():
+                if (purged := segment.part(done, logged.after)) is not None:
+                    yield purged
+                logged.callers, done = segment.callers, logged.last
+                yield logged
+            if (rest := segment.part(done, segment.last)) is not None:
+                yield rest
 
 
 def _name(meta: LogMeta, attempt: int, ensemble: EnsembleIdentity) -> str:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from zkd.archive.lineage import comparable, floor_of
-from zkd.archive.segment import time_of, zxid_of
+from zkd.archive.segment import is_same_transaction, time_of, zxid_of
 from zkd.archive.timeline import Span, Timeline
 from zkd.base.ensemble_identity import EPOCH_JUMP
 
@@ -137,5 +137,4 @@ def _has_never_served(timeline: Timeline) -> bool:
 def _is_same(one: State, other: State) -> bool:
     if one.zxid != other.zxid:
         return False
-    bodies = [state.timeline.transaction(one.zxid) for state in (one, other)]
-    return bodies[0] is not None and bodies[0] == bodies[1]
+    return is_same_transaction(*(state.timeline.transaction(one.zxid) for state in (one, other)))

@@ -176,6 +176,11 @@ def warnings_of(done: Round) -> list[str]:
         found.append(
             "the backup has a gap within backup.keep.transactions; `zkd backup list` shows it"
         )
+    if done.omitted:
+        found.append(
+            "some transactions cannot be backed up, because they have left the log and the history "
+            "omits their values (history.omit); back up more often or raise log.retain"
+        )
     return found
 
 

@@ -21,7 +21,7 @@ from zkd.archive.packing import Damaged
 from zkd.archive.reach import shortfall_ms
 from zkd.archive.replay import write_tree_at
 from zkd.archive.segment import Segment, now_ms
-from zkd.archive.server import CACHE_BYTES, ServerTimeline
+from zkd.archive.server import CACHE_BYTES, BackupSource, ServerTimeline
 from zkd.archive.timeline import Timeline, put_segment, timelines
 from zkd.backup.admission import Place, admit, continues, contradicts
 from zkd.backup.catalog import Catalog
@@ -59,7 +59,8 @@ class Round:
     `complete_ms`: it has all that the server had acknowledged at this time (ms since 1970); None if
     the server is a member that does not serve, or if the round did not write to the destination.
     `gap`: the server no longer had some transactions. `size`: bytes sent. `shortfall_ms`: see
-    zkd/archive/reach.py. `contenders`: see `Place`.
+    zkd/archive/reach.py. `contenders`: see `Place`. `omitted`: transactions were not sent, because
+    the server has them only without their values.
     """
 
     timeline: str = ""
@@ -67,6 +68,7 @@ class Round:
     complete_ms: int | None = None
     snapshot: SnapshotFile | None = None
     gap: bool = False
+    omitted: bool = False
     transactions: int = 0
     size: int = 0
     removed: int = 0
@@ -139,7 +141,7 @@ class Sender:
         config = self._config
         begun_ms = now_ms()
         with closing(
-            ServerTimeline(config.data_dir, config.data_log_dir, self._committed())
+            BackupSource(config.data_dir, config.data_log_dir, self._committed())
         ) as server:
             server.callers.update(self._recent_callers())
             place = self._admitted(server, catalog, take_over)
@@ -236,6 +238,9 @@ class Sender:
             reached = after
             for segment in source.segments(after, upto):
                 if segment.after != reached:
+                    break
+                if segment.lacks_values:
+                    done.omitted = True
                     break
                 put_segment(stored.store, stored.name, segment)
                 reached = segment.last

@@ -15,7 +15,7 @@ from zkd.archive.names import ManifestFile, SegmentFile, SnapshotFile
 from zkd.archive.packing import Damaged, unpacked
 from zkd.archive.replay import write_tree_at
 from zkd.archive.segment import time_of
-from zkd.archive.server import ServerTimeline
+from zkd.archive.server import BackupSource
 from zkd.archive.timeline import Timeline
 from zkd.backup import status
 from zkd.backup.job import BackupJob
@@ -220,7 +220,7 @@ def _agrees_with_server(job: BackupJob, committed: Committed, trial: Trial) -> b
     digests."""
     config = job.config
     try:
-        with closing(ServerTimeline(config.data_dir, config.data_log_dir, committed())) as server:
+        with closing(BackupSource(config.data_dir, config.data_log_dir, committed())) as server:
             body = server.transaction(trial.zxid) if server.name == trial.timeline else None
             digest = None if body is None else txn.decode(body).digest
     except OperatorError:

@@ -115,6 +115,9 @@ def restore(
 
     When SOURCE is restored to a stopped server, the default SERVER is the one that `zkd serve`
     starts in the current directory, never the installed service.
+
+    A history may omit values (history.omit). With --path or --live, such znodes are then skipped
+    and listed, and the exit status is 1. A stopped server cannot be restored from that history.
     """
     moments = [one for one in (at, to_zxid, to_time, before) if one is not None]
     serving = is_live or path is not None
@@ -175,7 +178,9 @@ def restore(
         (require_data if plan else folder_of_server)(server)  # before the long read of the source
         with ExitStack() as stack:
             with bar(as_json) as progress:
-                past = stack.enter_context(source.opened(server, request.below, progress))
+                past = stack.enter_context(
+                    source.opened(server, request.below, progress, partial=True)
+                )
             (show_plan if plan else restore_live)(past, request, as_json)
         return
     existing = ExistingData.REPLACE if replace else ExistingData.REFUSE
@@ -293,6 +298,7 @@ def show_plan(past: PastTree, request: Request, as_json: bool) -> None:
         for verb, path in plan.steps():
             print(verb, printable(path))
     _print_ephemerals(plan, request)
+    _print_omitted(plan)
     _print_summary(f"plan to restore the state at {past}", past, plan.counts)
     if refusal is not None:
         terminal.tell(f"warning: this restore would currently be refused: {refusal}")
@@ -305,6 +311,7 @@ def restore_live(past: PastTree, request: Request, as_json: bool) -> None:
             if job.way_back is not None:
                 click.echo(f"to undo: {printable(job.way_back)}")
             _print_ephemerals(job.plan, request)
+            _print_omitted(job.plan)
         with bar(as_json) as progress:
             counts = job.carry_out(progress)
         zxids = {"first_zxid": hex(job.began), "last_zxid": hex(job.session.zxid)}
@@ -313,6 +320,17 @@ def restore_live(past: PastTree, request: Request, as_json: bool) -> None:
         options.print_json(report | zxids | {"undo": job.way_back})
     else:
         _print_summary(f"restored {printable(request.below)} as it was at {past}", past, counts)
+    if job.plan.omitted:
+        terminal.tell(
+            f"warning: skipped {plural(len(job.plan.omitted), 'znode')} with omitted values "
+            "(history.omit); restore from a backup or a snapshot to get them back"
+        )
+        raise SystemExit(1)
+
+
+def _print_omitted(plan: Plan) -> None:
+    for path in plan.omitted:
+        print(f"skip {printable(path)}: the history omits its value")
 
 
 def _print_ephemerals(plan: Plan, request: Request) -> None:
@@ -346,6 +364,7 @@ def _live_report(
         "created": counts[CREATE],
         "changed": counts[CHANGE],
         "deleted": counts[DELETE],
+        "omitted": plan.omitted,
         "ephemerals_kept": [] if request.delete_ephemerals else ephemerals,
         "ephemerals_deleted": ephemerals if request.delete_ephemerals else [],
     }

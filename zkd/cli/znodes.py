@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from zkd.base.escape import printable
+from zkd.base.omitted import is_omitted
 from zkd.cli import options
 from zkd.client.text import data_object, stat_object
 from zkd.diagnosis.znodes import (
@@ -20,8 +21,15 @@ from zkd.diagnosis.znodes import (
 from zkd.plugins.api import SnapshotNode
 
 
+def data_fields(data: bytes | None) -> Mapping[str, object]:
+    """Return data for JSON. A value that the history omits has no field `data`."""
+    return {"omitted": True} if is_omitted(data) else data_object(data)
+
+
 def data_text(data: bytes | None) -> str:
     """Return data as one line: `data: ...`, or `data_base64: ...` if it is not text."""
+    if is_omitted(data):
+        return "data omitted (history.omit)"
     ((key, value),) = data_object(data).items()
     return "no data" if value is None else f"{key}: {printable(value)}"
 
@@ -37,7 +45,7 @@ def print_node(node: SnapshotNode, with_data: bool, as_json: bool) -> None:
         "stat": stat_object(client_stat(node)),
         "acl": acl_entries(node),
     }
-    options.print_json(shown | data_object(node.data) if with_data else shown, flush=False)
+    options.print_json({**shown, **data_fields(node.data)} if with_data else shown, flush=False)
 
 
 def _node_text(node: SnapshotNode, with_data: bool) -> str:

@@ -52,7 +52,7 @@ def past_tree(point: Point, below: str, progress: Progress) -> Iterator[TreeRead
     """Open the tree at a point of a history. Only the subtree `below` is correct in it. Raises
     OperatorError."""
     try:
-        with tree_at(point, TreeSettings(), below, progress) as reader:
+        with tree_at(point, TreeSettings(), below, progress, partial=True) as reader:
             yield reader
     except (apsw.CorruptError, UnicodeDecodeError) as error:
         raise Damaged(f"the tree is damaged: {error}", point.timeline.store.where) from error

@@ -8,10 +8,12 @@ from typing import Final
 
 from zkd.archive.history import time_text
 from zkd.base.escape import printable
+from zkd.base.omitted import is_omitted, size_of
 from zkd.base.units import hexadecimal
 from zkd.client.text import permissions
 from zkd.jute.records import Stat
 from zkd.plugins.api import SnapshotNode
+from zkd.storage.difference import is_same_write
 from zkd.storage.schema import split
 from zkd.tree import acl as acls
 from zkd.tree import stat as stats
@@ -32,7 +34,10 @@ def type_text(node: SnapshotNode) -> str:
 
 def client_stat(node: SnapshotNode) -> Stat:
     """Return the Stat of a znode as a client sees it."""
-    return Stat.from_bytes(stats.client_stat(node.stat, SETTINGS))
+    stat = Stat.from_bytes(stats.client_stat(node.stat, SETTINGS))
+    if is_omitted(node.data):
+        return Stat(**vars(stat) | {"dataLength": size_of(node.data)})
+    return stat
 
 
 def acl_entries(node: SnapshotNode) -> list[dict[str, str]]:
@@ -111,7 +116,7 @@ def _changed(one: SnapshotNode, other: SnapshotNode) -> dict[str, tuple[str, str
         if show(one) != show(other):
             changed[name] = show(one), show(other)
 
-    if one.data != other.data:
+    if data_may_differ(one, other):
         changed["data"] = _size(one.data), _size(other.data)
     compared("acl", acl_text)
     compared("type", type_text)
@@ -122,7 +127,15 @@ def _changed(one: SnapshotNode, other: SnapshotNode) -> dict[str, tuple[str, str
     return changed
 
 
+def data_may_differ(one: SnapshotNode, other: SnapshotNode) -> bool:
+    """Return whether two values differ. An omitted value equals only itself."""
+    if is_omitted(one.data) or is_omitted(other.data):
+        return not is_same_write(one.stat, other.stat)
+    return one.data != other.data
+
+
 def _size(data: bytes | None) -> str:
     if data is None:
         return "null"
-    return "1 byte" if len(data) == 1 else f"{len(data)} bytes"
+    size = "1 byte" if size_of(data) == 1 else f"{size_of(data)} bytes"
+    return f"{size} (omitted)" if is_omitted(data) else size

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from zkd.base.omitted import is_omitted, size_of
 from zkd.jute import records as rec
 from zkd.jute.codec import Malformed, Reader
 from zkd.jute.names import CREATES, OP_NAMES, ZNODE_WRITES
@@ -58,13 +59,19 @@ class TxnChange:
 
     @property
     def data(self) -> bytes | None:
-        """The data that were written; None for null, and for an operation without data."""
+        """The data that were written; None for null, and for an operation without data. In a
+        history it may be a placeholder (zkd/base/omitted.py)."""
         return getattr(self.record, "data", None)
+
+    @property
+    def omitted(self) -> bool:
+        """Whether the history has omitted the data."""
+        return is_omitted(self.data)
 
     @property
     def size(self) -> int | None:
         """The length of the data; None for an operation without data."""
-        return len(self.data or b"") if hasattr(self.record, "data") else None
+        return size_of(self.data) if hasattr(self.record, "data") else None
 
     @property
     def version(self) -> int | None:

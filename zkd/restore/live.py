@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from zkd.archive.omitted_files import has_omitted
 from zkd.archive.recording import base_of
 from zkd.archive.replay import no_such_znode
 from zkd.base.errors import OperatorError
@@ -62,13 +63,15 @@ class Request:
 class Plan:
     """Writes in a file. `counts`: znodes by CREATE, CHANGE and DELETE. `size`: the number of parts.
     `replaced`: the znodes that are deleted because they are of another kind than wanted.
-    `ephemerals`: the live ones that are in the way, and their sessions."""
+    `ephemerals`: the live ones that are in the way, and their sessions. `omitted`: the znodes that
+    are not restored, because the history omits their values."""
 
     file: Path
     counts: Counter[str]
     size: int
     replaced: frozenset[str]
     ephemerals: dict[str, int]
+    omitted: list[str]
 
     def parts(self) -> Iterator[bytes]:
         """The writes in their order (zkd/tree/rewrite.py)."""
@@ -180,7 +183,12 @@ def _planned(
                 file.write(len(part).to_bytes(4, "big") + part)
                 size += 1
         plan = Plan(
-            scratch / "plan", Counter(), size, frozenset(difference.going), difference.ephemerals
+            scratch / "plan",
+            Counter(),
+            size,
+            frozenset(difference.going),
+            difference.ephemerals,
+            difference.omitted,
         )
         plan.counts.update(verb for verb, _ in plan.steps())
         yield plan
@@ -226,7 +234,8 @@ def _way_back(request: Request, zxid: int) -> str:
         present = history.timelines[-1]
         base = base_of(present)
         source = []
-        if base is not None and base.zxid <= zxid:
+        omits = server.history_omit or has_omitted(server.data_dir)
+        if base is not None and not omits and base.zxid <= zxid:
             several = len(history.timelines) > 1
             source = ["--at", hex(zxid), *["--timeline", present.name] * several]
     if not source or not server.history_retain:

@@ -100,9 +100,11 @@ class RestoreSource:
         return None if is_history else path
 
     @contextmanager
-    def opened(self, server: Config, below: str, progress: Progress) -> Iterator[PastTree]:
+    def opened(
+        self, server: Config, below: str, progress: Progress, *, partial: bool = False
+    ) -> Iterator[PastTree]:
         """Open the tree with the settings of the server that is to get it. Only the subtree `below`
-        is right. Raises OperatorError."""
+        is right. `partial`: it may have placeholders for omitted values. Raises OperatorError."""
         with ExitStack() as stack:
             if (path := self.snapshot) is not None:
                 mend = "use another snapshot, in zkd or apache format"
@@ -112,7 +114,7 @@ class RestoreSource:
             else:
                 with self._history(server) as history:
                     point = history.find(self.moment or Moment(), self.timeline)
-                    tree = tree_at(point, tree_settings(server), below, progress)
+                    tree = tree_at(point, tree_settings(server), below, progress, partial=partial)
                     past = _described(stack.enter_context(tree), history, point, server)
             yield past
 

@@ -36,6 +36,8 @@ def seal_history(config: Config) -> None:
         with (
             suppress(OperatorError, OSError),
             leaving_no_trace(),
-            closing(ServerTimeline(config.data_dir, config.data_log_dir)) as timeline,
+            closing(
+                ServerTimeline(config.data_dir, config.data_log_dir, omit=config.history_omit)
+            ) as timeline,
         ):
             seal(timeline, origin_of(config))

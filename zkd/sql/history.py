@@ -29,6 +29,10 @@ def _session(row: Row) -> int | None:
     return signed(row[0].session) or None
 
 
+def _data(row: Row) -> bytes | None:
+    return None if row[0].omitted else row[0].data
+
+
 VIEW: Final = View(
     "history",
     "One row for each change of a znode, as far back as the history reaches.",
@@ -57,8 +61,14 @@ VIEW: Final = View(
         Column("identity", TEXT, "the client's logins, if this server recorded any", _identity),
         Column("version", INTEGER, "the new version of data or ACL", lambda row: row[0].version),
         Column("size", INTEGER, "bytes of the new data", lambda row: row[0].size),
-        Column("data", BLOB, "the new data", lambda row: row[0].data),
-        Column("text", TEXT, "the new data if it is UTF-8", lambda row: text_of(row[0].data)),
+        Column("data", BLOB, "the new data", _data),
+        Column("text", TEXT, "the new data if it is UTF-8", lambda row: text_of(_data(row))),
+        Column(
+            "omitted",
+            INTEGER,
+            "1 if history.omit left out the data; data and text are then NULL",
+            lambda row: int(row[0].omitted),
+        ),
     ],
     "zxid, time_ms, path, step",
     1e8,

@@ -10,6 +10,8 @@ first where they are deleted.
     comparison creates it again
     data and ACL are written in an order that shows nobody what is closed to them (acl_change.py)
     /zookeeper/config is each server's own, and so is what a quota has counted
+    a node whose wanted value a history omits stays as it is, unless it still has that value; if it
+    is missing, so is all below it
 """
 
 from __future__ import annotations
@@ -22,6 +24,8 @@ from typing import Final
 
 import apsw
 
+from zkd.base.errors import OperatorError
+from zkd.base.omitted import is_omitted
 from zkd.storage.rows import Row, Rows, subtree
 from zkd.storage.schema import join, split
 from zkd.tree import acl as acls
@@ -31,6 +35,7 @@ from zkd.tree.ephemeral import CONTAINER, NORMAL, TTL, kind, ttl_ms
 from zkd.tree.paths import CONFIG, QUOTA, ROOT, SPECIAL
 from zkd.tree.quota import STATS_NODE
 from zkd.tree.settings import TreeSettings
+from zkd.tree.stat import CZXID, MTIME, MZXID
 
 _numbers: Final = Struct(">32xiiiq4xi8x").unpack
 """Reads version, cversion, aversion, ephemeralOwner and numChildren of a raw stat."""
@@ -38,6 +43,11 @@ _numbers: Final = Struct(">32xiiiq4xi8x").unpack
 Leaves = Callable[[Row | None, Row | None], bool]
 """Whether to leave a znode alone, by its live row and the wanted one; None where there is none."""
 END: Final[Row] = ("\U0010ffff", "", None, b"", None)
+
+
+def is_same_write(one: bytes, other: bytes) -> bool:
+    """Whether two raw stats show that one transaction has written the values of both nodes."""
+    return all(one[at : at + 8] == other[at : at + 8] for at in (CZXID, MZXID, MTIME))
 
 
 class Difference:
@@ -72,6 +82,10 @@ class Difference:
         """Nodes of another kind: they are deleted, and only the next comparison creates them."""
         self.ephemerals: dict[str, int] = {}
         """The live ephemerals that are in the way, and their sessions."""
+        self.omitted: list[str] = []
+        """The nodes that are not restored, because their wanted values are not known."""
+        self._absent: set[str] = set()
+        """The nodes in `omitted` that the live tree lacks."""
         self._spared: set[str] = set()
         """The znodes above those that stay."""
         self._parent = "?"
@@ -98,6 +112,9 @@ class Difference:
         below = self._below
         for path in (below[:at] for at in range(1, len(below)) if below[at] == "/"):
             if self._live.node(path) is None and (node := self._wanted.node(path)) is not None:
+                if is_omitted(node[0]):
+                    what = "this ancestor is missing, and the history omits its value"
+                    raise OperatorError(what, path, "create it first, or restore from a backup")
                 self.found += 1
                 yield from self._only_wanted((*split(path), *node))
 
@@ -112,7 +129,9 @@ class Difference:
             parts: list[bytes] = []
             pair = mine if here <= there else None, other if there <= here else None
             if not self._goes(min(here, there)[0]) and not (self._leaves and self._leaves(*pair)):
-                if here == there:
+                if there <= here and is_omitted(other[2]):
+                    parts = self._without_value(pair[0], other)
+                elif here == there:
                     parts = self._mend(mine, other)
                 elif here < there:
                     self._only_live(mine)
@@ -125,12 +144,28 @@ class Difference:
             self.found += bool(parts)
             yield from parts
 
+    def _without_value(self, mine: Row | None, other: Row) -> list[bytes]:
+        """The wanted value is omitted. Another value does not get the wanted ACL either."""
+        if mine is not None and is_same_write(mine[3], other[3]):
+            return self._mend(mine, (*other[:2], mine[2], *other[3:]))
+        self.omitted.append(path := join(*other[:2]))
+        if mine is None:
+            self._absent.add(path)
+        return []
+
     def _mend(self, mine: Row, other: Row) -> list[bytes]:
         """The node is in both trees."""
         path = join(*mine[:2])
         if path == CONFIG:
             return []
         if self._kind(mine) != self._kind(other):
+            if any(is_omitted(row[2]) for row in subtree(self._wanted, path)):
+                raise OperatorError(
+                    "this znode has another type now, and replacing it would delete values that "
+                    "the history omits",
+                    path,
+                    "restore from a backup, or restore other subtrees with --path",
+                )
             self._note_ephemerals(path)
             if self._delete_ephemerals or not (path in self._spared or path in self.ephemerals):
                 self.going.add(path)
@@ -217,9 +252,10 @@ class Difference:
         return self._parents_counter
 
     def _goes(self, parent: str) -> bool:
-        """Does this parent, or one above it, go because of its kind, or is it an ephemeral?"""
-        while (self.going or self.ephemerals) and parent:
-            if parent in self.going or parent in self.ephemerals:
+        """Does this parent, or one above it, go because of its kind, is it an ephemeral, or does it
+        stay absent?"""
+        while (self.going or self.ephemerals or self._absent) and parent:
+            if parent in self.going or parent in self.ephemerals or parent in self._absent:
                 return True
             parent = parent[: parent.rfind("/")]
         return False

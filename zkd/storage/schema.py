@@ -28,6 +28,8 @@ PUT_NODE = (
 )
 PUT_SESSION = "INSERT INTO session VALUES(?, ?, ?)"
 PUT_META = "INSERT INTO meta(key, value) VALUES(?, ?) ON CONFLICT DO UPDATE SET value = ?2"
+OMITTED = "omitted"
+"""The additional table of a history's tree that lacks values (history.omit)."""
 
 EMPTY_DIGEST = 0x51C6D660
 EMPTY_NODES = 5
@@ -84,6 +86,12 @@ def require(db: apsw.Connection, tables: str, path: Path) -> None:
     wanted = {part.strip() for part in tables.split(";") if part.strip()}
     rows: Any = db.execute("SELECT sql FROM sqlite_schema")
     if {sql for (sql,) in rows} != wanted:
+        if db.table_exists(None, OMITTED):
+            raise TreeDamaged(
+                "this tree comes from a history that omits values (history.omit)",
+                str(path),
+                "use a snapshot or a backup, or restore from the history with --path or --live",
+            )
         raise TreeDamaged(
             "the tables do not match this version of zkd",
             str(path),
@@ -107,15 +115,16 @@ class TreeMeta:
     while its tree went on. Digests say nothing before it."""
 
     @classmethod
-    def read(cls, db: apsw.Connection, path: Path) -> TreeMeta:
-        """From an open tree; TreeDamaged if it is not a zkd file."""
+    def read(cls, db: apsw.Connection, path: Path, *, may_lack_values: bool = False) -> TreeMeta:
+        """From an open tree; TreeDamaged if it is not a zkd file, or has the table OMITTED."""
         found: dict[str, Any] = dict(read_meta(db))
         form = formats.TREES.get(found.get("format", 0))
         if form is None or not isinstance(found.get("id"), bytes):
             what, mend = formats.refusal(found, formats.TREES)
             mend += ", or `zkd restore SNAPSHOT --keep-log` (docs/repair.md)"
             raise TreeDamaged(f"not a readable tree: {what}", str(path), mend)
-        require(db, form.tables, path)
+        if not (may_lack_values and db.table_exists(None, OMITTED)):
+            require(db, form.tables, path)
         names = ("generation", "zxid", "digest", "node_count", "data_bytes")
         numbers: list[Any] = [found.get(name) for name in names]
         whole = found.get("sum") == sums.meta_sum(found)

@@ -16,9 +16,8 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import options, terminal
 from zkd.cli.rows import RowPrinter
-from zkd.cli.znodes import data_text
+from zkd.cli.znodes import data_fields, data_text
 from zkd.client.target import Target
-from zkd.client.text import data_object
 from zkd.config import Config
 from zkd.diagnosis.member_callers import with_callers
 from zkd.jute.names import OP_NAMES, ZNODE_WRITES, op_name
@@ -149,7 +148,8 @@ def as_object(change: HistoryEntry, with_data: bool) -> dict[str, Any]:
         "identity": caller and caller.identity,
         "server": caller and caller.server,
     }
-    return shown | data_object(change.data) if with_data and change.size is not None else shown
+    has_data = with_data and change.size is not None
+    return {**shown, **data_fields(change.data)} if has_data else shown
 
 
 def _print(table: RowPrinter, change: HistoryEntry, with_data: bool) -> None:

@@ -16,6 +16,7 @@ from zkd.archive.history import Moment, Point
 from zkd.archive.replay import no_such_znode
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.omitted import is_omitted
 from zkd.cli import options
 from zkd.cli.progress import bar
 from zkd.cli.znodes import data_text, difference_line, print_differences_json, print_node
@@ -74,6 +75,9 @@ def show(
             if reader.node(path) is None:
                 raise no_such_znode(path, point.zxid)
             for node in islice(subtree_nodes(reader, path), None if recursive else 1):
+                if raw and is_omitted(node.data):
+                    what = f"the history omits the value at 0x{point.zxid:x} (history.omit)"
+                    raise OperatorError(what, path, "read it from a backup, with --from-backup")
                 if raw:
                     sys.stdout.buffer.write(node.data or b"")
                 else:
@@ -124,7 +128,7 @@ def diff(
             else:
                 for difference in found:
                     print(difference_line(difference))
-                    if with_data:
+                    if with_data and (difference[1] or "data" in difference[2]):
                         nodes = first.node(difference[0]), second.node(difference[0])
                         for line in data_lines(*(node and node[0] for node in nodes)):
                             print(f"    {line}")
@@ -138,12 +142,15 @@ def diff(
 
 def data_lines(old: bytes | None, new: bytes | None) -> list[str]:
     """Return the removed lines after `-` and the added lines after `+`, safe for a terminal."""
+    whole = [f"{mark} {data_text(data)}" for mark, data in (("-", old), ("+", new)) if data]
+    if is_omitted(old) or is_omitted(new):
+        return whole
     if (old or b"") == (new or b""):
         return []
     try:
         before, after = (data.decode().split("\n") if data else [] for data in (old, new))
     except UnicodeDecodeError:
-        return [f"{mark} {data_text(data)}" for mark, data in (("-", old), ("+", new)) if data]
+        return whole
     pieces = [("replace", 0, len(before), 0, len(after))]
     if max(len(before), len(after)) <= LINES_COMPARED:
         pieces = list(difflib.SequenceMatcher(None, before, after).get_opcodes())

@@ -31,6 +31,7 @@ from zkd.config.kinds import (
     duration,
     retention,
 )
+from zkd.config.omission import SUBTREES
 
 HISTORY = Retention(7 * DAY, GIB)
 
@@ -153,6 +154,15 @@ class OwnSettings:
         reloadable=True,
         note="The history never uses more than a tenth of the available disk space (free space "
         "plus its own size).",
+    )
+    history_omit: tuple[str, ...] = own(
+        "history.omit",
+        SUBTREES,
+        (),
+        "Subtrees whose values the history and the change stream omit, for example: "
+        "/secrets,/app/keys.",
+        default_text="none",
+        note="The log, the tree, snapshots and backups still contain the values.",
     )
     history_ask: str = own(
         "history.ask",

@@ -18,6 +18,7 @@ import apsw
 
 from zkd.archive import recording
 from zkd.archive.names import SegmentFile, parse
+from zkd.archive.omitted_files import store_paths
 from zkd.archive.reach import first_restorable, shortfall_ms
 from zkd.archive.retention import PERIODS, Limits
 from zkd.archive.segment import SEGMENT_BYTES, time_of
@@ -91,6 +92,11 @@ class Recorder:
         self._segment_at = self._upkeep_at = self._snapshot_at = 0.0
         """When these are due, by the monotonic clock. The first segment is due at once: a member
         that has been away may lose its log to a snapshot of the leader."""
+        self._store_omitted_paths()
+
+    def _store_omitted_paths(self) -> None:
+        with suppress(OperatorError, OSError):  # on a full disk the next work tries again
+            store_paths(self._config.data_dir, self._config.history_omit)
 
     def stop(self, timeout_s: float) -> None:
         """End the thread after the segment at hand; the log keeps the rest."""
@@ -144,7 +150,9 @@ class Recorder:
         config, lives = self._config, self.lives
         with suppress(OperatorError, OSError):  # on a full disk the upkeep makes room
             self.callers.repair()
-        with closing(ServerTimeline(config.data_dir, config.data_log_dir, settled)) as timeline:
+        self._store_omitted_paths()
+        place = config.data_dir, config.data_log_dir
+        with closing(ServerTimeline(*place, settled, config.history_omit)) as timeline:
             if lives is not self._lives_seen:
                 self.callers.end_orphans(lives, timeline.log.last())
             self._lives_seen = lives

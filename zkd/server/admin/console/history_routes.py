@@ -12,9 +12,11 @@ from typing import Final
 
 from zkd.archive.changes import HistoryEntry
 from zkd.archive.server import ServerTimeline
+from zkd.base.omitted import is_omitted, placeholder, size_of
 from zkd.base.units import hexadecimal
 from zkd.bus.queries import Applied
 from zkd.config.gate import UNKNOWN, Denied
+from zkd.config.omission import Omission
 from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
 from zkd.server.admin.console import past, past_acls, values
@@ -123,6 +125,7 @@ def _change(change: HistoryEntry, *, shows_callers: bool) -> Json:
         "cause": change.cause,
         "version": change.version,
         "size": change.size,
+        "omitted": change.omitted,
         "session": hexadecimal(change.session) if change.session else None,
         "user": caller.identity or None if caller else None,
         "address": caller.address or None if caller else None,
@@ -140,7 +143,9 @@ def znode_at(call: Call) -> Json:
     if node is not None:
         stat = Stat.from_bytes(node.stat)
         if stat.mzxid <= zxid:
-            return head | _state(True, stat.version, stat.mtime, node.data, limit)
+            omits = Omission(call.config.history_omit).omits(path, node.data)
+            data = placeholder(stat.dataLength) if omits else node.data
+            return head | _state(True, stat.version, stat.mtime, data, limit)
         if zxid < stat.czxid:
             call.znode(ROOT, Perm.ADMIN)
     deadline = time.monotonic() + FIND_WITHIN_S
@@ -173,8 +178,9 @@ def _state(
         "exists": exists,
         "version": version,
         "time_ms": time_ms,
-        "data_length": len(data or b""),
-        **values.data_fields(data, limit),
+        "data_length": size_of(data),
+        "omitted": is_omitted(data),
+        **values.data_fields(None if is_omitted(data) else data, limit),
     }
 
 

@@ -28,7 +28,8 @@ DECODE_STEP: Final = 2000
 def opened(config: Config, committed: int) -> Iterator[ServerTimeline]:
     """The server's present timeline. Errors of its files are raised as ApiError."""
     try:
-        with closing(ServerTimeline(config.data_dir, config.data_log_dir, committed)) as timeline:
+        place = config.data_dir, config.data_log_dir
+        with closing(ServerTimeline(*place, committed, config.history_omit)) as timeline:
             yield timeline
     except (OperatorError, Malformed, apsw.Error, OSError) as error:
         text = "The history cannot be read; `zkd history` shows the reason."

@@ -14,6 +14,7 @@ from typing import Final
 
 from zkd.archive.changes import ChangeFinder, HistoryEntry
 from zkd.archive.names import SnapshotFile
+from zkd.archive.omitted_files import insert_placeholders
 from zkd.archive.packing import unpacked
 from zkd.archive.server import ServerTimeline
 from zkd.config.gate import UNKNOWN
@@ -92,6 +93,7 @@ def _in_snapshot(timeline: ServerTimeline, snapshot: SnapshotFile, path: str) ->
                 if file.tell() + len(piece) > TREE_BYTES_MAX:
                     return UNKNOWN
                 file.write(piece)
+        insert_placeholders(copy)
         with closing(TreeReader(copy)) as reader:
             node = reader.node(path)
     return UNKNOWN if node is None else acls.expand(node[2])

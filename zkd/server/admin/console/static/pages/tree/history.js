@@ -39,6 +39,7 @@ function Comparison({ path, change, others }) {
   const result = useLoad(from, load, { keep: true });
   const option = (other) =>
     html`<option value=${other.zxid}>version ${other.version}, ${moment(other.time_ms)}</option>`;
+  const omitted = html`<p class="note">There is no comparison, because the history omits a value (history.omit).</p>`;
   const diff = ([before, after]) => html`
     ${before.unknown && html`<p class="note">The earlier version is not in the history, or you do not have permission to read it.</p>`}
     ${[before, after].some((side) => (side.decompressed ?? side).truncated) && html`<p class="note">Only the beginning of the data is compared.</p>`}
@@ -52,7 +53,7 @@ function Comparison({ path, change, others }) {
         ${others.map(option)}
       </select>
     </label>
-    <${Loaded} result=${result}>${diff}<//>
+    <${Loaded} result=${result}>${(sides) => (sides.some((side) => side.omitted) ? omitted : diff(sides))}<//>
   `;
 }
 
@@ -62,7 +63,7 @@ function Change({ path, change, changes, open, onToggle }) {
     <li>
       <button type="button" class="change" aria-expanded=${open} onClick=${onToggle}>
         <${Icon} name="right" />
-        <span><b>${OPERATIONS[change.op] ?? change.op}</b>${hasData(change) && html` <span class="muted">version ${change.version} · ${bytes(change.size)}</span>`}</span>
+        <span><b>${OPERATIONS[change.op] ?? change.op}</b>${hasData(change) && html` <span class="muted">version ${change.version} · ${bytes(change.size)}${change.omitted && " · omitted"}</span>`}</span>
         <span class="author">${change.cause ? html`<${Text} value=${change.cause} />` : html`<${Client} ...${change} />`}</span>
         <time>${moment(change.time_ms)}</time>
       </button>

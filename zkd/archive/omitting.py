@@ -1,0 +1,55 @@
+"""Takes the values of history.omit out of transactions. Pure.
+
+The digests go too. A digest is a sum of CRC-32s over values and known fields, so it would confirm
+a guessed value.
+"""
+
+from __future__ import annotations
+
+from zkd.archive.segment import Segment
+from zkd.base.omitted import placeholder
+from zkd.config.omission import Omission
+from zkd.jute import txn
+from zkd.jute.codec import Malformed, Reader, buffer, int_, int_at
+from zkd.jute.names import CREATES
+from zkd.jute.protocol import Op
+
+
+def without_values(segment: Segment, omission: Omission) -> Segment:
+    """Return a segment with placeholders for omitted values, and no digests. Raises Malformed."""
+    bodies = [_transaction(body, omission) for body in segment]
+    content, lengths = b"".join(bodies), list(map(len, bodies))
+    return Segment(segment.after, content, lengths, segment.callers, is_filtered=True)
+
+
+def _transaction(body: bytes, omission: Omission) -> bytes:
+    head, kind = body[: txn.HEADER_BYTES], int_at(body, txn.HEADER_BYTES - 4)
+    if kind == Op.CLOSE_SESSION and not txn.has_paths(body):
+        return head
+    return head + _record(kind, Reader(body, txn.HEADER_BYTES), omission)
+
+
+def _record(kind: int, reader: Reader, omission: Omission) -> bytes:
+    """Read the record of a transaction or of a part of a multi, and return it filtered."""
+    body, start = reader.buf, reader.pos
+    if kind == Op.MULTI:
+        parts = [int_(count := reader.int_())]
+        for _ in range(count):
+            parts.append(int_(part := reader.int_()))
+            parts.append(buffer(_record(part, Reader(reader.buffer() or b""), omission)))
+        return b"".join(parts)
+    if kind not in txn.RECORDS:
+        raise Malformed(f"unknown transaction type {kind}")
+    if kind != Op.SET_DATA and kind not in CREATES:
+        txn.decode_record(kind, reader)
+        return body[start : reader.pos]
+    path, data_at = reader.string() or "", reader.pos
+    data, data_end = reader.buffer(), reader.pos
+    if kind == Op.SET_DATA:
+        reader.int_()
+    else:
+        reader.pos = start
+        txn.decode_record(kind, reader)
+    if not omission.omits(path, data):
+        return body[start : reader.pos]
+    return body[start:data_at] + buffer(placeholder(len(data or b""))) + body[data_end : reader.pos]
