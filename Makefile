@@ -21,11 +21,15 @@ TEST_JOBS ?= $(shell expr $(JOBS) + 1)  # tests wait more than they compute
 # zkd's extra of that name, and what kazoo needs for it. Both are built, against libkrb5-dev.
 KERBEROS := gssapi kerberos
 KERBEROS_PACKAGES := gcc libkrb5-dev
+# The library of plugins/zkd-auth-ldap. It is built too.
+LDAP := python-ldap
+LDAP_PACKAGES := gcc libldap2-dev libsasl2-dev
 # What tests need of Debian: Apache ZooKeeper, the C client's library, Node.js, systemd, a wall clock
-# that jumps, curl, a Kerberos realm, a browser, programs for backups, tools for Java and Go.
+# that jumps, curl, a Kerberos realm, an LDAP server, a browser, programs for backups, tools for Java
+# and Go.
 SYSTEM_PACKAGES := gcc zookeeper libzookeeper-mt-dev libssl-dev npm procps systemd faketime curl \
     prometheus krb5-kdc krb5-admin-server krb5-user chromium restic rclone maven \
-    default-jdk-headless golang-go
+    default-jdk-headless golang-go slapd
 # This file exists when the cache has the jars that these sources name. All checkouts share it.
 DOWNLOADED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/zkd/downloaded-$(firstword $(shell cat \
     tests/downloads.py tests/clients/builds.py tests/harness/reference.py \
@@ -38,7 +42,7 @@ COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 # $(call outdated,FILE,SOURCES): a shell condition, true if FILE is missing or older than a source.
 outdated = { [ ! -e $(1) ] || [ -n "$$(find $(2) -newer $(1))" ]; }
 
-.PHONY: announce quick access applications clients run test compile check docs bench chaos simulation large moments backups crowds apache-folders ensembles elections spark regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
+.PHONY: announce quick access logins applications clients run test compile check docs bench chaos simulation large moments backups crowds apache-folders ensembles elections spark regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -56,9 +60,10 @@ quick: $(VENV)/.dev
 # What `make test` is about to install, and how long each step takes.
 announce:
 	@echo "make test, with the times on two cores:"
-	@missing=$$(./.ci/system-packages --missing $(sort $(SYSTEM_PACKAGES) $(KERBEROS_PACKAGES))); \
+	@missing=$$(./.ci/system-packages --missing \
+	    $(sort $(SYSTEM_PACKAGES) $(KERBEROS_PACKAGES) $(LDAP_PACKAGES))); \
 	    [ -z "$$missing" ] || echo "- installs Debian packages with apt-get, as root: $$missing"
-	@! $(call outdated,$(VENV)/.kerberos,pyproject.toml constraints.txt) || \
+	@! $(call outdated,$(VENV)/.kerberos,pyproject.toml constraints.txt) && [ -e $(VENV)/.ldap ] || \
 	    echo "- installs Python packages into $(VENV): 1 to 2 minutes"
 	@[ "$$ZKD_COMPILE" = 0 ] || ! $(call outdated,$(VENV)/.compiled,hatch_build.py $(COMPILED)) || \
 	    echo "- compiles the modules that serve requests: about 3 minutes"
@@ -66,7 +71,7 @@ announce:
 	    echo "- downloads jars and a Go module into $(dir $(DOWNLOADED)): 1 to 2 minutes"
 	@echo "- runs the tests: about 14 minutes (make quick: 2 minutes)"
 
-test: announce $(VENV)/.kerberos $(VENV)/.compiled system
+test: announce $(VENV)/.ldap $(VENV)/.compiled system
 	@[ -e $(DOWNLOADED) ] || { $(BIN)/python -m tests.downloads && touch $(DOWNLOADED); } || \
 	    echo "the tests that need this download will try it again"
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins tests  # hundreds of servers start faster
@@ -150,6 +155,10 @@ chaos: $(VENV)/.dev $(VENV)/.compiled
 access: $(VENV)/.dev $(VENV)/.compiled
 	$(BIN)/python -m pytest -m 'slow or not slow' tests/integration/test_every_route.py \
 	    tests/integration/test_security_grade.py $(PYTEST_ARGS)
+
+# Logins by LDAP and OIDC on ensembles, and 1,000 clients while the directory hangs.
+logins: $(VENV)/.ldap $(VENV)/.compiled system
+	$(BIN)/python -m pytest -m 'slow or not slow' -s tests/logins $(PYTEST_ARGS)
 
 # The Zab core under faults, each seed a life of an ensemble: docs/development/zab.md.
 simulation: $(VENV)/.dev
@@ -257,7 +266,7 @@ published-tests: $(VENV)/.dev $(VENV)/.compiled system
 fuzz: $(VENV)/.dev
 	$(BIN)/python -m tests.fuzz $(FUZZ_ARGS)
 
-setup: $(VENV)/.kerberos $(VENV)/.compiled downloads
+setup: $(VENV)/.ldap $(VENV)/.compiled downloads
 
 # The jars of the tests and their Java and Go programs, in ~/.cache/zkd.
 downloads: $(VENV)/.dev system
@@ -299,6 +308,12 @@ $(VENV)/.docs: $(VENV)/.run
 $(VENV)/.kerberos: $(VENV)/.dev | $(VENV)/.headers
 	@./.ci/system-packages $(KERBEROS_PACKAGES)
 	CFLAGS='-O0 -g0' $(PIP) $(KERBEROS) || echo "Kerberos cannot be built here: its tests are skipped"
+	@touch $@
+
+# After the Kerberos modules, so that `make -j` does not run pip twice at once.
+$(VENV)/.ldap: $(VENV)/.kerberos
+	@./.ci/system-packages $(LDAP_PACKAGES)
+	CFLAGS='-O0 -g0' $(PIP) $(LDAP) || echo "python-ldap cannot be built here: its tests will fail"
 	@touch $@
 
 system:

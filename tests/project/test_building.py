@@ -27,6 +27,18 @@ def test_what_builds_zkd_is_fixed_to_the_versions_that_the_tests_run_with() -> N
         assert re.sub(r"[-_.]+", "-", requirement).lower() in tested, requirement
 
 
+def test_a_plugin_is_in_the_wheel_unless_it_is_a_package_of_its_own() -> None:
+    in_wheel = PROJECT["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
+    modules = {f"plugins/{one.parent.name}" for one in ROOT.glob("plugins/*/__init__.py")}
+    assert set(in_wheel) == {"zkd", *modules}
+
+
+def test_a_package_of_its_own_imports_only_the_public_interface() -> None:
+    for source in ROOT.glob("plugins/zkd-*/zkd_*/**/*.py"):
+        names = re.findall(r"(?m)^\s*(?:from|import) (zkd\b[\w.]*)", source.read_text())
+        assert set(names) <= {"zkd.plugins.api"}, source
+
+
 @pytest.fixture
 def sources(tmp_path: Path) -> Path:
     """A copy of what a wheel is made of, in which a single small module is to be compiled."""

@@ -19,7 +19,7 @@ def make(tmp_path):
 
     def run(*words, **variables):
         new = {"VENV": tmp_path, "DOWNLOADED": tmp_path / "downloaded", "PYTHON": sys.executable}
-        new |= {"SYSTEM_PACKAGES": "", "KERBEROS_PACKAGES": ""}
+        new |= {"SYSTEM_PACKAGES": "", "KERBEROS_PACKAGES": "", "LDAP_PACKAGES": ""}
         command = ["make", *(f"{name}={value}" for name, value in new.items()), *words]
         environment = {"PATH": os.environ["PATH"], **variables}
         return subprocess.check_output(command, cwd=ROOT, env=environment, text=True)
@@ -37,7 +37,7 @@ def test_only_what_is_missing_is_announced(make, tmp_path):
     assert "as root: zkd-absent\n" in printed
     assert printed.count(" minutes\n") == 3
     assert "compiles" not in make("announce", ZKD_COMPILE="0")
-    for name in (".kerberos", ".compiled", "downloaded"):
+    for name in (".kerberos", ".ldap", ".compiled", "downloaded"):
         (tmp_path / name).touch()
     assert steps(make("announce")) == ["runs the tests"]
     os.utime(tmp_path / ".compiled", (0, 0))
@@ -53,4 +53,5 @@ def test_make_quick_neither_compiles_nor_installs_a_debian_package(make, tmp_pat
     (tmp_path / "bin" / "python").touch()
     commands = make("--dry-run", "quick")
     assert "pip install" in commands
-    assert [word for word in ("system-packages", "hatch_build", "gssapi") if word in commands] == []
+    unwanted = ("system-packages", "hatch_build", "gssapi", "python-ldap")
+    assert [word for word in unwanted if word in commands] == []
