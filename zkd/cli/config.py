@@ -57,6 +57,8 @@ def check(
 ) -> None:  # fmt: skip
     """Check a server's CONFIG and explain each key.
 
+    The command imports third-party plugins to check their settings.
+
     Exit status: 1 if there are errors.
     """
     file = target.config_file

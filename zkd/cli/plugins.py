@@ -12,6 +12,7 @@ from zkd.base.escape import printable
 from zkd.cli import options, tables
 from zkd.client.target import Target
 from zkd.plugins.inventory import Row, rows
+from zkd.plugins.loader import unclaimed
 
 
 @click.command()
@@ -30,7 +31,10 @@ def plugins(target: Target, as_json: bool, json_object: bool) -> None:
     """
     logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # the table says it all
     has_config = target.is_named or (target.named is not None and target.named.config is not None)
-    found = rows(configuration.load(target.config_file if has_config else None).raw)
+    config = configuration.load(target.config_file if has_config else None).raw
+    found = rows(config)
+    for finding in unclaimed(config):
+        click.echo(printable(str(finding)), err=True)
     if json_object:
         options.print_json({"plugins": found})
     elif as_json:

@@ -6,7 +6,7 @@ For `zkd config check`; secrets are hidden.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any
 
@@ -15,7 +15,7 @@ from zkd.config.key import Action, Key
 from zkd.config.loader import Examination
 from zkd.config.model import Config
 from zkd.config.pending import is_pending
-from zkd.config.redaction import shown
+from zkd.config.redaction import HIDDEN, shown, shown_harmless
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,11 @@ def _of_key(key: Key, examined: Examination, everything: bool) -> Iterator[KeyRo
     spellings = [name for name in examined.raw if keys.find(name) is key]
     for name in spellings:
         value = _value(key, examined.config, examined.raw[name])
-        yield _row(key, name, shown(name, value), examined.where.get(name, ""))
+        row = _row(key, name, shown(name, value), examined.where.get(name, ""))
+        if known := examined.plugin_keys.get(name):
+            value = HIDDEN if known.is_secret else shown_harmless(value)
+            row = replace(row, value=value, meaning=known.help, reloadable=known.reloadable)
+        yield row
     if not spellings and everything and key.attribute and not key.is_pattern:
         yield _row(key, key.name, _value(key, examined.config, key.shown_default()), "")
 

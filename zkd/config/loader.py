@@ -27,6 +27,15 @@ from zkd.system import rights, textfiles
 
 
 @dataclass(frozen=True, slots=True)
+class PluginKey:
+    """What a plugin has declared about one of its keys."""
+
+    help: str
+    is_secret: bool
+    reloadable: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Examination:
     """`config` is None if there are errors; `raw` and `where`: text and place of each set key."""
 
@@ -34,6 +43,7 @@ class Examination:
     findings: tuple[Finding, ...]
     raw: Mapping[str, str]
     where: Mapping[str, str]
+    plugin_keys: Mapping[str, PluginKey] = dataclasses.field(default_factory=dict)
 
     @property
     def errors(self) -> tuple[Finding, ...]:

@@ -93,10 +93,15 @@ def is_harmless(name: str) -> bool:
 def shown(name: str, value: str) -> str:
     """The value of a key as every output may show it."""
     if is_harmless(name):
-        value, *comment = _COMMENT.split(value, maxsplit=1)
-        return hide(_DIGEST.sub(rf"\1{HIDDEN}", value)) + f" # {HIDDEN}" * bool(comment)
+        return shown_harmless(value)
     is_switch = value.lower() in ("true", "false") and not is_secret(name)
     return value if is_switch or not value else HIDDEN
+
+
+def shown_harmless(value: str) -> str:
+    """A value that is no secret, without the secrets that a URL or a comment in it may have."""
+    value, *comment = _COMMENT.split(value, maxsplit=1)
+    return hide(_DIGEST.sub(rf"\1{HIDDEN}", value)) + f" # {HIDDEN}" * bool(comment)
 
 
 def hide(text: str) -> str:

@@ -9,11 +9,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import Any
+from types import MappingProxyType
+from typing import Any, Final
 
 from zkd.config import keys
 from zkd.config.key import Action
 from zkd.config.model import Config
+
+PLUGIN: Final = "plugin."
+RELOADED: Final = "reloaded"
+RESTART: Final = "restart"
+"""The two outcomes of offering settings to a plugin that finds no error in them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,3 +50,25 @@ def differences(old: Config, new: Config) -> tuple[ChangedSettings, tuple[str, .
     if (old.membership, old.my_id) != (new.membership, new.my_id):
         fixed.append("server.N")
     return ChangedSettings(tuple(names), changed), tuple(fixed)
+
+
+def plugin_keys(raw: Mapping[str, str]) -> dict[str, str]:
+    """The `plugin.*` keys with their values."""
+    return {key: text for key, text in raw.items() if key.startswith(PLUGIN)}
+
+
+def with_keys_of(plugin: str, old: Mapping[str, str], new: Mapping[str, str]) -> dict[str, str]:
+    """The keys of `old`, except that the keys of one plugin are taken from `new`."""
+    return _replaced(f"{PLUGIN}{plugin}.", old, new)
+
+
+def take_plugin_keys(config: Config, new: Mapping[str, str]) -> None:
+    """Put in force these `plugin.*` keys, in place of all earlier ones."""
+    own = {key.removeprefix(PLUGIN): text for key, text in new.items()}
+    raw = _replaced(PLUGIN, config.raw, new)
+    config.take({"raw": MappingProxyType(raw), "plugin_settings": MappingProxyType(own)})
+
+
+def _replaced(prefix: str, old: Mapping[str, str], new: Mapping[str, str]) -> dict[str, str]:
+    kept = {key: text for key, text in old.items() if not key.startswith(prefix)}
+    return kept | {key: text for key, text in new.items() if key.startswith(prefix)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from statistics import median
@@ -16,6 +16,7 @@ from zkd.config.advice import Measured, advise
 from zkd.config.servers import ServerLine
 from zkd.local import own_address
 from zkd.local.service_files import closed_files
+from zkd.plugins.checking import check_plugins
 from zkd.plugins.loader import check_required
 from zkd.storage.apache_log import refuse_folders
 from zkd.storage.files import TREES, find_log
@@ -39,13 +40,17 @@ def examine_here(
     except OperatorError as error:  # a plugin that the file names is missing
         finding = Finding(Level.ERROR, error.where, error.what, error.where, error.mend)
         return replace(examined, config=None, findings=(*examined.findings, finding))
-    found = (*examined.findings, *_findings(config))
+    plugins = check_plugins(config.raw)
+    placed = (
+        replace(one, where=one.where or examined.where.get(one.key, "")) for one in plugins.findings
+    )
+    found = (*examined.findings, *placed, *_findings(config, plugins.files))
     if measured and config.distributed:
         found = (*found, *advise(config, _measure(config)))
-    return replace(examined, findings=found)
+    return replace(examined, findings=found, plugin_keys=plugins.keys)
 
 
-def _findings(config: Config) -> Iterator[Finding]:
+def _findings(config: Config, files: Iterable[tuple[str, Path]]) -> Iterator[Finding]:
     try:
         if not find_log(config.data_log_dir).exists():
             refuse_folders(config.data_dir, config.data_log_dir)
@@ -54,7 +59,7 @@ def _findings(config: Config) -> Iterator[Finding]:
     except OSError:  # only the server's user may read its directories
         pass
     yield from memory.findings(config, ControlGroup().memory())
-    for one in closed_files(config):
+    for one in closed_files(config, files):
         yield Finding(Level.ERROR, "permissions", one.what, str(one.path), one.command)
     yield from own_address.findings(config)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,8 +17,10 @@ if TYPE_CHECKING:
     from zkd.tls.examine import Finding
 
 
-def closed_files(config: Config) -> list[Exposure]:
-    """All files and directories with which the server's user cannot start it."""
+def closed_files(config: Config, more: Iterable[tuple[str, Path]] = ()) -> list[Exposure]:
+    """All files and directories with which the server's user cannot start it.
+
+    `more`: the keys and the files of plugins."""
     read = [
         ("the configuration", None if _is_draft(config) else config.source),
         ("dynamicConfigFile", config.dynamic_config_file),
@@ -29,6 +31,7 @@ def closed_files(config: Config) -> list[Exposure]:
         ("sasl.keytab", config.sasl_keytab),
         ("java.security.auth.login.config", config.login_config),
         *(store for one in sets_of(config) for store in _stores(one)),
+        *more,
     ]
     written = {"dataDir": config.data_dir, "dataLogDir": config.data_log_dir}
     # systemd gives this directory to the service's user at each start, if it is root's.

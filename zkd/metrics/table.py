@@ -85,6 +85,8 @@ _HIDDEN: Final = (
     Spec("latency", Kind.BASIC, "f", "of all requests, in ms", hidden=True),
     Spec("client_response_size", Kind.SIZES, "f", "of replies, in bytes", default=-1, hidden=True),
     Spec("proposal_size", Kind.SIZES, "p", "of proposals, in bytes (leader only)", hidden=True),
+    Spec("zkd_provider_counts_total", Kind.COUNTER_SET, "fpa", "of providers", hidden=True),
+    Spec("zkd_provider_gauges", Kind.GAUGE_SET, "fpa", "of auth providers", hidden=True),
     Spec("zkd_top_path_reads_rate", Kind.GAUGE_SET, "f", "a second, now", hidden=True),
     Spec("zkd_top_path_writes_rate", Kind.GAUGE_SET, "s", "a second, now", hidden=True),
     Spec("zkd_top_session_requests_rate", Kind.GAUGE_SET, "f", "a second, now", hidden=True),

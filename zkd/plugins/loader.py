@@ -214,7 +214,7 @@ def _found(
             continue  # the same module, by the metadata that an older version has left
         kind = point.name.partition(".")[0]
         enabled = _wanted(point.name, kind, config)
-        found.append((Installed(_source(point), kind, point.value, enabled), point))
+        found.append((Installed(source_of(point), kind, point.value, enabled), point))
     return sorted(found, key=lambda pair: _rank(pair[0].source))
 
 
@@ -519,7 +519,8 @@ def _missing(name: str, key: str, why: str) -> OperatorError:
     )
 
 
-def _source(point: EntryPoint) -> Provenance:
+def source_of(point: EntryPoint) -> Provenance:
+    """Return the name, the distribution and the version of an entry point."""
     name, version = _name_and_version(point.dist)
     shipped = name in (DISTRIBUTION, FORMER_DISTRIBUTION)
     return Provenance(point.name, name, version, shipped)

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any
 from zkd import logs
 from zkd.base.errors import OperatorError
 from zkd.config.servers import parse_membership
+from zkd.plugins.running import RunningPlugins
 from zkd.server import stacks
 
 if TYPE_CHECKING:
@@ -141,6 +142,13 @@ class Child:
     _last_stacks: float = 0.0
     _bus: Bus | None = None
 
+    def __post_init__(self) -> None:
+        self.plugins = RunningPlugins(self.config, self._tell, is_restart=self.served)
+
+    def _tell(self, **message: Any) -> None:
+        with contextlib.suppress(SupervisorGone):  # the main loop finds that out
+            self.say(**message)
+
     def join_bus(self) -> Bus:
         """Make this life's inbox. Only after the fork: ZeroMQ has threads."""
         from zkd.bus.bus import Bus
@@ -221,6 +229,10 @@ class Child:
                 self.stopping = True
             if "members" in message:
                 self.config.take({"membership": parse_membership(message["members"])})
+            if "plugins_offer" in message:
+                self.plugins.offer(message["plugins_offer"], message["keys"])
+            if "plugins_in_force" in message:
+                self.plugins.follow(message["plugins_in_force"])
             if "reload" in message:
                 self._reload(message["reload"])
 

@@ -355,7 +355,8 @@ class OwnSettings:
     plugin_settings: Mapping[str, str] = pattern(
         "plugin.*",
         TEXT,
-        "Plugin settings, in the form plugin.NAME.KEY. See the plugin's documentation.",
+        "Plugin settings, in the form plugin.KIND.NAME.KEY. See the plugin's documentation, which "
+        "also says whether it can reload them.",
         default_text="none",
         own=True,
     )

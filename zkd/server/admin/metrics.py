@@ -23,6 +23,7 @@ from zkd.metrics.registry import Dump, Metrics, merge, resident_bytes
 from zkd.metrics.render import families
 from zkd.metrics.table import BY_NAME
 from zkd.plugins.api import MetricFamily
+from zkd.plugins.provider_metrics import families_in
 from zkd.server.admin.memory_watch import MemoryWatch
 from zkd.system.files import replace_bytes
 
@@ -120,9 +121,10 @@ def supervisor_dump(pid: int) -> Dump:
 def as_families(
     dumps: Sequence[dict[str, Any]], missing: int, others: Sequence[MetricFamily]
 ) -> list[MetricFamily]:
-    """The server's metrics, how many processes are `missing` in them, and the observers' own; a
-    name of zkd's, or one that occurs twice, is not an observer's to use."""
-    found = families(merge(dumps))
+    """The server's metrics, how many processes are `missing` in them, and the plugins' own; a
+    name of zkd's, or one that occurs twice, is not a plugin's to use."""
+    merged = merge(dumps)
+    found = families(merged)
     found.append(
         MetricFamily(
             "zkd_missing_processes",
@@ -132,7 +134,7 @@ def as_families(
         )
     )
     taken = {family.name for family in found} | set(BY_NAME)
-    for family in others:
+    for family in (*others, *families_in(merged)):
         if family.name not in taken:
             taken.add(family.name)
             samples = {printable(key): value for key, value in family.samples.items()}

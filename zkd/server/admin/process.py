@@ -87,6 +87,7 @@ class Admin:
             observer_lags=self._observer_lags,
             certificate_seconds_left=self.certificates.left,
         )
+        child.plugins.metrics.register(self.metrics.registry.read_set)
         self.sums = CounterTotals()
         self.questions = ThreadQuestions(self.bus, self._reply)
         self.snapshots = Snapshots(
@@ -152,7 +153,7 @@ class Admin:
             from zkd.server.admin.web.server import WebServer
             from zkd.server.admin.web.trail import Trail
 
-            schemes = Schemes(self.config)
+            schemes = Schemes(self.config, self.child.plugins)
             self.site = Site(
                 self.config,
                 self.log,
@@ -238,7 +239,7 @@ class Admin:
         """In a thread: import what the configuration wants here."""
         try:
             settings = exporter_settings(self.config) | access_settings(self.config)
-            loaded = loader.load(settings, "admin")
+            loaded = self.child.plugins.load("admin", settings)
             self._loaded.put(loaded)
         except Exception as error:  # noqa: BLE001  the thread's main loop; raised in the process's
             self._loaded.put(error)

@@ -58,7 +58,6 @@ from zkd.bus.txns import CONN, EFFECTS, LIFE, ZXID
 from zkd.config.derived import grant_length_s
 from zkd.jute.protocol import Err
 from zkd.metrics.descriptors import Reserve
-from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.child import SupervisorGone, collect_cycles
 from zkd.server.frontend import (
@@ -127,7 +126,7 @@ class FrontEnd:
         """Raises OperatorError for a configuration that this server cannot serve by."""
         config = child.config
         log = logs.get(child.name)
-        plugins = loader.load(config.raw, "frontend")
+        plugins = child.plugins.load("frontend")
         auth = AuthRegistry(plugins, config.raw)
         self.child = child
         self.life = child.life
@@ -147,6 +146,7 @@ class FrontEnd:
         self.counters = counters = Counters()
         self.metrics = metrics = FrontEndMetrics(child.name, config, log)
         metrics.count_faults(plugins.faults)
+        child.plugins.metrics.register(metrics.registry.read_set)
         self.commit_metrics = CommitMetrics(metrics.registry, sampling=config.metrics_sampling)
         self.audit = audit.begin(child, log, metrics.registry, auth, plugins)
         self.callers = CallerReports(config, child.life, loop, auth)

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from zkd import logs
-from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.peer.frontends import FrontEnds
 from zkd.server.peer.metrics import PeerMetrics
@@ -34,13 +33,14 @@ class Parts:
         config = child.config
         self.name = child.name
         self.log = logs.get(child.name)
-        plugins = loader.load(config.raw, "peer")
+        plugins = child.plugins.load("peer")
         registry = AuthRegistry(plugins, config.raw)
         self.bus = child.join_bus()
         self.metrics = PeerMetrics(
             child, self.log, sessions, tree=lambda: self.validator.tree, held=held
         )
         plugins.faults.feed(self.metrics.counter_set("zkd_plugin_faults_total").add)
+        child.plugins.metrics.register(self.metrics.read_set)
         self.sessions = sessions
         self.validator = Validator(config, self.log, registry, sessions, self.metrics)
         child.on_reload = self.validator.reloaded

@@ -31,11 +31,13 @@ from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.config import memory
 from zkd.config.derived import fixed_at_start, own_line
+from zkd.config.reloading import take_plugin_keys
 from zkd.local import data_folders
 from zkd.logs import event_file
 from zkd.logs.event_feed import Feed
 from zkd.logs.format import conceal
 from zkd.metrics import descriptors
+from zkd.plugins import loader
 from zkd.server import stacks
 from zkd.server.child import (
     NOT_SERVING,
@@ -47,6 +49,7 @@ from zkd.server.child import (
     quiet_collector,
 )
 from zkd.server.supervisor import client_ports, signals
+from zkd.server.supervisor.reload_round import ReloadRound
 from zkd.server.supervisor.socket_folder import SocketFolder
 from zkd.server.supervisor.systemd import Systemd
 from zkd.server.supervisor.temporary_files import temporary_folder
@@ -91,6 +94,10 @@ class Supervisor:
         self._members_changed = False
         """The ensemble uses another configuration."""
         self._reload_refused = False
+        self._reload_wanted = False
+        self._reloads = 0
+        self._round: ReloadRound | None = None
+        """The reload that waits for plugins."""
         self.announced = False
         self.next_life = int(time.time() * 1000)
         self.deaths = 0
@@ -171,7 +178,7 @@ class Supervisor:
         direct = self.sockets.listen(worker.name, worker.life)
         worker.control = ours
         worker.started = worker.heard = time.monotonic()
-        worker.ready = False
+        worker.ready = worker.reloads_plugins = False
         worker.restart_at = 0.0
         parent = os.getpid()
         for stream in (sys.stdout, sys.stderr):
@@ -246,6 +253,7 @@ class Supervisor:
             log.exception("process.failed")
             return 1
         finally:
+            child.plugins.close()
             logs.tick_events(ending=True)
         return 0
 
@@ -260,7 +268,7 @@ class Supervisor:
                 if number in (signal.SIGTERM, signal.SIGINT):
                     return self._stop_all()
                 if number == signal.SIGHUP:
-                    self._reload()
+                    self._reload_wanted = True
                 elif number == signal.SIGQUIT:
                     self._ask_for_stacks()
                 elif number in signals.UNUSED:
@@ -269,6 +277,7 @@ class Supervisor:
             if refusal is not None:
                 self._stop_all()
                 raise refusal
+            self._continue_reloads()
             if self._members_changed:
                 self._take_members()
             if self._restart_wanted:
@@ -282,24 +291,59 @@ class Supervisor:
             logs.tick_events()
 
     def _reload(self) -> None:
-        """Read the configuration and the logging file again, here and in every child."""
+        """Read the configuration and the logging file again, and offer the plugins their keys."""
+        self._reload_wanted = False
+        self._reloads += 1
         try:
             new = self._read_again()
             conceal(new.raw)
+            started = ReloadRound(self._reloads, self.config, new, self.workers, time.monotonic())
             logs.setup(new.log_config, "supervisor", server=self.config.name)
         except OperatorError as e:
-            self.log.error("reload.refused", what=e.what, where=e.where, mend=e.mend)
-            self._set_reload_refused(True)
-            self.systemd.reloaded(refused={"what": e.what, "where": e.where, "mend": e.mend})
+            self._refuse_reload(e)
             return
-        changed, fixed = configuration.differences(self.config, new)
-        self.config.take(changed.values)
-        self._tell_all(reload=base64.b64encode(pickle.dumps(changed.values)).decode())
-        self.log.info("reload.done", changed=changed.keys)
-        if fixed:
-            self.log.warning("reload.needs_restart", keys=fixed)
+        _log_findings(self.log, loader.unclaimed(new.raw))
+        self._round = started
+        for worker in started.asked:
+            self._tell(worker, plugins_offer=started.number, keys=started.offered)
+
+    def _continue_reloads(self) -> None:
+        """Begin a reload that is wanted, and end the reload whose outcome is known."""
+        self._end_reload()
+        if self._reload_wanted and self._round is None:
+            self._reload()
+            self._end_reload()
+
+    def _end_reload(self) -> None:
+        """Put the new configuration in force here and in every child, unless a plugin refuses."""
+        ended = self._round
+        if ended is None or not ended.is_over(time.monotonic()):
+            return
+        self._round = None
+        if ended.asked:
+            take_plugin_keys(self.config, ended.in_force)
+            self._tell_all(plugins_in_force=ended.in_force)
+        if ended.refusal is not None:
+            with contextlib.suppress(OperatorError):
+                logs.setup(self.config.log_config, "supervisor", server=self.config.name)
+            self._refuse_reload(ended.refusal)
+            return
+        self.config.take(ended.changed.values)
+        self._tell_all(reload=base64.b64encode(pickle.dumps(ended.changed.values)).decode())
+        self.log.info("reload.done", changed=ended.changed_keys)
+        if ended.needs_restart:
+            self.log.warning("reload.needs_restart", keys=ended.needs_restart)
         self._set_reload_refused(False)
-        self.systemd.reloaded(changed=changed.keys, needs_restart=fixed)
+        self._answer_reload(changed=ended.changed_keys, needs_restart=ended.needs_restart)
+
+    def _refuse_reload(self, e: OperatorError) -> None:
+        self.log.error("reload.refused", what=e.what, where=e.where, mend=e.mend)
+        self._set_reload_refused(True)
+        self._answer_reload(refused={"what": e.what, "where": e.where, "mend": e.mend})
+
+    def _answer_reload(self, **result: object) -> None:
+        if not self._reload_wanted:  # otherwise `zkd reload` waits for the next outcome
+            self.systemd.reloaded(**result)
 
     def _set_reload_refused(self, refused: bool) -> None:
         self._reload_refused = refused
@@ -405,6 +449,10 @@ class Supervisor:
             if "stack" in message:
                 worker.stacks_due = 0.0
                 self._log_stack(worker.name, worker.pid, *message["stack"])
+            if message.get("reloads_plugins"):
+                worker.reloads_plugins = True
+            if "plugins_answer" in message and self._round is not None:
+                self._round.hear(worker, message)
             if message.get("members"):
                 self._members_changed = True
             if message.get("restart"):
@@ -628,6 +676,12 @@ class Supervisor:
         worker.pid = 0
 
 
+def _log_findings(log: logs.Log, findings: Iterable[configuration.Finding]) -> None:
+    for finding in findings:
+        tell = log.warning if finding.level == "warning" else log.info
+        tell("config.finding", key=finding.key, what=finding.what, mend=finding.mend)
+
+
 def run(config_path: str | None, overrides: dict[str, str]) -> int:
     """Run a server until SIGTERM or SIGINT; the exit status. Raises OperatorError."""
     signals.disarm((signal.SIGHUP, signal.SIGQUIT))
@@ -637,9 +691,8 @@ def run(config_path: str | None, overrides: dict[str, str]) -> int:
     threading.excepthook = logs.report_thread_failure  # the children inherit both
     logs.setup(config.log_config, "supervisor", server=config.name)
     log = logs.get("supervisor")
-    for finding in (*config.warnings, *memory.findings(config, ControlGroup().memory())):
-        tell = log.warning if finding.level == "warning" else log.info
-        tell("config.finding", key=finding.key, what=finding.what, mend=finding.mend)
+    _log_findings(log, (*config.warnings, *memory.findings(config, ControlGroup().memory())))
+    _log_findings(log, loader.unclaimed(config.raw))
     title("supervisor", config.name)
     with rights.private():
         data_folders.prepare(config)

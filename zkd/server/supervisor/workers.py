@@ -32,6 +32,8 @@ class Worker:
     killed: float = 0.0
     """When it was last killed for its silence."""
     ready: bool = False
+    reloads_plugins: bool = False
+    """Whether it has plugins that must be asked in a reload."""
     quick_deaths: int = 0
     restart_at: float = 0.0
     stacks_due: float = 0.0

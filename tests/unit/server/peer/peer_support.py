@@ -12,6 +12,7 @@ from zkd.bus.queries import unpack
 from zkd.bus.sockets import Inbox, Outbox, QueueOutbox
 from zkd.config import Config, load
 from zkd.config.derived import storage_settings
+from zkd.plugins.running import RunningPlugins
 from zkd.storage.engine import Engine
 from zkd.storage.replay import replayer
 
@@ -101,6 +102,7 @@ class Child:
         self.progress = ""
         self.on_lives: Callable[[dict[str, int]], None] | None = None
         self.bus = Bus()
+        self.plugins = RunningPlugins(config, lambda **_: None)
 
     def join_bus(self) -> Bus:
         return self.bus

@@ -27,6 +27,7 @@ from zkd.config.gate import LATE, Denied, Identities, Requester
 from zkd.plugins import loader
 from zkd.plugins.api import AuthFailed, Disconnect, Identity, Origin
 from zkd.plugins.auth import SASL, AuthRegistry
+from zkd.plugins.running import RunningPlugins
 from zkd.sasl import digest
 from zkd.sasl.mechanism import SaslFailed
 from zkd.tree import acl as acls
@@ -96,8 +97,9 @@ class Schemes:
     """The auth plugins of this process, which are imported when they are first needed. All methods
     but `authenticate` are for any thread, and may block."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, running: RunningPlugins | None = None) -> None:
         self._config = config
+        self._running = running or RunningPlugins(config, lambda **_: None)
         self._lock = threading.Lock()
         """A registry is for one thread at a time."""
         self._plugins: loader.PluginSet | None = None
@@ -107,7 +109,7 @@ class Schemes:
         """The schemes and audit sinks. Raises OperatorError."""
         with self._lock:
             if self._plugins is None:
-                self._plugins = loader.load(self._config.raw, "web")
+                self._plugins = self._running.load("web")
             return self._plugins
 
     def registry(self) -> AuthRegistry:

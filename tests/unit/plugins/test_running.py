@@ -1,0 +1,160 @@
+"""Plugins in a running process: wrong settings of each kind, old providers, faulty metrics."""
+
+from __future__ import annotations
+
+import tempfile
+import threading
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from queue import SimpleQueue
+from typing import Any
+
+import pytest
+
+from zkd.base.errors import OperatorError
+from zkd.config import load
+from zkd.plugins import loader
+from zkd.plugins.api import AuthProvider, Identity, MetricFamily, Origin
+from zkd.plugins.checking import check_plugins
+from zkd.plugins.provider_metrics import SETS, ProviderMetrics, families_in
+from zkd.plugins.running import RunningPlugins
+
+MakePlugin = Callable[..., Any]
+OLD = """
+from zkd.plugins.api import *
+class Old(AuthProvider):
+    scheme = "old"
+    def authenticate(self, data, origin): return []
+    def is_valid(self, acl_id): return True
+@hookimpl
+def zkd_auth_providers(config):
+    settings(config, "auth.old")["url"]
+    return [Old()]
+"""
+DECLARING = (
+    OLD + "zkd_settings = [Setting('url', '', required=True), Setting('k', '', secret=True)]"
+)
+OBSERVER = """
+from zkd.plugins.api import *
+zkd_settings = [Setting("every", "How often.", "duration", required=True)]
+@hookimpl
+def zkd_commit_observers(config): return []
+"""
+
+
+def test_a_wrong_setting_of_an_observer_is_reported_and_stops_nothing(
+    make_plugin: MakePlugin,
+) -> None:
+    points = make_plugin("observer.tick", OBSERVER)
+    config = {"plugin.observer.tick.every": "often"}
+    (refusal,) = loader.load(config, "admin", points).refused
+    assert refusal.reason.startswith("plugin.observer.tick.every: 'often' is not valid (specify")
+    assert [one.level for one in check_plugins(config).findings] == ["error"]
+    assert [one.plugin for one in loader.load({}, "admin", points).off] == ["observer.tick"]
+
+
+def test_the_check_finds_a_failing_hook_without_declarations(make_plugin: MakePlugin) -> None:
+    make_plugin("auth.old", OLD)
+    for config, level in (({}, "warning"), ({"authProvider.1": "plugin:old"}, "error")):
+        (finding,) = check_plugins(config).findings
+        assert (finding.level, finding.what.rpartition(": KeyError: ")[2]) == (level, "'url'")
+
+
+@pytest.mark.parametrize("declared", ["{'a': 1}", "[Setting('a', ''), Setting('a', '')]"])
+def test_a_wrong_declaration_refuses_the_plugin(make_plugin: MakePlugin, declared: str) -> None:
+    points = make_plugin("auth.old", f"{OLD}zkd_settings = {declared}")
+    (refusal,) = loader.load({}, "peer", points).refused
+    assert refusal.reason.startswith("zkd_settings ")
+
+
+@pytest.mark.parametrize(
+    ("key", "mend"),
+    [
+        ("plugin.auth.gone.url", "install the plugin"),
+        ("plugin.old.url", "did you mean plugin.auth.old.*?"),
+        ("plugin.auth.old.url", None),
+        ("plugin.acme.url", None),
+    ],
+)
+def test_keys_of_plugins_that_are_not_installed(
+    make_plugin: MakePlugin, key: str, mend: str | None
+) -> None:
+    found = loader.unclaimed({key: "1"}, make_plugin("auth.old", OLD))
+    assert [one.mend[: len(mend or "")] for one in found] == ([mend] if mend else [])
+
+
+def test_a_secret_file_that_all_can_read_stops_a_start_but_not_a_restart(
+    make_plugin: MakePlugin,
+) -> None:
+    make_plugin("auth.old", DECLARING)
+    with tempfile.NamedTemporaryFile("w", dir="/tmp") as file:
+        Path(file.name).write_text("a-long-secret")
+        Path(file.name).chmod(0o644)
+        config = load(None, {"plugin.auth.old.url": "u", "plugin.auth.old.k.file": file.name})
+        with pytest.raises(OperatorError, match=f"k.file: any user.*\n.*chmod o= {file.name}"):
+            RunningPlugins(config, lambda **_: None).load("peer")
+        assert not RunningPlugins(config, lambda **_: None, is_restart=True).load("peer").refused
+        assert check_plugins(config.raw).files == [("plugin.auth.old.k.file", Path(file.name))]
+
+
+def test_a_process_with_old_plugins_is_not_asked_in_a_reload(make_plugin: MakePlugin) -> None:
+    make_plugin("auth.old", OLD)
+    told: list[object] = []
+    config = load(None, {"plugin.auth.old.url": "u"})
+    RunningPlugins(config, lambda **message: told.append(message)).load("peer")
+    assert told == []
+
+
+@pytest.mark.parametrize("first", [{}, {"plugin.auth.old.url": "u"}], ids=["off", "no reload"])
+def test_new_settings_need_a_restart(make_plugin: MakePlugin, first: dict[str, str]) -> None:
+    make_plugin("auth.old", DECLARING)
+    told: SimpleQueue[dict[str, Any]] = SimpleQueue()
+    running = RunningPlugins(load(None, first), lambda **message: told.put(message))
+    running.load("peer")
+    running.offer(1, {"plugin.auth.old.url": "v"})
+    assert told.get(timeout=30) == {"reloads_plugins": True}
+    assert told.get(timeout=30)["outcomes"]["auth.old"] == "restart"
+    running.close()
+
+
+class Counting(AuthProvider):
+    scheme = "counting"
+
+    def __init__(self, read: Callable[[], Any]) -> None:
+        self.read = read
+
+    def authenticate(self, data: bytes, origin: Origin) -> Sequence[Identity]:
+        return ()
+
+    def is_valid(self, acl_id: str) -> bool:
+        return True
+
+    def metrics(self) -> Any:
+        return self.read()
+
+
+def gauge(samples: dict[str, Any], name: str = "zkd_a") -> MetricFamily:
+    return MetricFamily(name, "gauge", "help", "key", samples)
+
+
+@pytest.mark.parametrize(
+    "faulty",
+    [
+        lambda: 1 / 0,
+        lambda: None,
+        lambda: threading.Event().wait(1),
+        lambda: [gauge({"x": float("nan")})],
+        lambda: [gauge({"x": "1"})],
+        lambda: [gauge({"x": 1}, "bad name")],
+        lambda: [gauge({str(n): n for n in range(1001)})],
+    ],
+    ids=["raises", "none", "hangs", "nan", "text", "name", "many"],
+)
+def test_faulty_metrics_are_omitted_and_counted(
+    third_party: Callable[..., loader.PluginSet], faulty: Callable[[], Any]
+) -> None:
+    sound = [Counting(lambda: [gauge({"x": 2})]) for _ in range(2)]
+    plugins, metrics = third_party(Counting(faulty), *sound), ProviderMetrics()
+    metrics.add(plugins)
+    assert families_in({SETS["gauge"]: metrics.samples("gauge")}) == [gauge({"x": 4})]
+    assert [plugin for plugin, _ in plugins.faults.counts] == ["auth.p0"]

@@ -1,0 +1,59 @@
+"""The check of plugins and their settings for `zkd config check`.
+
+It imports the third-party plugins that the configuration uses. Root often runs it, so it calls
+only hooks that have no reason to create files: the hooks of auth plugins, and of plugins that
+declare their settings.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass, field
+from importlib.metadata import entry_points
+from pathlib import Path
+
+from zkd.config.findings import Finding, Level
+from zkd.config.loader import PluginKey
+from zkd.plugins import declared, loader
+from zkd.plugins.api import ENTRY_POINT_GROUP, KINDS, Config, settings
+
+
+@dataclass(slots=True)
+class Checked:
+    """The findings, the declared keys, and the keys that specify a file with that file."""
+
+    findings: list[Finding]
+    keys: dict[str, PluginKey] = field(default_factory=dict)
+    files: list[tuple[str, Path]] = field(default_factory=list)
+
+
+def check_plugins(config: Config) -> Checked:
+    """Check the plugins of a configuration whose required auth plugins are installed."""
+    logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # the findings say it all
+    points = list(entry_points(group=ENTRY_POINT_GROUP))
+    foreign = [point for point in points if not loader.source_of(point).shipped]
+    plugins = loader.gather(
+        config, KINDS, foreign, calls=lambda plugin, declares: declares or plugin.kind == "auth"
+    )
+    plugins.close()
+    checked = Checked(list(loader.unclaimed(config, points)))
+    required = loader.required_auth(config)
+    imported = {point.name for point in foreign}
+    for refusal in plugins.refused:
+        name = refusal.source.plugin
+        if refusal.findings:
+            checked.findings += refusal.findings
+        elif name in imported:
+            level = Level.ERROR if name in required else Level.WARNING
+            what = f"{refusal.source} cannot be used: {refusal.reason}"
+            mend = f"check its settings (plugin.{name}.*), or repair or disable the plugin"
+            checked.findings.append(Finding(level, required.get(name, name), what, mend=mend))
+    reloading = {one.source.plugin for one in plugins.auth if loader.overrides(one.item, "reload")}
+    for name, declarations in plugins.declared.items():
+        for key, one in declared.by_key(declarations).items():
+            is_secret = one.secret and not declared.names_file(key, one)
+            checked.keys[f"plugin.{name}.{key}"] = PluginKey(one.help, is_secret, name in reloading)
+        if not loader.is_off(config, name, declarations):
+            files = declared.files(settings(config, name), declarations)
+            checked.files += [(f"plugin.{name}.{key}", path) for key, _, path in files]
+    return checked

@@ -1,0 +1,108 @@
+"""The counters and gauges of auth providers, on their way from each process to the exporters.
+
+They travel in two hidden sets of the metrics table, so that they are added up like zkd's own
+metrics, and so that a counter does not fall when a process restarts. The key of a sample contains
+the name, the help and the label of its family.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Mapping
+from typing import Any, Final
+
+from zkd.plugins.api import AuthProvider, MetricFamily, MetricKind, Number, Value
+from zkd.plugins.families import is_countable
+from zkd.plugins.guard import Faults, Late, Limited
+from zkd.plugins.loader import Loaded, PluginSet, overrides
+
+SETS: Final[dict[MetricKind, str]] = {
+    "counter": "zkd_provider_counts_total",
+    "gauge": "zkd_provider_gauges",
+}
+LIMIT_S: Final = 0.05
+PAUSE_S: Final = 60.0
+"""How long a provider is not asked after a timeout, because clients wait meanwhile."""
+SAMPLES_MAX: Final = 1000
+
+
+class _Source:
+    """One provider that has metrics."""
+
+    def __init__(self, loaded: Loaded[AuthProvider], faults: Faults) -> None:
+        self._loaded = loaded
+        self._faults = faults
+        self._helper = Limited(f"{loaded.item.scheme} metrics")
+        self._paused_until = 0.0
+
+    def samples(self, kind: MetricKind) -> dict[str, Number]:
+        if time.monotonic() < self._paused_until or self._helper.left:
+            return {}
+        source = self._loaded.source
+        try:
+            return self._helper.run(lambda: self._read(kind), LIMIT_S)
+        except Late as late:
+            self._paused_until = time.monotonic() + PAUSE_S
+            self._faults.report(source, "late", f"{late} in metrics")
+        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
+            self._faults.report(source, "raised", "raised an exception in metrics", error)
+        return {}
+
+    def _read(self, kind: MetricKind) -> dict[str, Number]:
+        families = list(self._loaded.item.metrics())
+        good = list(filter(is_countable, families))
+        if len(good) < len(families):
+            text = "returned something other than counters and gauges named zkd_* from metrics"
+            self._faults.report(self._loaded.source, "rubbish", text)
+        if sum(len(family.samples) for family in good) > SAMPLES_MAX:
+            text = f"returned more than {SAMPLES_MAX} samples from metrics"
+            self._faults.report(self._loaded.source, "rubbish", text)
+            return {}
+        return {
+            json.dumps([family.name, family.help, family.label, key]): _plain(value)
+            for family in good
+            if family.kind == kind
+            for key, value in family.samples.items()
+            if bool(key) == bool(family.label)
+        }
+
+
+def _plain(value: Any) -> Number:
+    """The bus takes no subclasses of numbers."""
+    return int(value) if isinstance(value, int) else float(value)
+
+
+class ProviderMetrics:
+    """The metrics of the auth providers of one process. One thread at a time may read them."""
+
+    def __init__(self) -> None:
+        self._sources: list[_Source] = []
+
+    def add(self, plugins: PluginSet) -> None:
+        """Include the providers of these plugins."""
+        counting = (one for one in plugins.auth if overrides(one.item, "metrics"))
+        self._sources += [_Source(one, plugins.faults) for one in counting]
+
+    def register(self, read_set: Any) -> None:
+        """Feed the process's metrics. `read_set` is the method of its `Metrics`."""
+        for kind, name in SETS.items():
+            read_set(name, lambda kind=kind: self.samples(kind))
+
+    def samples(self, kind: MetricKind) -> dict[str, Number]:
+        """Return the present samples of one kind, by their keys in the hidden set."""
+        found: dict[str, Number] = {}
+        for source in self._sources:
+            for key, value in source.samples(kind).items():
+                found[key] = found.get(key, 0) + value
+        return found
+
+
+def families_in(merged: Mapping[str, Any]) -> list[MetricFamily]:
+    """Return the providers' families in the merged metrics of a server."""
+    found: dict[tuple[str, MetricKind, str, str], dict[str, Value]] = {}
+    for kind, name in SETS.items():
+        for key, value in sorted(merged.get(name, {}).items()):
+            family, help_text, label, sample = json.loads(key)
+            found.setdefault((family, kind, help_text, label), {})[sample] = value
+    return [MetricFamily(*head, samples) for head, samples in found.items()]
