@@ -1,6 +1,6 @@
 """A third party's auth plugin, made from docs/plugins.md, in an environment of its own.
 
-What the documentation says is built as it stands there: both code blocks become files, the files
+What the documentation says is built as it stands there: the code blocks become files, the files
 a wheel. It is installed together with a wheel of zkd in a fresh virtual environment, which takes
 the other dependencies from the one that runs the tests.
 """
@@ -97,7 +97,7 @@ def run(python: Path, code: str) -> str:
         cwd=python.parent,
         env={k: v for k, v in os.environ.items() if k != "PYTHONPATH"},
     )
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout.strip()
 
 
@@ -127,7 +127,7 @@ def test_the_plugin_works_through_the_registry(python: Path) -> None:
         config = {{"authProvider.1": "plugin:token", "plugin.auth.token.key": {KEY!r}}}
         schemes = AuthRegistry(loader.load(config, "frontend"), config)
         origin = Origin("127.0.0.1", 1)
-        mine = schemes.authenticate("token", f"ann:{{sign('ann', {KEY!r})}}".encode(), origin)
+        mine = schemes.authenticate("token", sign(b"ann:4000000000", {KEY!r}), origin)
         assert mine == (("token", "ann"),)
         assert schemes.is_valid("token", "ann") and not schemes.is_valid("token", "a b")
         assert schemes.matches(mine, "token", "a*") and not schemes.matches(mine, "token", "b*")
@@ -150,8 +150,15 @@ def test_without_its_key_a_demanded_plugin_stops_the_start(python: Path) -> None
             print(error)
     """
     text = run(python, code)
-    assert "auth plugin auth.token cannot be used: KeyError: 'key'" in text
-    assert text.startswith("authProvider.1: ")
+    assert text.startswith("plugin.auth.token.key: the setting is required, but missing")
+    assert "set key or key.file: The signing key." in text
+
+
+def test_the_documented_contract_test_passes(python: Path, tmp_path: Path) -> None:
+    file = tmp_path / "test_token.py"
+    file.write_text(documented_files()[file.name])
+    code = f"import pytest; raise SystemExit(pytest.main(['-q', {str(file)!r}]))"
+    assert " passed" in run(python, code)
 
 
 @pytest.fixture
@@ -194,7 +201,8 @@ def server(python: Path, tmp_path: Path) -> Iterator[str]:
 
 
 def test_a_client_logs_in_with_the_plugin(server: str, python: Path) -> None:
-    token = "ann:" + run(python, f"import acme_zkd_token as t; print(t.sign('ann', {KEY!r}))")
+    code = f"import acme_zkd_token as t; print(t.sign(b'ann:4000000000', {KEY!r}).decode())"
+    token = run(python, code)
     ann, bob = KazooClient(server), KazooClient(server)
     try:
         ann.start(timeout=DEADLINE_S)

@@ -3,8 +3,11 @@
 Each process that uses a kind of plugin calls the hook of each such plugin once, after the process
 has started. The process refuses the plugin if the hook raises an exception, times out, or does not
 return a list of the expected objects. It then logs the plugin with its distribution and version,
-and continues with the other plugins. However, if the configuration requires a refused auth plugin,
-the server does not start.
+and continues with the other plugins. However, the server does not start if the configuration
+requires a refused auth plugin, or if an auth plugin has a wrong setting.
+
+`zkd plugins` also calls the hooks, and `zkd config check` calls the hooks of auth plugins and of
+plugins that declare their settings. Such a hook should neither create files nor need its back end.
 """
 
 from __future__ import annotations
@@ -49,15 +52,18 @@ CLASS_OF_KIND: Final[dict[str, type]] = {
 def zkd_auth_providers(config: Config) -> list[AuthProvider]:  # type: ignore[empty-body]
     """Return the authentication providers of this plugin.
 
-    Runs in: each front-end, and the peer, which checks the ACLs of every write.
+    Runs in: each front-end; the peer, which checks the ACLs of every write; and the admin process,
+    which loads auth plugins when an HTTP request first needs them.
 
-    May block: the hook itself briefly, and `authenticate` up to a time limit, outside the event
-    loop. The pure methods must not do I/O and must return within 50 ms.
+    May block: the hook itself briefly; `authenticate`, `recheck`, the methods for signing in and
+    `reload` up to a time limit, outside the event loop. The pure methods and `metrics` must not do
+    I/O and must return within 50 ms.
 
-    If `authenticate` raises an exception or times out, the client gets AUTHFAILED. An exception in
-    a pure method counts as "no". A timeout in `is_valid` or `matches` fails the request with
-    OPERATIONTIMEOUT. Both are logged and counted. After three timeouts within a minute, the
-    provider is suspended for a minute.
+    If `authenticate` raises Unavailable or times out, the client is disconnected and tries again.
+    After an unexpected exception, the client gets AUTHFAILED. An exception in a pure method counts
+    as "no". A timeout in `is_valid` or `matches` fails the request with OPERATIONTIMEOUT. Both are
+    logged and counted. After three timeouts within a minute, the pure methods are suspended for a
+    minute.
 
     Built in: auth.digest (plugins/zkd_auth_digest), auth.ip (plugins/zkd_auth_ip) and others.
     """

@@ -119,8 +119,7 @@ FAULTS = [
 class TestSoundPlugin(AuthProviderContract):
     @pytest.fixture
     def auth_case(self, make_plugin: Callable[..., object]) -> AuthCase:
-        plain = "    def authenticate(self, data, origin): return self.check(data).identities\n"
-        make_plugin("auth.club", SOUND + plain)
+        make_plugin("auth.club", SOUND)
         return CASE
 
 
