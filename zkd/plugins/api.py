@@ -19,11 +19,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import pluggy
 
-from zkd.plugins.declared import Setting, SettingError, read_settings, settings
+from zkd.plugins.setting import Setting, SettingError
 
 if TYPE_CHECKING:
     from zkd.plugins.push_thread import PushThread
@@ -111,6 +111,26 @@ def flag(config: Config, key: str, default: bool) -> bool:
     """Return a boolean setting. Only `true` and `yes`, in any letter case, are true."""
     value = config.get(key)
     return default if value is None else value.strip().lower() in ("true", "yes")
+
+
+def settings(config: Config, plugin: str) -> dict[str, str]:
+    """Return the settings of `plugin` without their key prefix.
+
+    For `audit.log`, the line `plugin.audit.log.file=x` becomes `{"file": "x"}`.
+    """
+    prefix = f"plugin.{plugin}."
+    return {k.removeprefix(prefix): v for k, v in config.items() if k.startswith(prefix)}
+
+
+def read_settings(config: Config, plugin: str, declared: Sequence[Setting]) -> Mapping[str, Any]:
+    """Return the value of each declared setting of `plugin` (`auth.ldap`), or None if it is unset.
+
+    Each call reads the secret files again. Raises SettingError for an unknown, missing or malformed
+    setting, and for a file that cannot be read.
+    """
+    from zkd.plugins.declared import valid_values  # zkd.config is slow to import
+
+    return valid_values(settings(config, plugin), declared)
 
 
 # --- authentication -------------------------------------------------------------------------

@@ -1,31 +1,27 @@
-"""The settings that a plugin declares, and their parsing. `zkd.plugins.api` exports both."""
+"""The parsing and checking of the settings that a plugin declares."""
 
 from __future__ import annotations
 
 import difflib
 import os
-import re
 import shlex
 import stat
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Literal, get_args
+from typing import Any, Final
 
 from zkd.base.errors import OperatorError
 from zkd.config import kinds
 from zkd.config.concealed import CONCEALED
 from zkd.config.findings import Finding, Level
 from zkd.config.redaction import HIDDEN
+from zkd.plugins.setting import Setting, SettingError, SettingKind
 from zkd.system import rights, textfiles
-
-SettingKind = Literal["text", "flag", "int", "duration", "list", "file"]
 
 FROM_FILE: Final = ".file"
 """The suffix of the key that names the file with a secret."""
 SECRET_FILE_MAX: Final = 64 * kinds.KIB
 
-_NAME: Final = re.compile(r"[A-Za-z][\w-]*(\.[\w-]+)*", re.ASCII)
 _FLAGS: Final = {"true": True, "yes": True, "false": False, "no": False}
 _EXPECTED: Final = {
     "flag": "true or false",
@@ -33,59 +29,6 @@ _EXPECTED: Final = {
     "duration": "a duration with a unit, such as 500ms, 10s, 5m, 2h or 1d",
     "file": "a path",
 }
-
-
-@dataclass(frozen=True, slots=True)
-class Setting:
-    """The declaration of the key `plugin.KIND.NAME.name`, for the module's `zkd_settings`.
-
-    - `help`: one sentence, which `zkd config check` shows.
-    - `kind`: `text` (str), `flag` (bool), `int`, `duration` (float seconds), `list` (a tuple of the
-      strings between commas) or `file` (the absolute Path of a readable file).
-    - `default`: the value as it would be written in zoo.cfg.
-    - `secret`: zkd never prints the value, and `name.file=PATH` reads it from the first line of a
-      file. A secret of the kind `file` is a file that other users must not be able to read.
-    - `choices`: the allowed values of a text, or of the items of a list.
-    """
-
-    name: str
-    help: str
-    kind: SettingKind = "text"
-    default: str | None = None
-    required: bool = False
-    secret: bool = False
-    choices: Sequence[str] = ()
-
-    def __post_init__(self) -> None:
-        if not _NAME.fullmatch(self.name):
-            raise ValueError(f"{self.name!r} is not a valid name for a setting")
-        if self.kind not in get_args(SettingKind):
-            raise ValueError(f"setting {self.name} has the unknown kind {self.kind!r}")
-        if self.default is None:
-            return
-        if not isinstance(self.default, str):
-            raise TypeError(f"the default of setting {self.name} must be a str, as in zoo.cfg")
-        try:
-            _parsed(self, self.default)
-        except SettingError as error:
-            raise ValueError(f"the default of setting {self.name}: {error.problem}") from None
-
-
-class SettingError(ValueError):
-    """Raised by a hook or by `reload` for a setting that cannot be used.
-
-    `name` is the setting without the plugin's prefix. `problem` says what is wrong, and `mend` says
-    what to do. zkd shows both with the full key.
-    """
-
-    def __init__(self, name: str, problem: str, mend: str = "") -> None:
-        super().__init__(name, problem, mend)
-        self.name = name
-        self.problem = problem
-        self.mend = mend
-
-    def __str__(self) -> str:
-        return f"{self.name}: {self.problem}"
 
 
 class _Values(Mapping[str, Any]):
@@ -108,24 +51,9 @@ class _Values(Mapping[str, Any]):
         return repr({name: HIDDEN if name in self._secrets else self[name] for name in self})
 
 
-def settings(config: Mapping[str, str], plugin: str) -> dict[str, str]:
-    """Return the settings of `plugin` without their key prefix.
-
-    For `audit.log`, the line `plugin.audit.log.file=x` becomes `{"file": "x"}`.
-    """
-    prefix = f"plugin.{plugin}."
-    return {k.removeprefix(prefix): v for k, v in config.items() if k.startswith(prefix)}
-
-
-def read_settings(
-    config: Mapping[str, str], plugin: str, declared: Sequence[Setting]
-) -> Mapping[str, Any]:
-    """Return the value of each declared setting of `plugin` (`auth.ldap`), or None if it is unset.
-
-    Each call reads the secret files again. Raises SettingError for an unknown, missing or malformed
-    setting, and for a file that cannot be read.
-    """
-    values, errors = examine(settings(config, plugin), declared)
+def valid_values(given: Mapping[str, str], declared: Sequence[Setting]) -> Mapping[str, Any]:
+    """Return the values of the `given` settings, or raise their first SettingError."""
+    values, errors = examine(given, declared)
     if errors:
         raise errors[0]
     return _Values(declared, values)
@@ -165,6 +93,20 @@ def problems(
             )
             errors.append(SettingError(name, f"any user on this machine can read {path}", mend))
     return errors
+
+
+def wrong_declaration(declared: Sequence[Setting]) -> str:
+    """Return a mistake of the plugin's author, or ""."""
+    keys = [key for one in declared for key in by_key([one])]
+    for one in declared:
+        if keys.count(one.name) > 1:
+            return f"declares {one.name} twice"
+        try:
+            if one.default is not None:
+                _parsed(one, one.default)
+        except SettingError as error:
+            return f"has a wrong default for {error} ({error.mend})"
+    return ""
 
 
 def files(

@@ -460,9 +460,8 @@ def _declarations(module: object) -> tuple[Setting, ...] | None:
         return None
     if not isinstance(found, (list, tuple)) or not all(isinstance(one, Setting) for one in found):
         raise _Refused("rubbish", f"zkd_settings is {_short(found)}, not a list of Setting")
-    keys = [key for one in found for key in declared.by_key([one])]
-    if twice := [key for key in keys if keys.count(key) > 1]:
-        raise _Refused("rubbish", f"zkd_settings declares {twice[0]} twice")
+    if mistake := declared.wrong_declaration(found):
+        raise _Refused("rubbish", f"zkd_settings {mistake}")
     return tuple(found)
 
 

@@ -27,7 +27,15 @@ from unittest import mock
 
 from zkd.config.redaction import is_secret
 from zkd.plugins import declared, loader
-from zkd.plugins.api import ENTRY_POINT_GROUP, AuthFailed, AuthProvider, Expired, Login, Origin
+from zkd.plugins.api import (
+    ENTRY_POINT_GROUP,
+    AuthFailed,
+    AuthProvider,
+    Expired,
+    Login,
+    Origin,
+    settings,
+)
 from zkd.plugins.auth import BUILT_IN, PURE_LIMIT_S
 from zkd.plugins.families import is_countable
 from zkd.plugins.guard import Late, run_limited
@@ -307,7 +315,7 @@ def _wrong_credentials(case: AuthCase) -> list[bytes]:
 def _secrets(case: AuthCase) -> dict[str, str]:
     """Return the secrets of the settings and the credentials, by their description."""
     declarations = getattr(_point(case).load(), "zkd_settings", ())
-    given = declared.settings(_config(case), case.plugin)
+    given = settings(_config(case), case.plugin)
     values = declared.examine(given, declarations)[0] if declarations else given
     names = [one.name for one in declarations if one.secret and one.kind == "text"]
     if not declarations:

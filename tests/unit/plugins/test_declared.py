@@ -146,8 +146,6 @@ def test_a_secret_is_given_once_and_is_concealed_even_as_a_plain_word() -> None:
         {"name": "a b"},
         {"kind": "float"},
         {"kind": "int", "default": 5},
-        {"kind": "duration", "default": "5"},
-        {"default": "c", "choices": ("a", "b")},
     ],
 )
 def test_a_wrong_declaration_fails_at_the_import(fields: dict[str, Any]) -> None:

@@ -60,7 +60,15 @@ def test_the_check_finds_a_failing_hook_without_declarations(make_plugin: MakePl
         assert (finding.level, finding.what.rpartition(": KeyError: ")[2]) == (level, "'url'")
 
 
-@pytest.mark.parametrize("declared", ["{'a': 1}", "[Setting('a', ''), Setting('a', '')]"])
+@pytest.mark.parametrize(
+    "declared",
+    [
+        "{'a': 1}",
+        "[Setting('a', ''), Setting('a', '')]",
+        "[Setting('a', '', 'duration', '5')]",
+        "[Setting('a', '', default='c', choices=['b'])]",
+    ],
+)
 def test_a_wrong_declaration_refuses_the_plugin(make_plugin: MakePlugin, declared: str) -> None:
     points = make_plugin("auth.old", f"{OLD}zkd_settings = {declared}")
     (refusal,) = loader.load({}, "peer", points).refused
