@@ -254,6 +254,8 @@ class Front:
         self.loop.run_until_complete(asyncio.sleep(0))
         while self.shared.tasks:
             self.loop.run_until_complete(asyncio.gather(*self.shared.tasks))
+        while any(map(self.shared.logins.waits, self.shared.clients.connections.values())):
+            self.loop.run_until_complete(asyncio.sleep(0))
         self.loop.run_until_complete(asyncio.sleep(0))
 
     def leave(self, conn: Connection) -> None:

@@ -40,7 +40,8 @@ def examine_here(
     except OperatorError as error:  # a plugin that the file names is missing
         finding = Finding(Level.ERROR, error.where, error.what, error.where, error.mend)
         return replace(examined, config=None, findings=(*examined.findings, finding))
-    plugins = check_plugins(config.raw)
+    enforced = config.enforce_auth_schemes if config.enforce_auth_enabled else ()
+    plugins = check_plugins(config.raw, enforced)
     placed = (
         replace(one, where=one.where or examined.where.get(one.key, "")) for one in plugins.findings
     )

@@ -8,6 +8,7 @@ declare their settings.
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from importlib.metadata import entry_points
 from pathlib import Path
@@ -27,8 +28,11 @@ class Checked:
     files: list[tuple[str, Path]] = field(default_factory=list)
 
 
-def check_plugins(config: Config) -> Checked:
-    """Check the plugins of a configuration whose required auth plugins are installed."""
+def check_plugins(config: Config, enforced: Sequence[str] = ()) -> Checked:
+    """Check the plugins of a configuration whose required auth plugins are installed.
+
+    `enforced` are the schemes of which a client needs one.
+    """
     logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # the findings say it all
     points = list(entry_points(group=ENTRY_POINT_GROUP))
     foreign = [point for point in points if not loader.source_of(point).shipped]
@@ -48,6 +52,14 @@ def check_plugins(config: Config) -> Checked:
             what = f"{refusal.source} cannot be used: {refusal.reason}"
             mend = f"check its settings (plugin.{name}.*), or repair or disable the plugin"
             checked.findings.append(Finding(level, required.get(name, name), what, mend=mend))
+    provided = {one.item.scheme for one in plugins.auth}
+    built_in = [point.name for point in points if point.name not in imported]
+    provided.update(name.removeprefix("auth.") for name in built_in if name.startswith("auth."))
+    for scheme in enforced:
+        if scheme not in provided:
+            what = f"no plugin provides the scheme {scheme}, so the server will not start"
+            mend = f"install and configure its plugin, or use {', '.join(sorted(provided))}"
+            checked.findings.append(Finding(Level.WARNING, "enforce.auth.schemes", what, mend=mend))
     reloading = {one.source.plugin for one in plugins.auth if loader.overrides(one.item, "reload")}
     for name, declarations in plugins.declared.items():
         for key, one in declared.by_key(declarations).items():

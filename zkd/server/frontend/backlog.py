@@ -71,3 +71,20 @@ class Backlog:
     def rest(self) -> bytes:
         """What has arrived behind the last whole request."""
         return b"".join(self._rest)
+
+
+def without_pings(data: bytes) -> tuple[bytes, int]:
+    """Return `data`, which begins with a request, without its whole pings, and their number."""
+    kept: list[bytes] = []
+    pings = pos = start = 0
+    while len(data) - pos >= 12:
+        length: int = read_i32_be(data, pos)
+        if length < 8 or length > len(data) - pos - 4:
+            break
+        if length == 8 and read_i32_be(data, pos + 8) == Op.PING:
+            pings += 1
+            kept.append(data[start:pos])
+            start = pos + 12
+        pos += 4 + length
+    kept.append(data[start:])
+    return b"".join(kept), pings

@@ -134,7 +134,7 @@ class CallerReports:
                 self._names.clear()
             logins = [
                 f"{scheme}:{self._auth.user_name(scheme, id_) or self._auth.redact(scheme, id_)}"
-                for scheme, id_ in identities
+                for scheme, id_ in self._auth.without_groups(identities)
                 if scheme not in ("ip", UNDECIDED)
             ]
             name = self._names[identities] = ",".join(logins)[:IDENTITY_CHARACTERS]

@@ -26,9 +26,10 @@ class Client(asyncio.Protocol):
     __slots__ = (
         "address", "admitted", "answered", "backlog", "buffer", "established", "has_read_only",
         "heard", "identities", "last_latency", "last_op", "last_xid", "last_zxid", "latency_max",
-        "latency_min", "latency_sum", "leased", "line_held", "login", "muted", "number", "out",
-        "password", "pending", "read_only", "received", "reported", "returned", "secure", "sent",
-        "session", "standing", "state", "timed", "timeout_ms", "transport", "waited_ms", "watching",
+        "latency_min", "latency_sum", "leased", "line_held", "login", "login_ends", "muted",
+        "number", "out", "password", "pending", "read_only", "received", "reported", "returned",
+        "secure", "sent", "session", "standing", "state", "timed", "timeout_ms", "transport",
+        "waited_ms", "watching",
     )  # fmt: skip
     trusted = False
     """It is the server's own admin process (admin_clients.py)."""
@@ -57,6 +58,8 @@ class Client(asyncio.Protocol):
         if it has never been reported."""
         self.login: AuthExchange | None = None
         """A login by SASL that has begun."""
+        self.login_ends = 0.0
+        """When the first of its logins ends (monotonic); 0 if none has an end."""
         self.buffer: list[bytes] = []
         """What has come and is not handled yet."""
         self.backlog: Backlog | None = None
@@ -98,6 +101,11 @@ class Client(asyncio.Protocol):
         """The client's address as text."""
         host, port = self.address
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+    def login_is_over(self) -> bool:
+        """Whether one of its logins has ended. From then on nothing is sent to the client, and no
+        write of it to the peer. A timer closes the connection (login_life.py)."""
+        return self.login_ends > 0.0 and time.monotonic() >= self.login_ends
 
     # -- what a connection does -----------------------------------------------------------------
 

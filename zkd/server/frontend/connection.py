@@ -660,7 +660,7 @@ class Connection(Client):
         self.flush()
 
     def flush(self) -> None:
-        if self.out and not self.muted:
+        if self.out and not self.muted and not (self.login_ends and self.login_is_over()):
             shared = self.shared
             shared.board[shared.slot] = shared.replica.applied  # before a client sees it
             data = b"".join(self.out)
@@ -737,6 +737,7 @@ class Connection(Client):
             shared.replica.watches.remove_connection(self)
         shared.tenants.remove(self)
         shared.undecided.pop(self, None)
+        shared.logins.remove(self)
         shared.log.debug(
             "client.closed", client=self.peer, session=hex(self.session), reason=reason
         )

@@ -7,95 +7,129 @@ connection keeps it in between (server/ZooKeeperServer.java: processPacket, proc
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from functools import partial
+from time import monotonic
+from typing import Any
 
-from zkd.base.defects import DEFECTS
-from zkd.bus.messages import IDENTITIES
 from zkd.jute.protocol import Err
-from zkd.plugins.api import AuthFailed, Disconnect
-from zkd.plugins.auth import SASL
+from zkd.plugins.api import AuthExchange, AuthFailed, Disconnect, Expired, Login, Unavailable
+from zkd.plugins.logins import PLAIN, SASL
 from zkd.server.frontend import replies, states
+from zkd.server.frontend.backlog import without_pings
 from zkd.server.frontend.client import Client
-from zkd.server.frontend.shared import Shared, start_task
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from zkd.plugins.api import Identity
-
+from zkd.server.frontend.shared import Shared
 
 DIGEST = "digest"
 """The scheme whose credential must not be null."""
 ENSEMBLE = "ensemble"
 """The scheme that identifies no client but the ensemble that it wants."""
-IDENTITIES_BYTES_MAX = 64 << 10
-"""A client with longer identities is disconnected: all of them go to the peer at each change."""
+PINGS_EVERY_S = 0.25
+"""How often the pings of a client that waits for a provider are answered."""
 
 
 def start(shared: Shared, client: Client, xid: int, scheme: str, data: bytes | None) -> None:
     """An auth packet has come: ask its provider; what the client sends meanwhile waits."""
-    _begin(shared, client, _authenticate(shared, client, xid, scheme, data))
+    origin, timeout_s = client.origin, shared.config.auth_timeout / 1000
+
+    def work() -> Login:
+        if data is None and scheme == DIGEST:  # null and empty are the same to all other schemes
+            raise AuthFailed("the credential is null")
+        return shared.auth.login(scheme, data or b"", origin, timeout_s)
+
+    named = scheme == ENSEMBLE and bool(data and shared.config.ensemble_auth_names)
+    done = partial(_authenticated, shared, client, xid, scheme, monotonic(), named=named)
+    _begin(shared, client, scheme, work, done)
 
 
 def step(shared: Shared, client: Client, xid: int, token: bytes) -> None:
     """A token of a login by SASL has come; what the client sends meanwhile waits."""
-    _begin(shared, client, _step(shared, client, xid, token))
+    work = partial(shared.auth.step, client.login, token, client.origin)
+    _begin(shared, client, SASL, work, partial(_stepped, shared, client, xid))
 
 
-def _begin(shared: Shared, client: Client, work: Coroutine[Any, Any, None]) -> None:
+def _begin(
+    shared: Shared,
+    client: Client,
+    scheme: str,
+    work: Callable[[], object],
+    done: Callable[[Any], None],
+) -> None:
+    timer: asyncio.TimerHandle
+
+    def answer_pings() -> None:
+        nonlocal timer
+        if shared.logins.waits(client):
+            _answer_pings(shared, client)
+            timer = shared.loop.call_later(PINGS_EVERY_S, answer_pings)
+
+    def returned(result: object) -> None:
+        timer.cancel()
+        done(result)
+
     client.line_held = False  # the end of the login resumes it
     client.hold()
-    start_task(shared, _guarded(client, work))
+    timer = shared.loop.call_later(PINGS_EVERY_S, answer_pings)
+    shared.logins.ask(client, scheme, work, returned)
 
 
-async def _guarded(client: Client, work: Coroutine[Any, Any, None]) -> None:
-    try:
-        await work
-    except DEFECTS as defect:
-        client.fail(defect)
+def _answer_pings(shared: Shared, client: Client) -> None:
+    """Answer the pings among the requests that wait, so that the client does not give up.
 
-
-async def _ask(shared: Shared, client: Client, scheme: str, ask: Any, *arguments: Any) -> Any:
-    """Call a method of the registry in a thread. Raises AuthFailed, also for one that is late, and
-    Disconnect."""
-    work = shared.loop.run_in_executor(shared.auth.threads(scheme), ask, *arguments, client.origin)
-    try:
-        return await asyncio.wait_for(asyncio.shield(work), shared.config.auth_timeout / 1000)
-    except TimeoutError:
-        shared.auth.count_late(scheme)
-        raise AuthFailed("the auth provider timed out") from None
-
-
-async def _authenticate(
-    shared: Shared, client: Client, xid: int, scheme: str, data: bytes | None
-) -> None:
-    if data is None and scheme == DIGEST:
-        _count_failed(shared, client, scheme, "the credential is null")
-        _end(shared, client, xid, Err.AUTH_FAILED)
+    A reply without a ping would be fatal to kazoo while it sends its credentials again.
+    """
+    if client.state != states.HELD or client.backlog is not None:
         return
-    data = data or b""  # null and empty are the same to all other schemes
-    named = scheme == ENSEMBLE and data and shared.config.ensemble_auth_names
-    try:
-        found = await _ask(shared, client, scheme, shared.auth.authenticate, scheme, data)
-    except AuthFailed as e:
-        _count_failed(shared, client, scheme, str(e))
+    rest, pings = without_pings(b"".join(client.buffer))
+    if pings:
+        client.buffer = [rest]
+        client.took(pings, 0)
+        shared.counters.packets_received += pings
+        shared.counters.bytes_received += 12 * pings
+        for _ in range(pings):
+            client.reply(-2, 0)
+        client.flush()
+
+
+def _authenticated(
+    shared: Shared,
+    client: Client,
+    xid: int,
+    scheme: str,
+    asked: float,
+    result: Login | AuthFailed | Disconnect,
+    *,
+    named: bool,
+) -> None:
+    if isinstance(result, Expired):
+        shared.metrics.auth_expired.add(scheme)
+        shared.logins.expired.setdefault(client, False)
+        _answer(shared, client, xid, b"")
+    elif isinstance(result, AuthFailed):
+        _count_failed(shared, client, scheme, str(result))
         _end(shared, client, xid, Err.AUTH_FAILED)
-    except Disconnect:
-        if named:
+    elif isinstance(result, Disconnect):
+        if named and not isinstance(result, Unavailable):
             shared.metrics.ensemble_auth["fail"].value += 1
-        client.refuse("auth.disconnect", scheme=scheme)
+        _disconnect(shared, client, scheme, result)
     else:
         if scheme == ENSEMBLE:
             shared.metrics.ensemble_auth["success" if named else "skip"].value += 1
-        _answer(shared, client, xid, b"", found)
+        shared.logins.grant(client, scheme, result, asked)
+        if shared.logins.expired.get(client) and shared.logins.proven(client):
+            _end(shared, client, xid, 0, reason="the client has to set its watches again")
+        else:
+            _answer(shared, client, xid, b"")
 
 
-async def _step(shared: Shared, client: Client, xid: int, token: bytes) -> None:
-    try:
-        login, answer = await _ask(shared, client, SASL, shared.auth.step, client.login, token)
-    except AuthFailed as e:
-        _count_failed(shared, client, SASL, str(e))
+def _stepped(
+    shared: Shared,
+    client: Client,
+    xid: int,
+    result: tuple[AuthExchange | None, bytes | None] | AuthFailed | Disconnect,
+) -> None:
+    if isinstance(result, AuthFailed):
+        _count_failed(shared, client, SASL, str(result))
         client.login = None
         if SASL in shared.login_schemes:
             _end(shared, client, xid, Err.SESSION_CLOSED_REQUIRE_SASL_AUTH, replies.NULL)
@@ -103,31 +137,33 @@ async def _step(shared: Shared, client: Client, xid: int, token: bytes) -> None:
             _answer(shared, client, xid, replies.NULL)
         else:
             _end(shared, client, xid, Err.AUTH_FAILED, replies.NULL)
-    except Disconnect:
-        client.refuse("auth.disconnect", scheme=SASL)
+    elif isinstance(result, Disconnect):
+        _disconnect(shared, client, SASL, result)
     else:
-        found = login.identities if login is not None else None
-        client.login = login if found is None else None
-        _answer(shared, client, xid, replies.buffer(answer), found or ())
+        exchange, answer = result
+        found = exchange.identities if exchange is not None else None
+        client.login = exchange if found is None else None
+        shared.logins.grant(client, SASL, Login(found or (), state=PLAIN), monotonic())
+        _answer(shared, client, xid, replies.buffer(answer))
 
 
-def _answer(
-    shared: Shared, client: Client, xid: int, body: bytes, found: Sequence[Identity] = ()
-) -> None:
-    """Answer, with what the connection gains by it, and go on with what has come meanwhile."""
+def _answer(shared: Shared, client: Client, xid: int, body: bytes) -> None:
+    """Answer, and go on with what has come meanwhile."""
     if client.state != states.HELD:
         return
-    new = tuple(identity for identity in found if identity not in client.identities)
-    if new:
-        client.identities += new
-        if sum(len(scheme) + len(id_) for scheme, id_ in client.identities) > IDENTITIES_BYTES_MAX:
-            client.refuse("auth.too_many", identities=len(client.identities))
-            return
-        shared.to_peer.ask(client, 0, IDENTITIES, client.identities)
     client.sent += 1
     client.out += (replies.header(len(body), xid, 0, 0), body)
     client.resume()
     client.flush()
+
+
+def _disconnect(shared: Shared, client: Client, scheme: str, why: Disconnect) -> None:
+    """Close without a reply, so that the client tries again."""
+    if isinstance(why, Unavailable):
+        shared.logins.count_unavailable(client, scheme, why)
+        client.close("the auth provider is unavailable")
+    else:
+        client.refuse("auth.disconnect", scheme=scheme)
 
 
 def _count_failed(shared: Shared, client: Client, scheme: str, why: str) -> None:
@@ -138,8 +174,15 @@ def _count_failed(shared: Shared, client: Client, scheme: str, why: str) -> None
         shared.audit.login_failed(client, scheme)
 
 
-def _end(shared: Shared, client: Client, xid: int, err: int, body: bytes = b"") -> None:
+def _end(
+    shared: Shared,
+    client: Client,
+    xid: int,
+    err: int,
+    body: bytes = b"",
+    reason: str = "authentication failed",
+) -> None:
     if client.state == states.HELD:
         client.out += (replies.header(len(body), xid, 0, err), body)
         client.flush()
-        client.close("authentication failed")
+        client.close(reason)

@@ -4,6 +4,9 @@
 Such a connection has its session, but of its requests only logins are looked at until it has an
 identity of one of the schemes; any other request ends it with -124. It is kept apart by its state,
 so those that are proven, and servers that ask for nothing, pay nothing.
+
+A connection that has sent expired credentials is not ended: its requests get NOAUTH until the
+application adds valid credentials.
 (server/AuthenticationHelper.java of Apache ZooKeeper)
 """
 
@@ -13,6 +16,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
+from zkd.jute.names import OP_LABELS
 from zkd.jute.protocol import Err, Op
 from zkd.server.frontend import reads, replies, states
 from zkd.server.frontend.client import Client
@@ -23,6 +27,7 @@ if TYPE_CHECKING:
     from zkd.plugins.auth import AuthRegistry
 
 SASL = "sasl"
+RESTORE_WATCHES = (Op.SET_WATCHES, Op.SET_WATCHES2)
 
 
 def schemes(config: Config, auth: AuthRegistry) -> frozenset[str]:
@@ -49,12 +54,11 @@ def schemes(config: Config, auth: AuthRegistry) -> frozenset[str]:
 
 def proven(shared: Shared, client: Client) -> bool:
     """Whether the client has an identity that counts, or needs none."""
-    wanted = shared.login_schemes
-    return client.trusted or any(scheme in wanted for scheme, _ in client.identities)
+    return client.trusted or shared.logins.proven(client)
 
 
 def look(shared: Shared, client: Client) -> None:
-    """Take the first request that an unproven connection has sent, if it is there whole."""
+    """Take the whole requests that an unproven connection has sent, up to the first login."""
     now = monotonic()
     if now > shared.grant.deadline or now > shared.grant.leases_due:
         if not shared.lapsed() and client.state == states.UNPROVEN:
@@ -62,26 +66,44 @@ def look(shared: Shared, client: Client) -> None:
         return
     client.heard = now
     shared.clients.touched.add(client)
-    data = b"".join(client.buffer)
-    client.buffer = [data]
-    length = int.from_bytes(data[:4], "big", signed=True) if len(data) >= 4 else 8
-    if not 8 <= length <= shared.frame_max:
-        client.refuse_length(length, data, 0)
-        return
-    if len(data) < 4 + length:
-        return
-    xid = int.from_bytes(data[4:8], "big", signed=True)
-    op = int.from_bytes(data[8:12], "big", signed=True)
-    client.received += 1
-    shared.counters.packets_received += 1
-    shared.counters.bytes_received += 4 + length
+    data, pos = b"".join(client.buffer), 0
+    while client.state == states.UNPROVEN:
+        length = _int_at(data, pos) if len(data) - pos >= 4 else 8
+        if not 8 <= length <= shared.frame_max:
+            client.refuse_length(length, data, pos)
+            return
+        stop = pos + 4 + length
+        if stop > len(data):
+            break
+        client.received += 1
+        shared.counters.packets_received += 1
+        shared.counters.bytes_received += 4 + length
+        _take(shared, client, _int_at(data, pos + 4), data[pos + 8 : stop])
+        pos = stop
+    if client.state < states.CLOSING:
+        client.buffer = [data[pos:]]
+        client.flush()
+
+
+def _take(shared: Shared, client: Client, xid: int, frame: bytes) -> None:
+    op = _int_at(frame, 0)
     if op in (Op.AUTH, Op.SASL):  # both hold the connection: what follows waits for their end
-        client.buffer = [data[4 + length :]]
-        reads.run(shared, client, xid, op, data[8 : 4 + length])
-        return
-    if client in shared.undecided:  # clients give up after -124, and this one may have the identity
+        reads.run(shared, client, xid, op, frame)
+    elif client in shared.undecided:  # clients give up after -124, and it may have the identity
         client.refuse("auth.undecided")
-        return
-    client.out.append(replies.header(0, xid, 0, Err.SESSION_CLOSED_REQUIRE_SASL_AUTH))
-    client.flush()
-    client.refuse("login.required", schemes=",".join(sorted(shared.login_schemes)))
+    elif client not in shared.logins.expired:
+        client.out.append(replies.header(0, xid, 0, Err.SESSION_CLOSED_REQUIRE_SASL_AUTH))
+        client.flush()
+        client.refuse("login.required", schemes=",".join(sorted(shared.login_schemes)))
+    elif op == Op.PING:
+        client.reply(-2, 0)
+    elif op == Op.CLOSE_SESSION and client.standing != states.CUT_OFF:
+        shared.to_peer.send_write(client, xid, op, b"")
+    else:
+        shared.logins.expired[client] |= op in RESTORE_WATCHES
+        shared.metrics.denied.add(OP_LABELS.get(op, "NA"))
+        client.reply(xid, Err.NO_AUTH)
+
+
+def _int_at(data: bytes, at: int) -> int:
+    return int.from_bytes(data[at : at + 4], "big", signed=True)

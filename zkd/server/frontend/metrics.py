@@ -30,6 +30,10 @@ class FrontEndMetrics:
         self.sessionless = registry.counter("sessionless_connections_expired")
         self.auth_failed = registry.counter("auth_failed_count")
         self.auth_failed_by = registry.counter_set("zkd_auth_failed_total")
+        self.auth_expired = registry.counter_set("zkd_auth_expired_total")
+        self.auth_unavailable = registry.counter_set("zkd_auth_unavailable_total")
+        self.logins_ended = registry.counter_set("zkd_logins_ended_total")
+        self.logins_revoked = registry.counter_set("zkd_logins_revoked_total")
         self.ensemble_auth = {
             what: registry.counter(f"ensemble_auth_{what}") for what in ("success", "fail", "skip")
         }

@@ -80,6 +80,7 @@ from zkd.server.frontend.from_peer import NO_LIMIT, FromPeer
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.limits import ConnectionCounter
 from zkd.server.frontend.listener import Listener
+from zkd.server.frontend.login_life import Logins
 from zkd.server.frontend.memory_guard import MemoryGuard
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.other_frontends import OtherFrontEnds
@@ -230,6 +231,9 @@ class FrontEnd:
         if self.audit is not None and self.audit.reads:
             shared.handlers = reads.audited(self.audit)
         shared.login_schemes = login_required.schemes(config, auth)
+        shared.logins = Logins(
+            config, loop, log, auth, to_peer, self.tenants, metrics, shared.login_schemes
+        )
         shared.frame_max = config.jute_maxbuffer
         statistics.register_gauges(shared)
         self._configure()

@@ -379,7 +379,8 @@ class RequestMetrics:
         if name is None:
             if len(self._users) > USERS_MAX:
                 self._users.clear()
-            name = user_of(identities, self._auth.user_name) or client.address[0]
+            users = self._auth.without_groups(identities)
+            name = user_of(users, self._auth.user_name) or client.address[0]
             self._users[identities] = name
         return name
 

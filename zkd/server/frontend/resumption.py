@@ -15,7 +15,16 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.messages import CLAIM, CLIENT_SESSION, LOCAL, NO_GRANT, REVALIDATE, REVIVE, SYNCED
+from zkd.bus.messages import (
+    CLAIM,
+    CLIENT_SESSION,
+    IDENTITIES,
+    LOCAL,
+    NO_GRANT,
+    REVALIDATE,
+    REVIVE,
+    SYNCED,
+)
 from zkd.bus.txns import BODY, ERR, ZXID
 from zkd.jute.protocol import Op
 from zkd.jute.txn import HEADER
@@ -63,6 +72,8 @@ class Kept:
         self.local = local
         self.doubts = 0
         """How many writes were in flight when that role ended, and have no transaction yet."""
+        self.claimed_as: object = None
+        """The identities in the last claim."""
 
 
 class Resumption:
@@ -298,6 +309,7 @@ class Resumption:
                 how |= REVALIDATE | REVIVE
             elif rules.must_revalidate(kept.term.epoch, term.epoch):
                 how |= REVALIDATE
+            kept.claimed_as = client.identities
             claimed.append((client, client.standing))
             claims.append(
                 (client.number, client.session, client.timeout_ms, client.identities, how)
@@ -391,7 +403,8 @@ class Resumption:
         )
 
     def _resume(self, client: Client, asked: float, created_with_ms: int) -> None:
-        del self.kept[client]
+        if self.kept.pop(client).claimed_as is not client.identities:
+            self._to_peer.ask(client, 0, IDENTITIES, client.identities)
         standing, client.standing = client.standing, states.LIVE
         if standing == states.WAITING:
             self._to_peer.send_again(client)

@@ -14,6 +14,7 @@ from zkd.server.frontend.clients import Clients
 from zkd.server.frontend.counters import Counters
 from zkd.server.frontend.from_peer import FromPeer
 from zkd.server.frontend.grant import Grant
+from zkd.server.frontend.login_life import Logins
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.rate_limits import RateLimits
@@ -45,6 +46,7 @@ class Shared:
     tasks: set[asyncio.Task[None]]
     """Tasks of `start_task` that are not done."""
     auth: AuthRegistry
+    logins: Logins
     admission: Admission
     rates: RateLimits
     tenants: Tenants

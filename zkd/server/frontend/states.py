@@ -22,7 +22,7 @@ WORD: Final = 7
 TRANSITIONS: Final[dict[int, frozenset[int]]] = {
     NEW: frozenset({STARTING, WORD, CLOSED}),
     STARTING: frozenset({UNPROVEN, OPEN, HELD, CLOSED}),
-    UNPROVEN: frozenset({HELD, CLOSED}),
+    UNPROVEN: frozenset({HELD, CLOSING, CLOSED}),
     OPEN: frozenset({HELD, CLOSING, CLOSED}),
     HELD: frozenset({UNPROVEN, OPEN, CLOSING, CLOSED}),
     CLOSING: frozenset({CLOSED}),

@@ -166,6 +166,8 @@ class ToPeer:
 
     def _send(self, client: Client, xid: int, op: int, body: bytes) -> None:
         """Put a write into the next message to the peer, or into the throttle's line."""
+        if client.login_ends and client.login_is_over():
+            return
         if self.throttle.limit and self._holds(client, xid, op, body):
             return
         self.in_flight += 1
@@ -357,6 +359,8 @@ class ToPeer:
         while (item := self.throttle.take_next(self.in_flight)) is not None:
             client, xid, op, payload, came = item
             if counts(op):
+                if client.login_is_over():
+                    continue
                 self.in_flight += 1
                 self._pass_on(client, xid, op, payload, came)
             else:

@@ -135,7 +135,7 @@ class Traces:
             self._dropped.add("busy")
             return
         logins = [identity for identity in client.identities if identity[0] != "ip"]
-        user = user_of(logins, self._auth.user_name) or ""
+        user = user_of(self._auth.without_groups(logins), self._auth.user_name) or ""
         zxid, error, reply_size = reply
         sample = Sample(
             OPERATIONS[op], path[:PATH_MAX], error, zxid, is_write, arrived, now, client.session,

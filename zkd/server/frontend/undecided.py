@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkd.bus.messages import IDENTITIES
 from zkd.plugins.auth import OFF_S
 from zkd.server.frontend import states
 from zkd.server.frontend.client import Client
@@ -43,8 +42,6 @@ def ask_again(shared: Shared, now: float) -> None:
             shared.undecided[client] = now + OFF_S
             return
         del shared.undecided[client]
-        logins = [one for one in client.identities if one[0] != UNDECIDED and one not in found]
-        client.identities = (*found, *logins)
-        shared.to_peer.ask(client, 0, IDENTITIES, client.identities)
-        if shared.tenants.on and not shared.tenants.identify(client, len(shared.config.servers)):
-            client.refuse("tenant.watches")
+        lasting = shared.logins.lasting(client)
+        others = [one for one in lasting if one[0] != UNDECIDED and one not in found]
+        shared.logins.set_lasting(client, (*found, *others))

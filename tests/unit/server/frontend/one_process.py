@@ -228,6 +228,8 @@ class InOneProcess:
         self.loop.run_until_complete(asyncio.sleep(0))
         while self.shared.tasks:
             self.loop.run_until_complete(asyncio.gather(*self.shared.tasks))
+        while any(map(self.shared.logins.waits, self.shared.clients.connections.values())):
+            self.loop.run_until_complete(asyncio.sleep(0))
         self.loop.run_until_complete(asyncio.sleep(0))
 
     def until(self, done: Callable[[], object], limit_s: float = 5.0) -> None:

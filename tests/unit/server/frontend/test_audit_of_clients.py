@@ -36,8 +36,8 @@ class Memory(AuditSink):
 def _sink(monkeypatch: pytest.MonkeyPatch) -> Memory:
     sink, load = Memory(), loader.load
 
-    def with_sink(*arguments: object) -> loader.PluginSet:
-        plugins = load(*arguments)  # type: ignore[arg-type]
+    def with_sink(*arguments: object, **options: object) -> loader.PluginSet:
+        plugins = load(*arguments, **options)  # type: ignore[arg-type]
         plugins.sinks = [loader.Loaded(Provenance("audit.memory", "acme", "1"), sink)]
         return plugins
 

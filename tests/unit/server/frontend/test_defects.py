@@ -64,6 +64,6 @@ def test_an_answer_without_a_transaction(front: InOneProcess) -> None:
 
 def test_a_login(front: InOneProcess, monkeypatch: pytest.MonkeyPatch) -> None:
     client, other = front.client(), front.client()
-    monkeypatch.setattr(front.shared.auth, "authenticate", mistake)
+    monkeypatch.setattr(front.shared.auth, "login", mistake)
     client.request(wire.AUTH, wire.auth("digest", b"ann:one"))
     only_it_pays(front, client, other)

@@ -9,7 +9,7 @@ from tests.harness import wire
 from zkd.base.errors import OperatorError
 from zkd.bus import messages as bus
 from zkd.config import load
-from zkd.server.frontend import login, login_required, states
+from zkd.server.frontend import login_book, login_required, states
 
 
 def test_a_login_adds_an_identity_here_and_at_the_peer(front: InOneProcess) -> None:
@@ -43,7 +43,7 @@ def test_a_login_that_fails_ends_the_connection(
 def test_a_client_cannot_have_identities_without_end(front: InOneProcess) -> None:
     client = front.client()
     for number in range(3):
-        user = b"%d" % number + bytes(login.IDENTITIES_BYTES_MAX // 3)
+        user = b"%d" % number + bytes(login_book.IDENTITIES_BYTES_MAX // 3)
         client.request(wire.AUTH, wire.auth("digest", user + b":one"))
     assert client.state == states.CLOSED
 

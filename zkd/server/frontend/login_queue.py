@@ -1,0 +1,103 @@
+"""A queue of calls to one auth provider, from which the calls of departed clients are removed.
+
+A thread pool gets a call only when one of its threads is free. The pool's own queue would keep
+every call until a hanging back end answers again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable
+from concurrent.futures import Executor
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from zkd.plugins.api import Unavailable
+
+
+@dataclass(eq=False, slots=True)
+class Call:
+    """One call. `work` runs in a thread. `done` gets its result or exception in the event loop."""
+
+    work: Callable[[], object]
+    done: Callable[[Any], None]
+    timeout_s: float
+    timer: asyncio.TimerHandle | None = None
+    over: bool = False
+
+
+class CallQueue:
+    """Runs up to `width` calls at a time. A call that times out has the result Unavailable.
+
+    If `clients_wait`, the time limit includes the wait for a thread, and the newest call runs
+    first: in an overload, the oldest call would use a thread for a client that is about to give up.
+    Otherwise calls run in their order. `late` is called for each running call that times out.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        threads: Executor | None,
+        width: int,
+        late: Callable[[], None],
+        *,
+        clients_wait: bool,
+    ) -> None:
+        self.waiting: OrderedDict[Call, None] = OrderedDict()
+        self._loop = loop
+        self._threads = threads
+        self._free = width
+        self._late = late
+        self._clients_wait = clients_wait
+
+    def add(self, call: Call) -> None:
+        """Queue a call. `done` is never called from within this method."""
+        self.waiting[call] = None
+        if self._clients_wait:
+            self._limit(call)
+        self._start()
+
+    def drop(self, call: Call) -> None:
+        """Forget a call. If it is running, its result is ignored."""
+        call.over = True
+        self.waiting.pop(call, None)
+        if call.timer is not None:
+            call.timer.cancel()
+            call.timer = None
+
+    def _limit(self, call: Call) -> None:
+        call.timer = self._loop.call_later(call.timeout_s, self._time_out, call)
+
+    def _start(self) -> None:
+        while self._free and self.waiting:
+            call, _ = self.waiting.popitem(last=self._clients_wait)
+            self._free -= 1
+            if not self._clients_wait:
+                self._limit(call)
+            running = self._loop.run_in_executor(self._threads, _outcome, call.work)
+            running.add_done_callback(partial(self._returned, call))
+
+    def _returned(self, call: Call, running: asyncio.Future[object]) -> None:
+        self._free += 1
+        if not call.over:
+            self.drop(call)
+            call.done(running.result())
+        self._start()
+
+    def _time_out(self, call: Call) -> None:
+        if call in self.waiting:
+            reason = "no thread of the auth provider became free within auth.timeout"
+        else:
+            reason = "the auth provider timed out"
+            self._late()
+        self.drop(call)
+        call.done(Unavailable(reason))
+
+
+def _outcome(work: Callable[[], object]) -> object:
+    try:
+        return work()
+    except BaseException as error:  # noqa: BLE001  it is passed to the event loop
+        return error
