@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests.harness import plants
 from tests.harness.certificates import Authority
+from tests.harness.passes import Passes
 from tests.harness.plants import PASSWORDS, Login, Session
 from tests.harness.plugins import PluginFolder
 from tests.harness.process_tree import die_with_parent
@@ -60,6 +61,12 @@ PLAIN = {"clientPort": "{client}", "clientPortAddress": HOST}
 SPARE = PLAIN | {"clientPort": "{spare}"}
 SASL = {"sasl.users": "{users}", "sessionRequireClientSASLAuth": "true"}
 PLUGIN = {"authProvider.1": "plugin:badge"}
+ROLES = {"role.monitor": "pass:@watch", "role.backup": "pass:backup", "role.admin": "pass:admin"}
+GROUPS = {
+    plants.OWNER: ["@staff"], plants.OTHER: [], "colleague": ["@staff"],
+    "monitor": ["@watch"], "backup": [], "admin": [],
+}  # fmt: skip
+"""The users of the scheme `pass`. A user who is not in PASSWORDS has the name as password."""
 
 
 def stores(prefix: str) -> dict[str, str]:
@@ -168,6 +175,8 @@ def guarded(kind: Kind, folder: Path) -> Iterator[Guarded]:
     (folder / "site").mkdir()
     if kind.scheme == "badge":
         PluginFolder(folder / "site").add("auth.badge", BADGE)
+    if kind.scheme == "pass":
+        Passes(folder / "site", groups=GROUPS, passwords={one: one for one in GROUPS} | PASSWORDS)
     with ExitStack() as stack:
         for file in servers.files:
             process = subprocess.Popen(

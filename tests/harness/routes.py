@@ -31,6 +31,8 @@ VALUES: Mapping[str, Sequence[object]] = {
     "version": [-1],
     "data": [base64.b64encode(b"overwritten").decode()],
     "scheme": ["digest"],
+    "page": ["http://127.0.0.1/console/"],
+    "state": ["made-up"],
     "traceMask": [306],
     "percentage": [0],
 }

@@ -18,7 +18,7 @@ from openapi_spec_validator import validate
 from tests.harness.admin import ON, ask, port_of
 from tests.harness.console_api import Api
 from tests.harness.waiting import until
-from zkd.config.gate import Need
+from zkd.config.gate import CONSOLE_WRITES, Need
 from zkd.config.servers import parse_membership
 from zkd.server.admin.console.members import Members
 from zkd.server.admin.console.routes import PREFIX, ROUTES
@@ -165,7 +165,7 @@ def test_where_clients_log_in_strangers_get_nothing(strict: Server) -> None:
     for route in (one for one in ROUTES if one.need is not Need.NOTHING):
         url = route.path.format(id="0x1", name="disk-full")
         assert api.code(route.method, url, **query) == "login_required", url
-        refused = "read_only" if route.need is Need.WRITE else "no_auth"
+        refused = "read_only" if route.need in CONSOLE_WRITES else "no_auth"
         for weak in ("digest any:body", "ip"):
             assert api.user(weak).code(route.method, url, **query) == refused, url
     carol = api.user("sasl carol:c d")

@@ -20,7 +20,18 @@ import pytest
 
 from tests.harness import plants, routes, stranger, wire
 from tests.harness.certificates import Authority
-from tests.harness.guarded import PLAIN, PLUGIN, SASL, TLS, Guarded, Kind, enforced, guarded, stores
+from tests.harness.guarded import (
+    PLAIN,
+    PLUGIN,
+    ROLES,
+    SASL,
+    TLS,
+    Guarded,
+    Kind,
+    enforced,
+    guarded,
+    stores,
+)
 from tests.harness.plants import OTHER, OWNER, Login, Session, found_in
 from tests.harness.routes import Request
 from tests.harness.waiting import until
@@ -33,6 +44,7 @@ KINDS = {
     "SASL": Kind("sasl", PLAIN | SASL),
     "certificates": Kind("x509", TLS | HTTPS),
     "plugin": Kind("badge", PLAIN | PLUGIN | enforced("badge")),
+    "tokens and roles": Kind("pass", PLAIN | ROLES | enforced("pass")),
 }
 OWNER_GETS = {
     "console_znode": {"valueQclosedQ"},
@@ -66,6 +78,7 @@ class Caller:
     client: Session | None = None
     knows: set[str] = field(default_factory=set)
     by_words: set[str] = field(default_factory=set)
+    role: str = ""
 
     @property
     def is_owner(self) -> bool:
@@ -117,6 +130,15 @@ class Trial:
             yield Caller(f"{name} by header", login, f"Authorization: {login.scheme}{data}")
         for name, login in logins.items():
             yield Caller(f"{name} by cookie", login, address=stranger.new_address())
+        if owner.scheme == "pass":
+            bearer = "Authorization: Bearer pass.{}.{}".format
+            yield Caller("expired token of the owner", Login(), bearer(OWNER, 1))
+            yield Caller("other by token", other, bearer(OTHER, 0))
+            yield Caller("owner by token", owner, bearer(OWNER, 0))
+            colleague = Login("pass", "colleague", "colleague")
+            yield Caller("in the owner's group", colleague, bearer("colleague", 0))
+            for role in ("monitor", "backup", "admin"):
+                yield Caller(f"role {role}", Login("pass", role, role), bearer(role, 0), role=role)
 
     def look(self) -> None:
         """Let the client of each caller read all that it can."""
@@ -190,7 +212,8 @@ def excused(answer: Answer, *, root_is_open: bool) -> set[str]:
     """The plants of an answer that its caller may get although its client has not received them."""
     caller, route = answer.caller, answer.request.route
     served = caller.client is not None
-    if caller.is_owner or (route.name == "snapshot" and root_is_open and served):
+    may_copy = (root_is_open and served) or caller.role in ("backup", "admin")
+    if caller.is_owner or (route.name == "snapshot" and may_copy):
         return {plant for plant in answer.plants if not plant.startswith("secret")}
     settings = {plants.TENANT} if served else set()
     return settings | (caller.by_words if route.path.startswith("/commands/") else set())
@@ -225,12 +248,24 @@ def test_no_route_gives_more_than_the_client_port(
         trial.ask_all(trial.callers, reading)
         leaks = trial.leaks(root_is_open=True)
 
+        if with_roles := [caller for caller in others if caller.role]:
+            trial.owner.ask(wire.SET_ACL, wire.set_acl("/", plants.CLOSED, -1))
+            trial.ask_all(with_roles, reading)
+            admitted = {(one.caller.role, one.request.route.name)
+                        for one in trial.answers if one.status == 200}  # fmt: skip
+            assert {("monitor", "dump"), ("monitor", "console_top")} <= admitted
+            assert ("backup", "snapshot") in admitted
+            assert ("monitor", "snapshot") not in admitted
+            leaks += trial.leaks(root_is_open=False)
+
         trial.owner.ask(wire.SET_ACL, wire.set_acl("/", plants.READABLE, -1))
         before = trial.owner.read_all()
         changing = trial.requests(lambda one: one.method != "GET" or one.changes)
         last = [one for one in changing if one.route.name == "console_logout"]
         first = [one for one in changing if one not in last]
-        trial.ask_all(others, first)
+        trial.ask_all([one for one in others if one.role != "admin"], first)
+        keeping = [one for one in first if one.route.name != "console_close_session"]
+        trial.ask_all([one for one in others if one.role == "admin"], keeping)
         assert trial.owner.read_all() == before, "a caller without rights has changed the tree"
         trial.ask_all(owners, first)
         trial.ask_all(trial.callers, last)

@@ -144,6 +144,7 @@ def test_every_reloadable_key_changes_at_once_and_the_server_goes_on(served: Ser
         "history.retain": "1d",
         "console.login.timeout": "1h",
         "tenant.*": "/shop",
+        **dict.fromkeys(("role.monitor", "role.backup", "role.admin"), "sasl:ops"),
         # A busy machine takes more than the 77 ms of the other keys to open a session.
         "nio.sessionlessCnxnTimeout": "7777",
         "throttled_op_wait_time": "7777",

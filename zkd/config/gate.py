@@ -3,6 +3,7 @@
 Every route declares a `Need`, and `admit` compares it with the `Requester`. A route that shows
 znodes also asks the requester about each ACL. One rule underlies both: `world:anyone` means the
 clients of this server, so it counts only for a requester that the client port would accept.
+A role replaces the permissions on the root that a need asks for, and never an ACL of a znode.
 (`Commands.handleAuthorization`; CVE-2025-58457 was that nobody looked)
 """
 
@@ -14,6 +15,7 @@ from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Final
 
 from zkd.config.logins import client_port_accepts, login_required, proves
+from zkd.config.roles import Role
 from zkd.jute.protocol import Perm
 from zkd.tree import acl as acls
 
@@ -51,15 +53,34 @@ class Need(Enum):
     NUMBERS = auto()
     """States and numbers: a login and READ on the root, but only with `admin.reading.auth`."""
     STATUS = auto()
-    """Settings, connections and resets: with logins, a login and READ on the root."""
+    """Settings and connections: with logins, a login and READ on the root."""
+    RESET = auto()
+    """Resets of statistics, and the trace mask: as STATUS, but for another role."""
     ROOT = auto()
     """READ on the root; with logins, also a login."""
     ACLS = auto()
     """With logins, a login. The route checks the ACL of each znode that it shows."""
     WRITE = auto()
     """A login and `console.write`. The route checks the ACL of each znode that it changes."""
+    SNAPSHOT = auto()
+    """As ALL, but for another role."""
+    CLOSE = auto()
+    """ALL and `console.write`."""
     ALL = auto()
     """A login and all permissions on the root."""
+
+
+ROLES: Final = {
+    Need.NUMBERS: Role.MONITOR,
+    Need.STATUS: Role.MONITOR,
+    Need.ROOT: Role.MONITOR,
+    Need.SNAPSHOT: Role.BACKUP,
+    Need.RESET: Role.ADMIN,
+    Need.CLOSE: Role.ADMIN,
+    Need.ALL: Role.ADMIN,
+}
+"""The lowest role that meets a need without permissions on the root."""
+CONSOLE_WRITES: Final = (Need.WRITE, Need.CLOSE)
 
 
 class Denied(Exception):
@@ -117,6 +138,26 @@ class Requester:
             raise Denied("unavailable", LATE)
         return False
 
+    @cached_property
+    def role(self) -> Role | None:
+        """The highest role that names the caller. Like an ACL entry that names the caller, a role
+        counts for every login, and proves none."""
+        config = self._config
+        for role, members, perms in (
+            (Role.ADMIN, config.role_admin, Perm.ALL),
+            (Role.BACKUP, config.role_backup, Perm.ALL),
+            (Role.MONITOR, config.role_monitor, Perm.READ),
+        ):
+            acl = acls.encode((perms, one.scheme, one.id) for one in members)
+            if self.signed and self._by_name(acl, perms):
+                return role
+        return None
+
+    def has_role(self, wanted: Role | None) -> bool:
+        """Whether the caller has this role or a higher one."""
+        order = list(Role)
+        return wanted is not None and self.role in order[order.index(wanted) :]
+
     def _may(self, acl: bytes | None, perms: int) -> bool:
         if (perms == Perm.READ and not login_required(self._config)) or self.is_proved:
             return self._as_client(acl, perms)
@@ -159,7 +200,7 @@ def is_open(config: Config, need: Need | None) -> bool:
     """Whether every caller meets a need, whatever the ACLs are."""
     if need is Need.NUMBERS:
         return not config.admin_reading_auth
-    if need in (Need.STATUS, Need.ACLS):
+    if need in (Need.STATUS, Need.RESET, Need.ACLS):
         return not login_required(config)
     return need is Need.NOTHING
 
@@ -173,13 +214,34 @@ def admit(config: Config, need: Need | None, caller: Requester) -> None:
         )
     if is_open(config, need):
         return
-    if not caller.signed and (login_required(config) or need is Need.ALL):
+    if not caller.signed and (login_required(config) or need in (Need.SNAPSHOT, Need.ALL)):
         raise Denied("login_required", "Sign in: this server requires authentication.")
-    if need is Need.WRITE and not config.console_write:
+    if need in CONSOLE_WRITES and not config.console_write:
         raise Denied("read_only", "The console is read-only: see console.write.")
-    if need is Need.WRITE and not caller.signed:
+    if need in CONSOLE_WRITES and not caller.signed:
         raise Denied("login_required", "Sign in to make changes.")
     checks_acls = need in (Need.ACLS, Need.WRITE)
     if checks_acls and (client_port_accepts(config, caller.schemes) or caller.is_proved):
         return
-    caller.demand(caller.root_acl(), Perm.ALL if need is Need.ALL else Perm.READ, "/")
+    perms = Perm.ALL if need in (Need.SNAPSHOT, Need.CLOSE, Need.ALL) else Perm.READ
+    try:
+        caller.demand(caller.root_acl(), perms, "/")
+    except Denied as denied:
+        role = ROLES.get(need)
+        if caller.has_role(role):
+            return
+        if role is None or denied.code != "no_auth":
+            raise
+        text = f"This requires the permissions `{letters(perms)}` in the ACL of /, or role.{role}."
+        raise Denied("no_auth", text, denied.hint) from None
+
+
+def meets(config: Config, need: Need, caller: Requester) -> bool:
+    """Whether `admit` admits the caller. Raises Denied if a plugin is late."""
+    try:
+        admit(config, need, caller)
+    except Denied as denied:
+        if denied.code == "unavailable":
+            raise
+        return False
+    return True

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from zkd.config.findings import Finding, Level
 from zkd.config.loader import PluginKey
+from zkd.config.roles import unknown_schemes
 from zkd.plugins import declared, loader
 from zkd.plugins.api import ENTRY_POINT_GROUP, KINDS, Config, settings
 
@@ -41,6 +42,7 @@ def check_plugins(config: Config, enforced: Sequence[str] = ()) -> Checked:
     )
     plugins.close()
     checked = Checked(list(loader.unclaimed(config, points)))
+    checked.findings += unknown_schemes(config, {one.item.scheme for one in plugins.auth})
     required = loader.required_auth(config)
     imported = {point.name for point in foreign}
     for refusal in plugins.refused:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from zkd.config.key import Action, Java, group, own, setting
 from zkd.config.kinds import ADDRESS, BOOL, FLAG, INT, MS, TEXT, UNLESS_FALSE, WORDS, choice
+from zkd.config.roles import MEMBERS, Member
 from zkd.config.sections.security import StoreSettings
 
 _METRICS = "org.apache.zookeeper.metrics."
@@ -132,8 +133,8 @@ class AdminSettings:
         FLAG,
         False,
         "Require authentication for all commands, the console and the change stream. Commands also "
-        "require READ permission on /. An ip or digest identity is accepted only if the ACL of / "
-        "lists it.",
+        "require READ permission on /, or a role. An ip or digest identity is accepted only if the "
+        "ACL of / or the role lists it.",
         reloadable=True,
     )
     admin_hosts: tuple[str, ...] = own(
@@ -154,6 +155,32 @@ class AdminSettings:
         "only through an ACL entry that lists them, not through world:anyone.",
         default_text="the schemes that the client port does not accept, plus ip,digest with "
         "admin.reading.auth",
+        reloadable=True,
+    )
+    role_monitor: tuple[Member, ...] = own(
+        "role.monitor",
+        MEMBERS,
+        (),
+        "Users and groups, as SCHEME:ID, who may read states, metrics, settings and connections "
+        "on the admin port without permissions on /.",
+        default_text="none",
+        reloadable=True,
+    )
+    role_backup: tuple[Member, ...] = own(
+        "role.backup",
+        MEMBERS,
+        (),
+        "As role.monitor; they may also take and download snapshots, which contain every znode.",
+        default_text="none",
+        reloadable=True,
+    )
+    role_admin: tuple[Member, ...] = own(
+        "role.admin",
+        MEMBERS,
+        (),
+        "As role.backup; they may also restore, reset statistics, and close connections and "
+        "sessions.",
+        default_text="none",
         reloadable=True,
     )
     console_enabled: bool = own(

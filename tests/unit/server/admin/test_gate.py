@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import pickle
+import time
 from unittest.mock import Mock
 
 import pytest
@@ -15,7 +16,7 @@ from tornado.web import Application
 from tests.harness.admin import ask
 from zkd.config import load
 from zkd.config.gate import UNKNOWN, Denied, Need, Requester, admit
-from zkd.plugins.api import SUPER, Origin
+from zkd.plugins.api import SUPER, AuthFailed, Login, Origin, Unavailable
 from zkd.server.admin.web import logins
 from zkd.server.admin.web.answers import IndexHandler
 from zkd.server.admin.web.handlers import Route, Site
@@ -47,10 +48,11 @@ class Literally:
         return not set(identities).isdisjoint(wanted)
 
 
-def caller(config, *signed, root=None):
-    def grants(acl, perm, identities):
-        return acls.check(acl, perm, identities, Literally())
+def grants(acl, perm, identities):
+    return acls.check(acl, perm, identities, Literally())
 
+
+def caller(config, *signed, root=None):
     return Requester(config, grants, lambda: root, signed, (("ip", "a"),))
 
 
@@ -93,7 +95,7 @@ def test_an_open_root_admits_the_logins_that_the_client_port_accepts(settings, a
 @pytest.mark.parametrize(
     ("settings", "open_needs"),
     [
-        ({}, {Need.NOTHING, Need.NUMBERS, Need.STATUS, Need.ROOT, Need.ACLS}),
+        ({}, {Need.NOTHING, Need.NUMBERS, Need.STATUS, Need.RESET, Need.ROOT, Need.ACLS}),
         (SASL, {Need.NOTHING, Need.NUMBERS}),
         (CERTIFICATE, {Need.NOTHING, Need.NUMBERS}),
         (enforced("badge"), {Need.NOTHING, Need.NUMBERS}),
@@ -104,6 +106,25 @@ def test_what_is_open_without_a_login(settings, open_needs):
     config = load(None, settings | {"console.write": "true"})
     for need in Need:
         assert verdict(config, need) == ("ok" if need in open_needs else "login_required"), need
+
+
+@pytest.mark.parametrize("settings", [SASL, READING, SASL | {"skipACL": "yes"}])
+def test_a_role_counts_as_an_entry_that_names_the_caller_and_proves_nothing(settings):
+    config = load(None, settings | {"role.admin": "badge:a", "console.write": "true"})
+    weak = load(None, settings | {"role.admin": "badge:a", "admin.weak.schemes": "badge,ip"})
+    for need in set(Need) - {Need.ACLS, Need.WRITE}:
+        assert verdict(config, need, ("badge", "a"), root=UNKNOWN) == "ok", need
+    assert verdict(weak, Need.ALL, ("badge", "a")) == "ok"
+    assert verdict(weak, Need.ALL, ("badge", "b")) == "no_auth"
+    assert verdict(weak, Need.CLOSE, ("badge", "a")) == "read_only"
+    assert not caller(weak, ("badge", "a")).is_proved
+
+
+def test_a_role_for_an_address_needs_a_login():
+    config = load(None, {"role.backup": "ip:10.0.0.1"})
+    here = (("ip", "10.0.0.1"),)
+    for signed, role in (((), None), (here, "backup")):
+        assert Requester(config, grants, lambda: UNKNOWN, signed, here).role == role
 
 
 def test_a_route_that_declares_nothing_is_refused_even_to_the_super_user():
@@ -220,9 +241,19 @@ class Directory:
 
     def __init__(self):
         self.groups = (("ldap", "ann"), ("ldap", "admins"))
+        self.rechecks = 0
 
     async def authenticate(self, shown, origin):
-        return self.groups if shown.data == b"ann:hunter2" else ()
+        if self.groups is None:
+            raise Unavailable
+        if not self.groups or shown.data != b"ann:hunter2":
+            raise AuthFailed
+        return shown.scheme, Login(self.groups)
+
+    async def recheck(self, scheme, login):
+        self.rechecks += 1
+        await asyncio.sleep(0)
+        return Login(self.groups, time.time() + 60, 10)
 
 
 def test_a_sign_in_follows_the_plugin_and_keeps_no_password_in_clear(monkeypatch):
@@ -237,7 +268,7 @@ def test_a_sign_in_follows_the_plugin_and_keeps_no_password_in_clear(monkeypatch
         monkeypatch.setattr(logins, "CHECK_EVERY_S", 0)
         assert (await kept.signed_in(token, HERE)).identities == (("ldap", "ann"),)
         directory.groups = None
-        with pytest.raises(Denied, match="in time"):
+        with pytest.raises(Denied, match="does not answer"):
             await kept.signed_in(token, HERE)
         directory.groups = (("ldap", "ann"),)
         assert await kept.signed_in(token, HERE), "a late plugin ends no sign-in"
@@ -247,6 +278,29 @@ def test_a_sign_in_follows_the_plugin_and_keeps_no_password_in_clear(monkeypatch
         assert await kept.signed_in(token, HERE) is None, "an ended sign-in does not come back"
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(("ended_s_ago", "holds"), [(40, True), (95, False)])
+def test_a_missed_recheck_is_made_once_and_only_if_it_was_due_before_the_end(ended_s_ago, holds):
+    async def run():
+        directory = Directory()
+        granted = Login(directory.groups, time.time() - ended_s_ago, 10)
+        login = logins.Login("ldap", HERE, granted, time.monotonic() - 100)
+        kept = Logins(load(None), directory)
+        assert await asyncio.gather(kept.holds(login, None), kept.holds(login, None)) == [holds] * 2
+        assert directory.rechecks == holds
+
+    asyncio.run(run())
+
+
+def test_an_attempt_that_was_taken_back_counts_when_it_is_repeated():
+    guesses = Guesses()
+    for number in range(2 * GUESSES_MAX):
+        guesses.begin("a", "ldap", b"ann:%d" % number, 0)()
+    for number in range(GUESSES_MAX):
+        guesses.begin("a", "ldap", b"ann:%d" % number, 0)
+    with pytest.raises(Denied, match="Too many"):
+        guesses.begin("a", "ldap", b"ann:%d" % GUESSES_MAX, 0)
 
 
 def test_a_lowered_timeout_ends_earlier_sign_ins():

@@ -103,9 +103,11 @@ class Call:
 
     def described(self, identities: Iterable[Identity]) -> dict[str, Any]:
         """The fields `user` and `identities`, without secrets. `user` is None if the identities
-        are only addresses."""
-        names = self.console.site.schemes.names(tuple(identities))
-        users = [name for scheme, name in names if scheme not in ("ip", "super", UNDECIDED)]
+        are only addresses or groups."""
+        schemes, identities = self.console.site.schemes, tuple(identities)
+        names = schemes.names(identities)
+        own = schemes.names(schemes.without_groups(identities))
+        users = [name for scheme, name in own if scheme not in ("ip", "super", UNDECIDED)]
         return {
             "user": ",".join(users) or None,
             "identities": [{"scheme": scheme, "id": name} for scheme, name in names],

@@ -7,32 +7,114 @@ one. Everything that may block runs in a thread.
 from __future__ import annotations
 
 import asyncio
+import html
 import json
 import math
 import re
+import secrets
 from dataclasses import replace
 from typing import Any, Final
 
 from tornado.web import stream_request_body
 
-from zkd.config.gate import Denied, Need
+from zkd.config.gate import CONSOLE_WRITES, Denied, Need
 from zkd.jute.codec import wrap_long
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.files import ConsoleHandler
-from zkd.server.admin.console.routes import LOGIN, LOGOUT, Route
+from zkd.server.admin.console.routes import LOGIN, LOGOUT, PREFIX, REDIRECT, Route
 from zkd.server.admin.console.state import THREADS, Console
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.web.handlers import json_of
-from zkd.server.admin.web.logins import Credentials, Login
+from zkd.server.admin.web.logins import Cookies, Credentials, Login
+from zkd.server.admin.web.redirects import (
+    BEGIN_PATH,
+    CONSOLE_FROM_RETURN,
+    RETURN_PATH,
+    WITHIN_S,
+    ConsolePage,
+)
 from zkd.server.admin.web.trail import Done
 
 BODY_BYTES: Final = 16 << 10
 """The longest body, not counting the data of a znode."""
 WAITING_MAX: Final = 8
 """The most requests for each thread; further ones are refused."""
-_PAGE: Final = re.compile(r"https?://[^/]+((?:/[\w.~%-]+)*?)/console/(?:[?#].*)?", re.ASCII)
-"""The address of the console's page, with the prefix of a proxy."""
+_BROWSER: Final = re.compile(r"[\w-]{43}", re.ASCII)
+"""A value that `secrets.token_urlsafe(32)` returns."""
+_FAILED: Final = """<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>Sign-in failed · zkd</title>
+<link rel="icon" href="{console}icon.svg">
+{styles}
+<main class="alone"><div class="card sign-in">
+<h1>Sign-in failed</h1>
+<p role="alert">{text}</p>
+<a class="button primary" href="{back}">Back to the console</a>
+</div></main>
+</html>
+"""
+_STYLES: Final = ("base", "shell", "parts", "pages")
+
+
+class CookieHandler(ConsoleHandler):
+    """The base of the handlers that set cookies. Behind a proxy, browsers send a cookie only to the
+    paths below the proxy's prefix."""
+
+    def browser_cookie_name(self) -> str:
+        """The name of the cookie that binds a sign-in by redirect to its browser."""
+        return f"{self.cookie_name()}_redirect"
+
+    def send_cookie(
+        self, pair: str, lasts_s: int, path: str, *, same_site: str = "Strict", is_https: bool
+    ) -> None:
+        """Set a cookie that scripts cannot read. `pair`: NAME=VALUE."""
+        cookie = f"{pair}; Max-Age={lasts_s}; Path={path}; HttpOnly; SameSite={same_site}"
+        self.set_header("Set-Cookie", cookie + ("; Secure" if is_https or self.origin.tls else ""))
+
+
+class ReturnHandler(CookieHandler):
+    """Answers a browser that comes back from an identity provider."""
+
+    _back = CONSOLE_FROM_RETURN
+
+    async def get(self) -> None:
+        logins, arguments = self.site.logins, self.request.query_arguments
+        query = {name: texts[0].decode(errors="replace") for name, texts in arguments.items()}
+        self.set_header("Referrer-Policy", "no-referrer")  # the query has the provider's code
+        try:
+            browser = self.get_cookie(self.browser_cookie_name(), "")
+            begun = logins.come_back(query.get("state", ""), browser)
+        except Denied as denied:  # not audited, because anyone can send this without a limit
+            self.site.log.warning(
+                "web.denied", client=self.address(), command=self.route.name, why=str(denied)
+            )
+            self.send_refusal(denied)
+            return
+        self._back = begun.page.way_back
+        try:
+            self.login = login = await logins.finish_redirect(begun, query, self.origin)
+        except Denied as denied:
+            self.refuse(denied)
+            return
+        pair = f"{self.cookie_name()}={logins.sign_in(login, None)}"
+        lasts_s = math.ceil(login.lasts_ms / 1000)
+        self.send_cookie(pair, lasts_s, f"{begun.page.prefix}/", is_https=begun.page.is_https)
+        self.report(200, succeeded=True)
+        self.redirect(self._back, status=303)
+
+    def done(self, status: int, *, succeeded: bool) -> Done:
+        """The report of a sign-in, as for a password."""
+        return replace(super().done(status, succeeded=succeeded), operation=f"console_{LOGIN.name}")
+
+    def send_refusal(self, denied: Denied) -> None:
+        console = CONSOLE_FROM_RETURN
+        styles = "".join(f'<link rel="stylesheet" href="{console}styles/{n}.css">' for n in _STYLES)
+        text, back = html.escape(str(denied)), html.escape(self._back)
+        self.set_status(denied.status)
+        self.finish(_FAILED.format(console=console, styles=styles, text=text, back=back))
 
 
 class NoApiRouteHandler(ConsoleHandler):
@@ -48,7 +130,7 @@ class NoApiRouteHandler(ConsoleHandler):
 
 
 @stream_request_body
-class ApiHandler(ConsoleHandler):
+class ApiHandler(CookieHandler):
     """Answers every route of the API."""
 
     needs_caller = True
@@ -76,6 +158,9 @@ class ApiHandler(ConsoleHandler):
         route = self._route
         try:
             body = self._json_body() if route.method in ("POST", "PUT") else {}
+            if route is REDIRECT:
+                self.reply(route.status, {"url": await self._begin_redirect(body)})
+                return
             if route is LOGIN:
                 await self._sign_in(body)
             elif route is LOGOUT:
@@ -87,7 +172,8 @@ class ApiHandler(ConsoleHandler):
         except ApiError as error:
             self._fail(error)
             return
-        if route.need is Need.WRITE or (route.need is Need.ACLS and self.site.config.audit_reads):
+        is_audited_read = route.need is Need.ACLS and self.site.config.audit_reads
+        if route.need in CONSOLE_WRITES or is_audited_read:
             self.report(route.status, succeeded=True)
         self.reply(route.status, answer)
 
@@ -100,7 +186,7 @@ class ApiHandler(ConsoleHandler):
         self.finish(json.dumps(answer) + "\n")
 
     def _fail(self, error: ApiError) -> None:
-        if self._route.need is Need.WRITE:
+        if self._route.need in CONSOLE_WRITES:
             self.report(error.status, succeeded=False)
         self.reply(error.status, {"error": str(error), "code": error.code})
 
@@ -151,7 +237,7 @@ class ApiHandler(ConsoleHandler):
 
     async def identify(self) -> Login | None:
         """A sign-in ignores the header and the cookie that it replaces."""
-        return None if self._route is LOGIN else await super().identify()
+        return None if self._route in (LOGIN, REDIRECT) else await super().identify()
 
     async def _sign_in(self, body: Json) -> None:
         scheme, user, password = (body.get(name, "") for name in ("scheme", "user", "password"))
@@ -164,6 +250,26 @@ class ApiHandler(ConsoleHandler):
         self._replace_cookie(logins.sign_in(login, self.shown), math.ceil(login.lasts_ms / 1000))
         self.report(200, succeeded=True)
 
+    async def _begin_redirect(self, body: Json) -> str:
+        """Return the URL of the identity provider. The page must be on the site of the request,
+        which the guard has accepted. The cookie is Lax, because the browser comes back from
+        another site, and all tabs of a browser share it."""
+        scheme, url, headers = body.get("scheme"), body.get("page"), self.request.headers
+        page = ConsolePage.of(url) if isinstance(url, str) else None
+        site = headers.get("Origin") or f"{self.request.protocol}://{self.request.host}"
+        if not isinstance(scheme, str) or page is None or page.origin != site:
+            text = "`scheme` must be a string, and `page` the URL of this server's console."
+            raise ApiError("bad_request", text)
+        name, api = self.browser_cookie_name(), page.prefix + PREFIX
+        if not _BROWSER.fullmatch(browser := self.get_cookie(name, "")):
+            browser = secrets.token_urlsafe(32)
+        cookies = Cookies(browser, self.get_cookie(self.cookie_name(), ""))
+        return_url = page.origin + api + RETURN_PATH
+        url = await self.site.logins.begin_redirect(scheme, page, return_url, self.origin, cookies)
+        pair = f"{name}={browser}"
+        self.send_cookie(pair, WITHIN_S, api + BEGIN_PATH, same_site="Lax", is_https=page.is_https)
+        return url
+
     def _sign_out(self) -> None:
         if self.login is not None:
             self.report(200, succeeded=True)
@@ -171,15 +277,13 @@ class ApiHandler(ConsoleHandler):
         self.login = None
 
     def _replace_cookie(self, token: str, lasts_s: int) -> None:
-        """End the sign-in of the present cookie, and set another. Behind a proxy, browsers send it
-        only to the paths below the proxy's prefix."""
+        """End the sign-in of the present cookie, and set another."""
         name, headers = self.cookie_name(), self.request.headers
         self.site.logins.sign_out(self.get_cookie(name, ""))
-        page = _PAGE.fullmatch(headers.get("Referer", ""))
-        path = f"{page[1]}/" if page else "/"
-        is_https = self.origin.tls or headers.get("Origin", "").startswith("https:")
-        cookie = f"{name}={token}; Max-Age={lasts_s}; Path={path}; HttpOnly; SameSite=Strict"
-        self.set_header("Set-Cookie", cookie + ("; Secure" if is_https else ""))
+        page = ConsolePage.of(headers.get("Referer", ""))
+        is_https = headers.get("Origin", "").startswith("https:")
+        path = f"{page.prefix}/" if page else "/"
+        self.send_cookie(f"{name}={token}", lasts_s, path, is_https=is_https)
 
     # -- the route -----------------------------------------------------------------------------
 
@@ -205,6 +309,6 @@ class ApiHandler(ConsoleHandler):
         if caller is None or route in (LOGIN, LOGOUT):  # these two routes change who calls
             signed = login.identities if login is not None else ()
             caller = site.schemes.caller(self.origin, signed, site.frontends.root_acl)
-        expires_ms = login.began_ms + login.lasts_ms if login and login.began_ms else None
+        expires_ms = login.ends_ms if login is not None else None
         call = Call(self._console, caller, self.origin, port, self._arguments, body, expires_ms)
         return route.function(call)

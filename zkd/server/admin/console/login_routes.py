@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 from zkd import __version__
+from zkd.config.gate import Need, meets
 from zkd.config.logins import login_required
-from zkd.jute.protocol import Perm
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
@@ -17,20 +17,29 @@ def me(call: Call) -> Json:
     """The caller, the schemes for a sign-in, and whether changes are allowed."""
     config, caller = call.config, call.caller
     unusable = {"ensemble"} if call.origin.certificate else {"ensemble", "x509"}
-    schemes = set(call.console.site.schemes.registry().schemes) - unusable
+    providers = {
+        one.item.scheme: one.item for one in call.console.site.schemes.registry().providers()
+    }
+    schemes = providers.keys() - unusable
     who = call.described(caller.signed)
     if caller.signed and who["user"] is None:
         who["user"] = who["identities"][0]["id"]
     may_write, may_close = config.console_write and bool(caller.signed), False
     with suppress(ApiError):  # signing in has to work while no front-end answers
-        may_close = may_write and call.may_on_root(Perm.ALL)
+        may_close = may_write and meets(config, Need.CLOSE, caller)
     return {
         "signed_in": bool(caller.signed),
         **who,
+        "role": caller.role,
         "expires_ms": call.expires_ms,
         "login_required": login_required(config),
         "schemes": [
-            {"name": name, "password": name not in BY_CONNECTION}
+            {
+                "name": name,
+                "password": name not in BY_CONNECTION,
+                "token": bool(providers[name].bearer),
+                "sign_in_label": str(providers[name].sign_in_label or "") or None,
+            }
             for name in sorted(schemes, key=lambda one: (one in BY_CONNECTION, one != "sasl", one))
         ],
         "write_enabled": config.console_write,

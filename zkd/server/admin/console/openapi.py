@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from zkd.config.gate import Need
-from zkd.server.admin.console.routes import PREFIX, ROUTES, Route
+from zkd.config.gate import CONSOLE_WRITES, Need
+from zkd.server.admin.console.routes import PREFIX, RETURN, ROUTES, Route
 from zkd.server.admin.console.values import Json
 
 FIELDS: Final = {
@@ -24,7 +24,9 @@ FIELDS: Final = {
     "name": ("string", "The name of a runbook."),
     "scheme": ("string", "One of the schemes that /me lists."),
     "user": ("string", "The user name."),
-    "password": ("string", "The user's password."),
+    "password": ("string", "The user's password, or a token."),
+    "page": ("string", "The URL of the console's page to which the browser comes back."),
+    "state": ("string", "The value that the identity provider was given."),
 }
 """The type and the meaning of each parameter and each field of a body."""
 ERROR: Final[Json] = {
@@ -59,6 +61,11 @@ def _operation(route: Route) -> Json:
             "default": {"description": "An error.", **_json(ERROR)},
         },
     }
+    if route is RETURN:
+        operation["responses"] = {
+            str(route.status): {"description": "A redirect to the console."},
+            "default": {"description": "An error.", "content": {"text/html": {}}},
+        }
     if route.method in ("POST", "PUT"):
         fields = route.body.split()
         schema = {
@@ -68,7 +75,7 @@ def _operation(route: Route) -> Json:
         }
         operation["requestBody"] = {"required": True, **_json(schema)}
     if route.need is not Need.NOTHING:
-        anonymous: list[Json] = [] if route.need is Need.WRITE else [{}]
+        anonymous: list[Json] = [] if route.need in CONSOLE_WRITES else [{}]
         operation["security"] = [{"authorization": []}, *anonymous]
     return operation
 

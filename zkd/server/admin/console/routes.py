@@ -19,6 +19,7 @@ from zkd.server.admin.console import (
 )
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.web.redirects import BEGIN_PATH, RETURN_PATH
 
 PREFIX: Final = "/api/v1"
 
@@ -45,10 +46,18 @@ LOGIN: Final = Route("POST", "/login", "login", login_routes.me, Need.NOTHING,
                      body="scheme! user password", summary="Sign in and set a cookie.")  # fmt: skip
 LOGOUT: Final = Route("POST", "/logout", "logout", login_routes.me, Need.NOTHING,
                       summary="Sign out and invalidate the cookie.")  # fmt: skip
+REDIRECT: Final = Route("POST", BEGIN_PATH, "sign_in", login_routes.me, Need.NOTHING,
+                        body="scheme! page!",
+                        summary="Begin a sign-in by redirect, and return its `url`.")  # fmt: skip
+RETURN: Final = Route("GET", RETURN_PATH, "sign_in_return", login_routes.me, Need.NOTHING, "state!",
+                      status=303,
+                      summary="End a sign-in by redirect, and set a cookie.")  # fmt: skip
 ROUTES: Final = (
     Route("GET", "/me", "me", login_routes.me, Need.NOTHING),
     LOGIN,
     LOGOUT,
+    REDIRECT,
+    RETURN,
     Route("GET", "/overview", "overview", ensemble_routes.overview, Need.STATUS),
     Route("GET", "/runbooks", "runbooks", ensemble_routes.runbook_list, Need.STATUS),
     Route("GET", "/runbooks/{name}", "runbook", ensemble_routes.runbook, Need.STATUS),
@@ -73,7 +82,7 @@ ROUTES: Final = (
           "path! zxid! limit", threads="long"),
     Route("GET", "/sessions", "sessions", session_routes.sessions, Need.ROOT, "q cursor limit"),
     Route("GET", "/sessions/{id}", "session", session_routes.session, Need.ROOT),
-    Route("DELETE", "/sessions/{id}", "close_session", session_routes.close, Need.WRITE,
+    Route("DELETE", "/sessions/{id}", "close_session", session_routes.close, Need.CLOSE,
           threads="write"),
     Route("GET", "/locks", "locks", lock_routes.locks, Need.ACLS, "path", threads="long"),
     Route("GET", "/top", "top", load_routes.top, Need.ROOT),

@@ -10,12 +10,10 @@ from typing import Any, Final
 from zkd.base.units import hexadecimal
 from zkd.bus.queries import CloseSession, Ephemerals, SessionCount, SessionPage, WatchPaths
 from zkd.jute.names import op_name
-from zkd.jute.protocol import Perm
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
-from zkd.tree.paths import ROOT
 
 PAGE_MAX: Final = 1000
 PATHS_MAX: Final = 1000
@@ -97,7 +95,6 @@ def _stored_timeout(call: Call, session: int, *, must_exist: bool) -> int | None
 def close(call: Call) -> Json:
     """End a session that is connected to this server, and wait until it has ended."""
     frontends, wanted = call.console.frontends, call.hexadecimal("id")
-    call.znode(ROOT, Perm.ALL)
     reasons = [one for one in frontends.ask_all(CloseSession(wanted)) if one is not None]
     if not reasons:
         _stored_timeout(call, wanted, must_exist=not frontends.ask_one(Ephemerals(wanted, 0))[0])

@@ -1,4 +1,4 @@
-"""Commands that act on the whole server. They require all permissions on the root.
+"""Commands that act on the whole server. They require all permissions on the root, or a role.
 
 (`Commands.java`: ShedConnectionsCommand)
 """

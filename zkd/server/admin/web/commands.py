@@ -61,7 +61,7 @@ class Command:
 
 DENIED: Final = {
     401: "The Authorization header is missing or does not identify a user.",
-    403: "The ACL of / does not grant the user all permissions.",
+    403: "The ACL of / does not grant the user all permissions, and the user lacks the role.",
 }
 COMMANDS: Final = (
     Command(
@@ -73,7 +73,7 @@ COMMANDS: Final = (
     Command(
         ("connection_stat_reset", "crst"),
         "Reset the statistics of all connections.",
-        Need.STATUS,
+        Need.RESET,
         order=Reset("connections"),
     ),
     Command(
@@ -158,7 +158,7 @@ COMMANDS: Final = (
     Command(
         ("observer_connection_stat_reset", "orst"),
         "Reset the statistics of observer connections.",
-        Need.STATUS,
+        Need.RESET,
         order=Reset("observers"),
     ),
     Command(
@@ -171,7 +171,7 @@ COMMANDS: Final = (
     Command(
         ("restore", "rest"),
         "Replace the tree with a snapshot. A standalone server restarts; an ensemble is restored "
-        "as a whole while it keeps serving. Requires all permissions on /.",
+        "as a whole while it keeps serving. Requires all permissions on /, or role.admin.",
         Need.ALL,
         special=True,
         post=True,
@@ -212,14 +212,15 @@ COMMANDS: Final = (
     Command(
         (SET_TRACE_MASK, "stmk"),
         "Set the trace mask.",
-        Need.STATUS,
+        Need.RESET,
         fields.trace_mask,
         serving=False,
         parameters=(("traceMask", True, "The mask, a signed number.", {"type": "integer"}),),
     ),
     Command(
         ("shed_connections", "shed"),
-        "Close about this percentage of the client connections. Requires all permissions on /.",
+        "Close about this percentage of the client connections. Requires all permissions on /, or "
+        "role.admin.",
         Need.ALL,
         special=True,
         post=True,
@@ -236,8 +237,8 @@ COMMANDS: Final = (
     Command(
         ("snapshot", "snap"),
         "Take a snapshot in Apache ZooKeeper's format and return it. Requires all permissions on "
-        "/.",
-        Need.ALL,
+        "/, or role.backup.",
+        Need.SNAPSHOT,
         special=True,
         parameters=(
             (
@@ -259,7 +260,7 @@ COMMANDS: Final = (
     Command(
         ("stat_reset", "srst"),
         "Reset the server's statistics.",
-        Need.STATUS,
+        Need.RESET,
         order=Reset("server"),
     ),
     Command(

@@ -163,7 +163,7 @@ class Handler(RequestHandler):
         self.shown = Credentials.of_header(header)
         if self.login is None:
             return await logins.log_in(self.shown, self.origin)
-        return self.login if await logins.holds(self.login, self.shown) else None
+        return self.login if await logins.holds(self.login, self.shown.data) else None
 
     async def admit(self, need: Need | None) -> Requester:
         """Identify the caller, who must meet `need`. Raises Denied."""
@@ -188,6 +188,10 @@ class Handler(RequestHandler):
         self.report_refusal(denied)
         if denied.code in ("slow_down", "unavailable"):
             self.set_header("Retry-After", GUESS_EVERY_S)
+        if denied.status == 401 and self.site.schemes.bearers():  # RFC 6750, 3
+            is_token = self.shown is not None and self.shown.is_bearer
+            error = ', error="invalid_token"' if is_token else ""
+            self.set_header("WWW-Authenticate", f'Bearer realm="zkd"{error}')
         self.send_refusal(denied)
 
     def send_refusal(self, denied: Denied) -> None:

@@ -141,7 +141,7 @@ def description(command_url: str, more_paths: Part | None = None) -> Part:
                     "in": "header",
                     "name": "Authorization",
                     "description": "`sasl USER:PASSWORD`, `digest USER:PASSWORD`, `ip`, `x509`, "
-                    "or the scheme of a plugin followed by its credentials.",
+                    "`Bearer TOKEN`, or the scheme of a plugin followed by its credentials.",
                 }
             },
         },

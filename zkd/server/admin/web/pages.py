@@ -2,8 +2,8 @@
 
 A page's next piece is made in a thread when the client has taken the one before. So one that
 blocks, or a client that reads slowly, holds up nobody; a client that takes nothing for
-PIECE_WITHIN_S is sent away. The caller passes the gate again before each piece, so a stream ends
-with its login.
+PIECE_WITHIN_S is sent away. The caller passes the gate again before each piece, and when its login
+is due for a recheck or has expired, so a stream ends with its login.
 """
 
 from __future__ import annotations
@@ -116,9 +116,11 @@ class PageHandler(Handler):
                 piece = await self._in_thread(partial(next, body, None))
                 if piece is None:
                     break
+                login = self.login
+                is_due = login is not None and (login.is_over() or login.needs_recheck())
+                if (piece or is_due) and not await self._is_still(caller):
+                    break
                 if piece:
-                    if not await self._is_still(caller):
-                        break
                     self.write(piece)
                     async with asyncio.timeout(PIECE_WITHIN_S):
                         await self.flush()

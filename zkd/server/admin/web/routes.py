@@ -19,9 +19,9 @@ from zkd.config.gate import Need
 from zkd.http import guard
 from zkd.http.host_names import add_machine_names
 from zkd.server.admin.console import files
-from zkd.server.admin.console.handler import ApiHandler, NoApiRouteHandler
+from zkd.server.admin.console.handler import ApiHandler, NoApiRouteHandler, ReturnHandler
 from zkd.server.admin.console.openapi import described_paths
-from zkd.server.admin.console.routes import PREFIX, ROUTES
+from zkd.server.admin.console.routes import PREFIX, RETURN, ROUTES
 from zkd.server.admin.console.state import Console
 from zkd.server.admin.web import actions, answers, transfers
 from zkd.server.admin.web.actions import Limiter
@@ -73,7 +73,8 @@ def _console_routes() -> Iterator[Route]:
     yield Route("GET", "/console/{file}", Need.NOTHING, "console", files.FileHandler)
     for one in ROUTES:
         name, changes = f"console_{one.name}", one.method != "GET"
-        yield Route(one.method, PREFIX + one.path, one.need, name, ApiHandler, one, changes=changes)
+        handler = ReturnHandler if one is RETURN else ApiHandler
+        yield Route(one.method, PREFIX + one.path, one.need, name, handler, one, changes=changes)
 
 
 class Paths:

@@ -10,6 +10,9 @@ const WITHOUT_PASSWORD = {
   x509: "You will be identified by your browser's client certificate.",
 };
 
+/** The credentials of other schemes may be a token without a user. */
+const WITH_USER = ["digest", "sasl"];
+
 export function SignIn({ me, onDone, onCancel }) {
   const [scheme, setScheme] = useState(me.schemes.find(({ password }) => password) ?? me.schemes[0]);
   const [error, setError] = useState(null);
@@ -23,9 +26,19 @@ export function SignIn({ me, onDone, onCancel }) {
     event.preventDefault();
     setError(null);
     const body = { ...Object.fromEntries(new FormData(form.current)), scheme: scheme.name };
+    if (scheme.token) body.password = body.password.trim();
     send("POST", "login", {}, body).then(onDone, setError);
   }
 
+  function redirect({ name }) {
+    setError(null);
+    send("POST", "sign-in", {}, { scheme: name, page: location.href }).then(
+      ({ url }) => location.assign(url),
+      setError,
+    );
+  }
+
+  const elsewhere = me.schemes.filter(({ sign_in_label }) => sign_in_label);
   const choose = ({ target }) => setScheme(me.schemes[target.selectedIndex]);
   return html`
     <main class="alone">
@@ -35,10 +48,21 @@ export function SignIn({ me, onDone, onCancel }) {
           <h1>Sign in to zkd</h1>
           <p class="muted">Use the credentials of a ZooKeeper client. ACLs determine what you can see and change.</p>
         </div>
+        ${elsewhere.map(
+          (one) => html`
+          <button type="button" class="button primary" onClick=${() => redirect(one)}><${Text} value=${one.sign_in_label} /></button>
+        `,
+        )}
+        ${elsewhere.length > 0 && html`<p class="muted or">or</p>`}
+        ${
+          scheme?.token &&
+          html`<label>Token<input name="password" type="password" required autocomplete="off" /></label>`
+        }
         ${
           scheme?.password &&
+          !scheme.token &&
           html`
-          <label>User<input name="user" required autocomplete="username" autocapitalize="off" spellcheck=${false} /></label>
+          <label>User<input name="user" required=${WITH_USER.includes(scheme.name)} autocomplete="username" autocapitalize="off" spellcheck=${false} /></label>
           <label>Password<input name="password" type="password" autocomplete="current-password" /></label>
         `
         }
@@ -51,7 +75,7 @@ export function SignIn({ me, onDone, onCancel }) {
         ${!scheme && html`<${Notice} tone="warning">This server has no auth provider that supports signing in from a browser.<//>`}
         ${scheme && !scheme.password && html`<p class="muted">${WITHOUT_PASSWORD[scheme.name]}</p>`}
         ${error && html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`}
-        ${scheme && html`<button class="button primary">Sign in</button>`}
+        ${scheme && html`<button class=${elsewhere.length ? "button" : "button primary"}>Sign in</button>`}
         ${onCancel && html`<button type="button" class="button" onClick=${onCancel}>Cancel</button>`}
       </form>
     </main>

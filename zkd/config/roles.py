@@ -1,0 +1,115 @@
+"""The roles of the admin port, and the lists of their members in zoo.cfg. Pure.
+
+`zkd/config/gate.py` decides what a role allows. No error quotes an entry, because an entry can
+contain a password or its hash.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from ipaddress import ip_network
+from typing import Final
+
+from zkd.config.findings import Finding, Level
+from zkd.config.kinds import Kind, ParsedValue
+
+_SCHEME: Final = r"[A-Za-z][\w.-]*"
+_ENTRY: Final = re.compile(rf"({_SCHEME}):(.*)", re.ASCII | re.DOTALL)
+_SECOND_ENTRY: Final = re.compile(rf"[\s;]{_SCHEME}:", re.ASCII)
+_ATTRIBUTE: Final = re.compile(r"[\w.]+=.", re.ASCII)
+"""The beginning of one part of a distinguished name."""
+_COMMA: Final = re.compile(r"(?<!\\),")
+_DIGEST_ID: Final = re.compile(r"[^\s:]+:[A-Za-z0-9+/]{22,}={0,2}")
+_NOBODY: Final = frozenset({"world", "auth", "super", "undecided", "ensemble"})
+"""Schemes that name no user."""
+_BUILT_IN: Final = frozenset({"digest", "ip", "sasl", "x509"})
+
+
+class Role(StrEnum):
+    """A role. Each role includes the roles before it."""
+
+    MONITOR = "monitor"
+    BACKUP = "backup"
+    ADMIN = "admin"
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """One entry of a role, which is matched as an ACL entry is."""
+
+    scheme: str
+    id: str = field(repr=False)
+
+
+def _entries(text: str) -> list[str]:
+    """Split a list at its commas, except for the commas in a distinguished name."""
+    entries: list[str] = []
+    for part in filter(None, map(str.strip, _COMMA.split(text))):
+        if entries and _ATTRIBUTE.match(part) and _ATTRIBUTE.match(entries[-1].partition(":")[2]):
+            entries[-1] += f",{part}"
+        else:
+            entries.append(part)
+    return entries
+
+
+def _member(entry: str) -> Member:
+    """Raises ValueError with a sentence that lacks its subject."""
+    found = _ENTRY.fullmatch(entry)
+    if found is None or not found[2] or found[2][0].isspace():
+        raise ValueError("is not SCHEME:ID, such as sasl:prometheus")
+    scheme, id_ = found.groups()
+    if scheme.lower() in _NOBODY:
+        raise ValueError(f"has the scheme {scheme}, which names no user; list users or groups")
+    if scheme not in _BUILT_IN and scheme.lower() in _BUILT_IN:
+        raise ValueError(f"has the scheme {scheme}; write {scheme.lower()}")
+    if re.search(r"\s#", id_):
+        raise ValueError("contains a comment; put the comment on a line of its own")
+    if _SECOND_ENTRY.search(id_):
+        raise ValueError("contains a second SCHEME:ID; separate entries with commas")
+    if scheme == "digest" and not _DIGEST_ID.fullmatch(id_):
+        raise ValueError("is not digest:USER:HASH as in an ACL, without password and permissions")
+    if scheme == "sasl" and re.search(r"[:\s]", id_):
+        raise ValueError("is not sasl:USER; separate entries with commas, and omit permissions")
+    if scheme == "x509" and not _ATTRIBUTE.match(id_):
+        raise ValueError("is not the subject of a certificate, such as x509:CN=ops,O=Example")
+    if scheme == "ip" and not _prefix_length(id_):
+        raise ValueError("matches every address; list the addresses of the role's members")
+    return Member(scheme, id_)
+
+
+def _prefix_length(text: str) -> int:
+    try:
+        return ip_network(text, strict=False).prefixlen
+    except ValueError:
+        raise ValueError("is not an address or a network, such as ip:10.0.0.0/8") from None
+
+
+def _read(text: str) -> ParsedValue:
+    members = []
+    for number, entry in enumerate(_entries(text), 1):
+        try:
+            members.append(_member(entry))
+        except ValueError as error:
+            raise ValueError(f"entry {number} {error}") from None
+    return ParsedValue(tuple(members))
+
+
+def _show(members: tuple[Member, ...]) -> str:
+    return ",".join(f"{one.scheme}:{one.id}" for one in members)
+
+
+def unknown_schemes(raw: Mapping[str, str], provided: Collection[str]) -> Iterator[Finding]:
+    """A warning for each entry of a valid configuration whose scheme is neither built in nor in
+    `provided`."""
+    for key in (f"role.{role}" for role in Role):
+        for number, member in enumerate(_read(raw.get(key, "")).value, 1):
+            if member.scheme not in _BUILT_IN and member.scheme not in provided:
+                what = f"{key}: no plugin provides the scheme of entry {number}"
+                mend = "correct the scheme, or install and configure its plugin"
+                yield Finding(Level.WARNING, key, what, mend=mend)
+
+
+MEMBERS: Final = Kind("identities", _read, _show)
