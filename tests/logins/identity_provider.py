@@ -1,0 +1,160 @@
+"""An OpenID Connect provider of the tests' own, on loopback.
+
+with IdentityProvider() as provider:
+    Server(provider.settings()) ... client.add_auth("oidc", provider.token("ann", ["ops"]))
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import hashlib
+import json
+import secrets
+import ssl
+import threading
+import time
+from collections.abc import Sequence
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any, Self
+from urllib.parse import parse_qsl, unquote_plus, urlencode, urlsplit
+
+import jwt
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+
+AUDIENCE = "zkd"
+CLIENT = "zkd-console"
+
+
+class IdentityProvider:
+    """Publishes keys, mints tokens, and signs every browser in as ann.
+
+    `fault` is "", "down" (status 503), "trickle" (an endless answer) or "huge".
+    """
+
+    def __init__(self, certificate: Path | None = None, client_secret: str | None = None) -> None:
+        self.fault = ""
+        self.fetches = 0
+        self.client_secret = client_secret
+        self.published: dict[str, dict[str, Any]] = {}
+        self.metadata: dict[str, Any] = {}
+        """Replaces fields of the discovery document."""
+        self.id_claims: dict[str, Any] = {}
+        """Replaces claims of ID tokens."""
+        self._private: dict[str, tuple[Any, str]] = {}
+        self._codes: dict[str, dict[str, str]] = {}
+        self._server = ThreadingHTTPServer(("127.0.0.1", 0), _Handler)
+        self._server.provider = self
+        if certificate:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(certificate)
+            self._server.socket = context.wrap_socket(self._server.socket, server_side=True)
+        self.issuer = f"http{'s' if certificate else ''}://127.0.0.1:{self._server.server_port}"
+        self.key_id = self.rotate()
+
+    def __enter__(self) -> Self:
+        threading.Thread(target=self._server.serve_forever, args=[0.02], daemon=True).start()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.fault = "down"
+        self._server.shutdown()
+        self._server.server_close()
+
+    def settings(self, **others: object) -> dict[str, str]:
+        """Return the lines of zoo.cfg for this provider."""
+        own = {"issuer": self.issuer, "audience": AUDIENCE, "groupsClaim": "groups"} | others
+        return {f"plugin.auth.oidc.{name}": str(value) for name, value in own.items()}
+
+    def rotate(self, algorithm: str = "ES256") -> str:
+        """Publish a new key and sign with it from now on. Return its ID."""
+        if algorithm == "ES256":
+            key = ec.generate_private_key(ec.SECP256R1())
+        elif algorithm == "EdDSA":
+            key = ed25519.Ed25519PrivateKey.generate()
+        else:
+            key = rsa.generate_private_key(65537, 2048)
+        self.key_id = secrets.token_hex(8)
+        self._private[self.key_id] = key, algorithm
+        jwk = jwt.get_algorithm_by_name(algorithm).to_jwk(key.public_key(), as_dict=True)
+        self.published[self.key_id] = jwk | {"kid": self.key_id}
+        return self.key_id
+
+    def withdraw(self, key_id: str) -> None:
+        del self.published[key_id]
+
+    def token(
+        self, user: str = "ann", groups: Sequence[str] = (), lasts_s: float = 3600, **claims: Any
+    ) -> str:
+        """Mint a token. A claim that is given as None is left out."""
+        own = {"iss": self.issuer, "aud": AUDIENCE, "sub": user, "groups": groups}
+        own |= {"exp": time.time() + lasts_s} | claims
+        payload = json.dumps({name: value for name, value in own.items() if value is not None})
+        key, algorithm = self._private[self.key_id]
+        return jwt.PyJWS().encode(payload.encode(), key, algorithm, {"kid": self.key_id})
+
+    def authorize(self, url: str) -> dict[str, str]:
+        """Return the query with which a browser comes back from the sign-in page at `url`."""
+        asked = dict(parse_qsl(urlsplit(url).query))
+        code = secrets.token_urlsafe()
+        self._codes[code] = asked
+        return {"code": code, "state": asked["state"], "iss": self.issuer}
+
+    def redeem(self, form: dict[str, str], authorization: str) -> tuple[int, dict[str, str]]:
+        """Answer a request to the token endpoint."""
+        client = [form.get("client_id"), form.get("client_secret")]
+        if authorization:
+            pair = base64.b64decode(authorization.removeprefix("Basic ")).decode()
+            client = [unquote_plus(part) for part in pair.split(":")]
+        if client != [CLIENT, self.client_secret]:
+            return 401, {"error": "invalid_client"}
+        asked = self._codes.pop(form["code"], {})
+        digest = hashlib.sha256(form["code_verifier"].encode()).digest()
+        proof = base64.urlsafe_b64encode(digest).rstrip(b"=").decode(), form["redirect_uri"]
+        if proof != (asked.get("code_challenge"), asked.get("redirect_uri")):
+            return 400, {"error": "invalid_grant"}
+        claims = {"aud": CLIENT, "nonce": asked["nonce"]} | self.id_claims
+        return 200, {"id_token": self.token("ann", ["ops"], **claims)}
+
+
+class _Handler(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        provider = self.server.provider
+        if provider.fault == "trickle":
+            with contextlib.suppress(OSError):
+                self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n")
+                while provider.fault == "trickle":
+                    self.wfile.write(b" ")
+                    time.sleep(0.02)
+        elif provider.fault:
+            self._send(*((200, {"x": "x" * (2 << 20)}) if provider.fault == "huge" else (503, {})))
+        elif self.path == "/.well-known/openid-configuration":
+            paths = {"issuer": "", "jwks_uri": "/keys", "token_endpoint": "/token"}
+            paths["authorization_endpoint"] = "/authorize"
+            urls = {name: provider.issuer + path for name, path in paths.items()}
+            self._send(200, urls | provider.metadata)
+        elif self.path == "/keys":
+            provider.fetches += 1
+            self._send(200, {"keys": list(provider.published.values())})
+        elif self.path.startswith("/authorize?"):
+            back = dict(parse_qsl(urlsplit(self.path).query))["redirect_uri"]
+            self._send(302, {}, Location=f"{back}?{urlencode(provider.authorize(self.path))}")
+        else:
+            self._send(404, {})
+
+    def do_POST(self) -> None:
+        form = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
+        self._send(*self.server.provider.redeem(form, self.headers.get("Authorization", "")))
+
+    def _send(self, status: int, document: object, **headers: str) -> None:
+        body = json.dumps(document).encode()
+        with contextlib.suppress(OSError):
+            self.send_response(status)
+            for name, value in (headers | {"Content-Length": str(len(body))}).items():
+                self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(body)
+
+    def log_message(self, *arguments: Any) -> None:
+        pass
