@@ -1,0 +1,137 @@
+"""The scheme `ldap`. All times of a login count from the question to the directory.
+
+Therefore a login that the cache answers is checked again, and ends, as early as the first login.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from zkd.plugins.api import (
+    AuthFailed,
+    AuthProvider,
+    Config,
+    Expired,
+    Login,
+    MetricFamily,
+    Origin,
+    Unavailable,
+)
+from zkd_auth_ldap import names
+from zkd_auth_ldap.cache import Cache, Verdict
+from zkd_auth_ldap.directory import Directory
+from zkd_auth_ldap.names import GROUP, Account, Credential
+from zkd_auth_ldap.options import Options, read_options
+
+FRESH: Final = 0.9
+"""The part of `recheck` for which a verdict is reused. A recheck that is due must not reuse it."""
+
+
+class LdapProvider(AuthProvider):
+    scheme = "ldap"
+
+    def __init__(self, config: Config) -> None:
+        self._directory = Directory(read_options(config))
+        self._cache = Cache(self._directory.options.cache_size)
+        self._loaded_at = time.monotonic()
+        self._lock = threading.Lock()
+        self._counts = dict.fromkeys(("accepted", "rejected", "unavailable", "grace"), 0)
+
+    def authenticate(self, data: bytes, origin: Origin) -> Login:
+        return self._login(names.parse_credential(data))
+
+    def recheck(self, login: Login) -> Login:
+        assert isinstance(login.state, Credential)
+        current = self._login(login.state)
+        if current.identities[0] != login.identities[0]:
+            raise AuthFailed("the account has been renamed")
+        return current
+
+    def is_valid(self, acl_id: str) -> bool:
+        return names.is_name(acl_id.removeprefix(GROUP))
+
+    def is_group(self, identity_id: str) -> bool:
+        return identity_id.startswith(GROUP)
+
+    def reload(self, config: Config) -> bool:
+        earlier, self._directory = self._directory, Directory(read_options(config))
+        self._cache.size = self._directory.options.cache_size
+        self._loaded_at = time.monotonic()
+        earlier.close()
+        return True
+
+    def metrics(self) -> Sequence[MetricFamily]:
+        directory, counts = self._directory, dict(self._counts)
+        down = {one.url: int(directory.is_down(one)) for one in directory.options.endpoints}
+        grace, entries = {"": counts.pop("grace")}, {"": len(self._cache)}
+        return [
+            MetricFamily(
+                "zkd_ldap_lookups_total", "counter", "Questions to the directory.", "result", counts
+            ),
+            MetricFamily(
+                "zkd_ldap_grace_total", "counter", "Cached answers during an outage.", "", grace
+            ),
+            MetricFamily("zkd_ldap_cache_entries", "gauge", "Cached credentials.", "", entries),
+            MetricFamily(
+                "zkd_ldap_server_down", "gauge", "Processes that skip the server.", "url", down
+            ),
+        ]
+
+    def close(self) -> None:
+        self._directory.close()
+
+    def _login(self, credential: Credential) -> Login:
+        directory = self._directory
+        options = directory.options
+        oldest = max(self._loaded_at, time.monotonic() - FRESH * options.recheck_s)
+        try:
+            verdict = self._cache.since(
+                oldest, credential, lambda: self._ask(directory, credential)
+            )
+            due_s = verdict.asked_at + options.recheck_s - time.monotonic()
+        except Unavailable:
+            last = self._cache.last(credential)
+            if last is None or not _stands_in_outage(last, options):
+                raise
+            self._count("grace")
+            verdict, due_s = last, options.recheck_s
+        if verdict.account is None:
+            if verdict.genuine or options.ignore_rejected:
+                raise Expired("the directory does not accept the password or the account any more")
+            raise AuthFailed("the directory rejects the user name or the password")
+        ids = [verdict.account.user, *(GROUP + group for group in verdict.account.groups)]
+        return Login(
+            [(self.scheme, one) for one in ids],
+            expires_at=time.time() + _left_s(verdict, options),
+            recheck_s=max(due_s, (1 - FRESH) * options.recheck_s),
+            state=credential,
+        )
+
+    def _ask(self, directory: Directory, credential: Credential) -> Account | None:
+        try:
+            account = directory.ask(credential)
+        except Unavailable:
+            self._count("unavailable")
+            raise
+        self._count("rejected" if account is None else "accepted")
+        return account
+
+    def _count(self, name: str) -> None:
+        with self._lock:
+            self._counts[name] += 1
+
+
+def _left_s(verdict: Verdict, options: Options) -> float:
+    """Return the time until a login ends. `grace` begins when the next recheck has failed."""
+    lasts_s = options.recheck_s + options.auth_timeout_s + options.grace_s
+    return verdict.asked_at + lasts_s - time.monotonic()
+
+
+def _stands_in_outage(verdict: Verdict, options: Options) -> bool:
+    """Return whether an old verdict is used. A rejection is, unless it would close the client."""
+    if verdict.account is None:
+        return verdict.genuine or options.ignore_rejected
+    return _left_s(verdict, options) > 1  # a login that ends on its way would count as Expired
