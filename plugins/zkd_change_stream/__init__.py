@@ -230,7 +230,7 @@ class Reader:
         stream: ChangeStream,
         top: str,
         after: int,
-        may_read: Callable[[bytes | None], bool],
+        may_read: Callable[[bytes | None, str], bool],
         *,
         with_data: bool,
     ) -> None:
@@ -296,7 +296,7 @@ class Reader:
         return "".join(found)
 
     def _sees(self, event: Event) -> bool:
-        return self._may_read(event.then) and self._may_read(event.last)
+        return self._may_read(event.then, event.path) and self._may_read(event.last, event.path)
 
     def _shown(self, event: Event) -> dict[str, Any]:
         kind = event.kind.removesuffix(OMITTED)

@@ -58,6 +58,8 @@ class DictBase:
 class Registry:
     """Knows no scheme."""
 
+    path_schemes: tuple[str, ...] = ()
+
     def knows(self, scheme: str) -> bool:
         return False
 
@@ -68,6 +70,9 @@ class Registry:
         return False
 
     def is_group(self, scheme: str, id_: str) -> bool:
+        return False
+
+    def matches_at(self, identity: object, id_: str, path: str, perm: int) -> bool:
         return False
 
     def is_authenticated(self, scheme: str) -> bool:

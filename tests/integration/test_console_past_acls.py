@@ -146,7 +146,9 @@ def test_an_aversion_of_zero_opens_no_page_of_changes(running: Server, alice: Ka
     zxid = alice.set("/reset", b"secret").mzxid
     alice.set_acls("/reset", OPEN_ACL_UNSAFE)
     node = Znode(alice.exists("/reset").czxid.to_bytes(8, "big") + bytes(60), None, None)
-    call = Mock(caller=Mock(may_read=lambda *every: set(every) <= {None, WORLD_ALL}))
+    call = Mock()
+    call.caller.may_read = lambda *every, path: set(every) <= {None, WORLD_ALL}
+    call.caller.may_read_everything = lambda: False
     with closing(ServerTimeline(running.data_dir, running.data_dir)) as timeline:
         page = [one for step, _ in past.backwards(timeline, "/reset", 0, zxid) for one in step][:1]
         assert [one.op for one in page] == ["setData"]

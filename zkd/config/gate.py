@@ -18,13 +18,15 @@ from zkd.config.logins import client_port_accepts, login_required, proves
 from zkd.config.roles import Role
 from zkd.jute.protocol import Perm
 from zkd.tree import acl as acls
+from zkd.tree.acl import NO_PATH
+from zkd.tree.paths import ROOT
 
 if TYPE_CHECKING:
     from zkd.config.model import Config
 
 Identities = tuple[tuple[str, str], ...]
-Grants = Callable[[bytes | None, int, Identities], bool]
-"""Whether an ACL grants one permission to these identities, as at the client port."""
+Grants = Callable[[bytes | None, int, Identities, str], bool]
+"""Whether an ACL grants one permission to these identities for a path, as at the client port."""
 
 UNKNOWN: Final = acls.encode([(0, "world", "anyone")])
 """Stands for an ACL that is not known. It grants nothing, so only the superuser passes."""
@@ -109,17 +111,21 @@ class Requester:
         root_acl: Callable[[], bytes | None],
         signed: Identities = (),
         connection: Identities = (),
+        *,
+        by_path: bool = False,
     ) -> None:
         """`signed`: the identities of the login. `connection`: the identities that a client with
-        the same address and certificate has without a login."""
+        the same address and certificate has without a login. `by_path`: whether a scheme of this
+        server decides by path."""
         self.signed = signed
         self.identities = tuple(dict.fromkeys((*connection, *signed)))
         self.schemes = {scheme for scheme, _ in self.identities} - {acls.UNDECIDED}
         self.root_acl = root_acl
         self._config = config
         self._grants = grants
-        self.may = lru_cache(VERDICTS_MAX)(self._may)
-        """Whether an ACL grants all of some permissions."""
+        self._decides_by_path = by_path
+        self._remembered = lru_cache(VERDICTS_MAX)(self._may)
+        """Only for NO_PATH: what is granted without a path is granted for every path."""
 
     @cached_property
     def is_proved(self) -> bool:
@@ -132,7 +138,7 @@ class Requester:
         if proves(config, schemes):
             return True
         is_client = config.admin_weak_schemes is None and client_port_accepts(config, schemes)
-        if is_client and self._by_name(self.root_acl(), Perm.READ):
+        if is_client and self._by_name(self.root_acl(), Perm.READ, ROOT):
             return True
         if acls.undecided_schemes(self.identities):
             raise Denied("unavailable", LATE)
@@ -149,7 +155,7 @@ class Requester:
             (Role.MONITOR, config.role_monitor, Perm.READ),
         ):
             acl = acls.encode((perms, one.scheme, one.id) for one in members)
-            if self.signed and self._by_name(acl, perms):
+            if self.signed and self._by_name(acl, perms, ROOT):
                 return role
         return None
 
@@ -158,36 +164,47 @@ class Requester:
         order = list(Role)
         return wanted is not None and self.role in order[order.index(wanted) :]
 
-    def _may(self, acl: bytes | None, perms: int) -> bool:
+    def may(self, acl: bytes | None, perms: int, path: str) -> bool:
+        """Whether an ACL grants all of `perms` in a request for `path`."""
+        if self._remembered(acl, perms, NO_PATH):
+            return True
+        return self._decides_by_path and self._may(acl, perms, path)
+
+    def _may(self, acl: bytes | None, perms: int, path: str) -> bool:
         if (perms == Perm.READ and not login_required(self._config)) or self.is_proved:
-            return self._as_client(acl, perms)
-        return bool(self.signed) and self._by_name(acl, perms)
+            return self._as_client(acl, perms, path)
+        return bool(self.signed) and self._by_name(acl, perms, path)
 
-    def _as_client(self, acl: bytes | None, perms: int) -> bool:
-        return self._config.skip_acl or self._each(acl, perms)
+    def _as_client(self, acl: bytes | None, perms: int, path: str) -> bool:
+        return self._config.skip_acl or self._each(acl, perms, path)
 
-    def _by_name(self, acl: bytes | None, perms: int) -> bool:
+    def _by_name(self, acl: bytes | None, perms: int, path: str) -> bool:
         named = [entry for entry in acls.parse(acl) if entry[1] != "world"]
-        return bool(named) and self._each(acls.encode(named), perms)
+        return bool(named) and self._each(acls.encode(named), perms, path)
 
-    def _each(self, acl: bytes | None, perms: int) -> bool:
+    def _each(self, acl: bytes | None, perms: int, path: str) -> bool:
         """Different entries of the ACL may grant the different permissions."""
         bits = (bit for bit in LETTERS.values() if perms & bit)
-        return all(self._grants(acl, bit, self.identities) for bit in bits)
+        return all(self._grants(acl, bit, self.identities, path) for bit in bits)
 
-    def may_read(self, *every: bytes | None) -> bool:
+    def may_read(self, *every: bytes | None, path: str) -> bool:
         """Whether each of these ACLs grants READ. An old value is governed by two: the ACL that its
         znode had then, and the last ACL of that znode."""
-        return all(self.may(acl, Perm.READ) for acl in every)
+        return all(self.may(acl, Perm.READ, path) for acl in every)
 
-    def demand(self, acl: bytes | None, perms: int, path: str) -> None:
-        """Raise Denied unless the ACL of the znode at `path` grants all of `perms`."""
-        if self.may(acl, perms):
+    def may_read_everything(self) -> bool:
+        """Whether the caller may read a znode whatever its ACL is."""
+        return self.may(UNKNOWN, Perm.READ, NO_PATH)
+
+    def demand(self, acl: bytes | None, perms: int, path: str, child: str = "") -> None:
+        """Raise Denied unless the ACL of the znode at `path` grants all of `perms`. `child`: the
+        path that is to be created or deleted."""
+        if self.may(acl, perms, child or path):
             return
         hint = ""
         if not self.signed:
             hint = "Sign in as a user who has these permissions."
-        elif not self.is_proved and self._as_client(acl, perms):
+        elif not self.is_proved and self._as_client(acl, perms, child or path):
             hint = (
                 f"The scheme {self.signed[0][0]} does not prove an identity here, so world:anyone "
                 "does not apply. Add the user to the ACL, or see admin.weak.schemes."

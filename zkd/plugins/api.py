@@ -19,7 +19,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 
 import pluggy
 
@@ -307,9 +307,11 @@ class AuthProvider(ABC):
     def matches_path(self, identity_id: str, acl_id: str, path: str, permission: int) -> bool:
         """Return whether the ACL entry `acl_id` applies to `identity_id` in one request.
 
-        `path` is the znode whose ACL is checked: the parent, for a create or a delete. `permission`
-        is one bit: READ 1, WRITE 2, CREATE 4, DELETE 8 or ADMIN 16. If a provider overrides this
-        method, the server calls it in place of `matches` and `acl_ids`. Must be pure.
+        `path` is the path of the request or event. For a create or a delete, the entry is the
+        parent's and `path` is the child's, not yet validated and without a sequence number.
+        `permission` is one bit that the entry grants: READ 1, WRITE 2, CREATE 4, DELETE 8 or
+        ADMIN 16. If a provider overrides this method, the server calls it in place of `matches` and
+        `acl_ids`. Must be pure.
         """
         return self.matches(identity_id, acl_id)
 
@@ -399,6 +401,10 @@ class Commit:
     body: bytes
 
 
+class _MayRead(Protocol):
+    def __call__(self, acl: bytes | None, path: str = "", /) -> bool: ...
+
+
 @dataclass(frozen=True, slots=True)
 class PageRequest:
     """A GET request to the admin server.
@@ -406,13 +412,15 @@ class PageRequest:
     - `query`: the first value of each query parameter.
     - `headers`: the request headers, with lowercase names.
     - `identities`: the caller's identities, or () for an anonymous caller.
-    - `may_read(acl)`: whether an ACL grants READ to the caller. Can be called from any thread.
+    - `may_read(acl, path)`: whether the ACL of the znode at `path` grants READ to the caller.
+      Without `path`, entries of schemes that use `matches_path` grant nothing. Can be called from
+      any thread.
     """
 
     query: Mapping[str, str]
     headers: Mapping[str, str]
     identities: tuple[Identity, ...]
-    may_read: Callable[[bytes | None], bool]
+    may_read: _MayRead
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,8 @@ check must be fast:
 
 Most providers can list the ACL IDs that match an identity (`acl_ids`). Checking an ACL then costs
 one lookup per entry, however many identities the client has. For other providers, `matches` is
-called for each identity and entry.
+called for each identity and entry. A provider that overrides `matches_path` is asked only by
+`matches_at`, whose cached results include the path and the permission.
 
 A call that raises an exception or returns the wrong type means "no". For an abandoned call, or an
 uncached call to a suspended provider, the registry raises `Undecided`. All these cases are logged
@@ -82,6 +83,7 @@ class _Slot:
         self.has_groups = type(self.provider).is_group is not AuthProvider.is_group
         self._kept: dict[tuple[str, ...], Any] = {}
         self._lists = _lists_ids(self.provider)
+        self.by_path = _decides_by_path(self.provider)
         self._authenticated: bool | None = None
         with suppress(Undecided):
             self.is_authenticated()
@@ -112,6 +114,11 @@ class _Slot:
         return self._ask(
             "matches", key, lambda: self.provider.matches(identity_id, acl_id), bool, False
         )
+
+    def matches_path(self, own_id: str, acl_id: str, path: str, perm: int) -> bool:
+        key = ("matches_path", own_id, acl_id, path, str(perm))
+        call = self.provider.matches_path
+        return self._ask("matches_path", key, lambda: call(own_id, acl_id, path, perm), bool, False)
 
     def matches_any(self, own_ids: Sequence[str], acl_ids: Sequence[str]) -> bool:
         """Return whether `matches` is true for any pair.
@@ -238,6 +245,8 @@ class AuthRegistry(LoginCalls):
             for slot in self._slots.values()
             if type(slot.provider).on_connect is not AuthProvider.on_connect
         ]
+        self.path_schemes = frozenset(name for name, slot in self._slots.items() if slot.by_path)
+        """The schemes whose providers override `matches_path`."""
         self._clients: dict[tuple[Identity, ...], _Meant] = {}
         self._clients_chars = 0
 
@@ -277,7 +286,8 @@ class AuthRegistry(LoginCalls):
     def matches_any(self, identities: tuple[Identity, ...], wanted: Collection[Identity]) -> bool:
         """Return whether any (scheme, ID) entry in `wanted` matches any of the identities.
 
-        Raises Undecided if the outcome depends on a call that gave no result.
+        Entries of `path_schemes` never match here. Raises Undecided if the outcome depends on a
+        call that gave no result.
         """
         meant = self._clients.get(identities) or self._meant(identities)
         if not meant.entries.isdisjoint(wanted):
@@ -294,6 +304,10 @@ class AuthRegistry(LoginCalls):
             raise Undecided
         return False
 
+    def matches_at(self, identity: Identity, acl_id: str, path: str, perm: int) -> bool:
+        """Return the result of `matches_path` for an identity of one of `path_schemes`."""
+        return self._slots[identity[0]].matches_path(identity[1], acl_id, path, perm)
+
     def _meant(self, identities: tuple[Identity, ...]) -> _Meant:
         """Determine which ACL entries match a client with these identities."""
         entries = {("world", "anyone")}
@@ -301,7 +315,7 @@ class AuthRegistry(LoginCalls):
         whole = True
         for scheme, own_id in identities:
             slot = self._slots.get(scheme)
-            if slot is None:
+            if slot is None or slot.by_path:
                 continue
             try:
                 acl_ids = slot.acl_ids(own_id)
@@ -395,6 +409,11 @@ class AuthRegistry(LoginCalls):
             return slot.ask("redact", slot.provider.redact, acl_id, str, "x")
         except Undecided:
             return "x"
+
+
+def _decides_by_path(provider: AuthProvider) -> bool:
+    """Return whether the provider's class or the provider itself overrides `matches_path`."""
+    return getattr(provider.matches_path, "__func__", None) is not AuthProvider.matches_path
 
 
 def _lists_ids(provider: AuthProvider) -> bool:

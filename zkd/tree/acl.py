@@ -28,11 +28,17 @@ UNDECIDED: Final = "undecided"
 """The scheme of an identity that stands for unknown ones. Its id is the scheme of a provider that
 has not yet said which identities the connection has."""
 SUPER: Final = "super"
+NO_PATH: Final = ""
+"""The path of a check that concerns no single znode. No scheme that decides by path matches."""
 
 
 class AclRegistry(Protocol):
     """What the authentication providers say about ids. Pure: no I/O, and always the same answer.
     A method raises Undecided if its provider has not answered in time."""
+
+    @property
+    def path_schemes(self) -> Collection[str]:
+        """The schemes whose providers decide by path and permission."""
 
     def knows(self, scheme: str) -> bool:
         """Is there a provider for the scheme?"""
@@ -41,7 +47,12 @@ class AclRegistry(Protocol):
         """May this id stand in a list? False for a scheme without provider."""
 
     def matches_any(self, identities: tuple[Identity, ...], wanted: Collection[Identity]) -> bool:
-        """Does one of these entries, each a scheme and an id, mean one of the identities?"""
+        """Does one of these entries, each a scheme and an id, mean one of the identities? Entries
+        of `path_schemes` never do, so the answer holds for every path."""
+
+    def matches_at(self, identity: Identity, id_: str, path: str, perm: int) -> bool:
+        """Does an entry of the identity's scheme, which is one of `path_schemes`, mean the identity
+        in a request for this path and this one permission?"""
 
     def is_authenticated(self, scheme: str) -> bool:
         """Does `auth:` stand for identities of this scheme? False for one without provider."""
@@ -193,15 +204,58 @@ def parse(acl: bytes | None) -> tuple[AclEntry, ...]:
 
 
 def check(
-    acl: bytes | None, perm: int, identities: tuple[Identity, ...], registry: AclRegistry
+    acl: bytes | None,
+    perm: int,
+    identities: tuple[Identity, ...],
+    registry: AclRegistry,
+    path: str,
 ) -> bool:
     """True if the list grants one of the permissions in `perm` to one of the identities.
-    Raises Undecided."""
+    `path` is the path of the request: for a create or a delete, the child's. Raises Undecided.
+
+    The verdicts that this module keeps hold for every path. Schemes that decide by path are asked
+    afterwards, and only if no other scheme has granted the permission.
+    """
     if acl is None:
         return True
-    if len(identities) > _FEW_IDENTITIES:
-        return _LAST_CLIENT.check(acl, perm, identities, registry)
-    return _check(acl, perm, identities, registry)
+    try:
+        if len(identities) > _FEW_IDENTITIES:
+            granted = _LAST_CLIENT.check(acl, perm, identities, registry)
+        else:
+            granted = _check(acl, perm, identities, registry)
+    except Undecided:
+        if _check_at(acl, perm, identities, registry, path):
+            return True
+        raise
+    return granted or _check_at(acl, perm, identities, registry, path)
+
+
+def _check_at(
+    acl: bytes, perm: int, identities: tuple[Identity, ...], registry: AclRegistry, path: str
+) -> bool:
+    """Whether an entry of a scheme that decides by path grants one of the permissions."""
+    schemes = registry.path_schemes
+    if not schemes or path == NO_PATH:
+        return False
+    undecided = False
+    for identity in identities:
+        if identity[0] not in schemes:
+            continue
+        for perms, scheme, id_ in parse(acl):
+            if scheme != identity[0] or id_ is None:
+                continue
+            left = perms & perm
+            while left:
+                bit = left & -left
+                left -= bit
+                try:
+                    if registry.matches_at(identity, id_, path, bit):
+                        return True
+                except Undecided:
+                    undecided = True
+    if undecided:
+        raise Undecided
+    return False
 
 
 class _LastClient:

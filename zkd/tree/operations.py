@@ -178,7 +178,7 @@ class Operations:
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
         if parent.acl is not None and self._checks_acl:
-            self._permit(parent.acl, Perm.CREATE, ask.identities)
+            self._permit(parent.acl, Perm.CREATE, ask.identities, path)
         cversion: int = read_i32_be(parent.stat, CVERSION)
         parent_owner = owner(parent.stat)
         if flags in _SEQUENTIAL:
@@ -270,7 +270,7 @@ class Operations:
         if node is None:
             raise ClientRefusal(Err.NO_NODE if is_valid(path) else Err.BAD_ARGUMENTS)
         if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.WRITE, ask.identities)
+            self._permit(node.acl, Perm.WRITE, ask.identities, path)
         data = body[data_start:data_end] if data_size >= 0 else None
         if path.startswith(QUOTA):
             self._check_quota_text(path, data)
@@ -305,7 +305,7 @@ class Operations:
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
         if parent.acl is not None and self._checks_acl:
-            self._permit(parent.acl, Perm.DELETE, ask.identities)
+            self._permit(parent.acl, Perm.DELETE, ask.identities, path)
         node = state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
@@ -354,7 +354,7 @@ class Operations:
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.ADMIN, ask.identities)
+            self._permit(node.acl, Perm.ADMIN, ask.identities, path)
         aversion: int = read_i32_be(node.stat, AVERSION)
         if expected != -1 and expected != aversion:
             raise ClientRefusal(Err.BAD_VERSION)
@@ -380,7 +380,7 @@ class Operations:
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.READ, ask.identities)
+            self._permit(node.acl, Perm.READ, ask.identities, path)
         version: int = read_i32_be(node.stat, VERSION)
         if expected != -1 and expected != version:
             raise ClientRefusal(Err.BAD_VERSION)
@@ -401,7 +401,7 @@ class Operations:
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.WRITE, ask.identities)
+            self._permit(node.acl, Perm.WRITE, ask.identities, CONFIG)
         record = string(CONFIG) + int_(len(text)) + text
         if len(record) + 4 > self._record_max:
             self._refuse(op, CONFIG, len(record) + 4, ask.session)
@@ -421,8 +421,8 @@ class Operations:
         if error and error != Err.EPHEMERAL_ON_LOCAL_SESSION:
             raise ClientRefusal(error)
 
-    def _permit(self, acl: bytes, perm: int, identities: tuple[Identity, ...]) -> None:
-        if not acls.check(acl, perm, identities, self.registry):
+    def _permit(self, acl: bytes, perm: int, identities: tuple[Identity, ...], path: str) -> None:
+        if not acls.check(acl, perm, identities, self.registry, path):
             raise ClientRefusal(Err.NO_AUTH)
 
     def _fix_up(self, raw: bytes, path: str, ask: Ask) -> bytes | None:

@@ -53,17 +53,21 @@ def refusal(
     known = tuple(identities)
     try:
         path = _path(op, body, known, registry, limits)
+        if path is None:
+            return 0
+        deciding = parent_and_name(path)[0] if op in _OF_THE_PARENT else path
     except TooLong:
         return 0
     except ClientRefusal as refused:
         return refused.code if refused.code == Err.INVALID_ACL else 0
     except Malformed:
         return 0
-    node = tree.get(path) if path is not None else None
+    node = tree.get(deciding)
     try:
-        return 0 if node is None or acls.check(node.acl, perm, known, registry) else Err.NO_AUTH
+        allowed = node is None or acls.check(node.acl, perm, known, registry, path)
     except Undecided:
         return 0
+    return 0 if allowed else Err.NO_AUTH
 
 
 def _path(
@@ -73,7 +77,7 @@ def _path(
     registry: AclRegistry,
     limits: acls.Limits,
 ) -> str | None:
-    """The path of the node whose ACL counts. Raises what is wrong with the ACL to be set."""
+    """The path of the request. Raises what is wrong with the ACL to be set."""
     reader = Reader(body)
     path = reader.string()
     if op in (Op.CREATE, Op.CREATE2):
@@ -82,6 +86,4 @@ def _path(
         start = reader.pos
         acls.skip(reader)
         acls.accept(body[start : reader.pos], identities, registry, limits)
-    if path is None or op not in _OF_THE_PARENT:
-        return path
-    return parent_and_name(path)[0]
+    return path

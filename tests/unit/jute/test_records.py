@@ -120,6 +120,8 @@ DECODERS: list[Callable[[bytes], object]] = [
 class NoRegistry:
     """Takes every id."""
 
+    path_schemes: tuple[str, ...] = ()
+
     def knows(self, scheme: str) -> bool:
         return True
 
@@ -130,6 +132,9 @@ class NoRegistry:
         return False
 
     def is_group(self, scheme: str, id_: str) -> bool:
+        return False
+
+    def matches_at(self, identity: object, id_: str, path: str, perm: int) -> bool:
         return False
 
     def is_authenticated(self, scheme: str) -> bool:

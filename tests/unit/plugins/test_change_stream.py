@@ -154,7 +154,7 @@ def told(
 ) -> list[tuple[str, str, Any]]:
     """The first `count` events of a reader: name, id, data."""
     (page,) = stream.pages()
-    request = PageRequest(query, {}, (), lambda acl: acl in readable)
+    request = PageRequest(query, {}, (), lambda acl, path="": acl in readable)
     body = page.answer(request).body
     found: list[tuple[str, str, Any]] = []
     text = b""
@@ -207,7 +207,7 @@ def test_a_history_that_is_given_up_is_a_gap_for_everyone(stream: ChangeStream) 
     """Its zxids come again, and are other transactions then."""
     stream.on_commit([commit(n, Change("create", f"/n{n}", b"")) for n in range(1, 9)])
     (page,) = stream.pages()
-    reading = page.answer(PageRequest({}, {}, (), lambda acl: True)).body
+    reading = page.answer(PageRequest({}, {}, (), lambda acl, path="": True)).body
     assert next(reading).startswith(b"retry")
     stream.on_gap(8, 5, "a restore")
     stream.on_commit([commit(n, Change("create", f"/m{n}", b"")) for n in range(6, 11)])

@@ -126,17 +126,17 @@ def test_a_follower_leaves_a_long_acl_to_the_leader(server):
 def test_a_stored_long_acl_is_evaluated_once_for_an_address():
     stored, registry = acls.encode((1, "ip", f"id{n}") for n in range(3000)), Counting()
     for login in CROWD[:20]:
-        assert not acls.check(stored, Perm.READ, (*ANYONE, login), registry)
+        assert not acls.check(stored, Perm.READ, (*ANYONE, login), registry, "/a")
     assert registry.asked == 1
     assert acls.redact(stored) is acls.redact(stored)
 
 
 def test_many_identities_are_examined_once_for_an_acl():
     stored, registry = acls.encode([(Perm.READ, *CROWD[-1])]), Counting()
-    assert all(acls.check(stored, Perm.READ, CROWD, registry) for _ in range(100))
+    assert all(acls.check(stored, Perm.READ, CROWD, registry, "/a") for _ in range(100))
     assert registry.asked == 1
-    assert not acls.check(stored, Perm.WRITE, CROWD, registry)
-    assert not acls.check(stored, Perm.READ, CROWD[:-1], registry)
+    assert not acls.check(stored, Perm.WRITE, CROWD, registry, "/a")
+    assert not acls.check(stored, Perm.READ, CROWD[:-1], registry, "/a")
 
 
 def test_a_long_acl_grants_what_its_entries_grant():
@@ -146,5 +146,7 @@ def test_a_long_acl_grants_what_its_entries_grant():
         entries = [(chance.randrange(32), *one) for one in chance.sample(known, 20)]
         for _ in range(30):
             who, perm = tuple(chance.sample(known[:-1], 3)), chance.choice((1, 2, 16, 17))
-            wanted = any(acls.check(acls.encode([one]), perm, who, registry) for one in entries)
-            assert acls.check(acls.encode(entries), perm, who, registry) is wanted
+            wanted = any(
+                acls.check(acls.encode([one]), perm, who, registry, "/a") for one in entries
+            )
+            assert acls.check(acls.encode(entries), perm, who, registry, "/a") is wanted

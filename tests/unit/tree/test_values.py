@@ -63,7 +63,7 @@ def test_none_stands_for_world_anyone_all() -> None:
     assert acl.expand(None) == acl.WORLD_ALL
     assert acl.parse(None) == ((31, "world", "anyone"),)
     assert acl.expand(MIXED) == acl.compact(MIXED) == MIXED
-    assert acl.check(None, Perm.ADMIN, (), Registry())
+    assert acl.check(None, Perm.ADMIN, (), Registry(), "/a")
 
 
 @pytest.mark.parametrize(
@@ -80,11 +80,11 @@ def test_none_stands_for_world_anyone_all() -> None:
 def test_any_wanted_permission_of_any_entry_grants(
     who: tuple[tuple[str, str], ...], perm: int, granted: bool
 ) -> None:
-    assert acl.check(MIXED, perm, who, Registry()) == granted
+    assert acl.check(MIXED, perm, who, Registry(), "/a") == granted
 
 
 def test_an_empty_list_grants_everything() -> None:
-    assert acl.check(acl.encode([]), Perm.ADMIN, (), Registry())
+    assert acl.check(acl.encode([]), Perm.ADMIN, (), Registry(), "/a")
 
 
 def fix_up(data: bytes, identities: tuple[acl.Identity, ...]) -> bytes | None:

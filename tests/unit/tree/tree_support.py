@@ -175,6 +175,8 @@ EMPTY: dict[str, Node] = {
 class Registry:
     """Digest and ip ids, compared as text; digest is authenticated."""
 
+    path_schemes: tuple[str, ...] = ()
+
     def knows(self, scheme: str) -> bool:
         return scheme in ("digest", "ip")
 
@@ -185,6 +187,9 @@ class Registry:
         return not set(identities).isdisjoint(wanted)
 
     def is_group(self, scheme: str, id_: str) -> bool:
+        return False
+
+    def matches_at(self, identity: object, id_: str, path: str, perm: int) -> bool:
         return False
 
     def is_authenticated(self, scheme: str) -> bool:

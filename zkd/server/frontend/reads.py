@@ -123,12 +123,12 @@ def _readable(shared: Shared, client: Client, path: str, perm: int = Perm.READ) 
     if node is None:
         raise ClientRefusal(Err.NO_NODE)
     if node.acl is not None:
-        _check(shared, client, node, perm)
+        _check(shared, client, node, perm, path)
     return node
 
 
-def _check(shared: Shared, client: Client, node: Node, perm: int) -> None:
-    if not shared.replica.may(client, node.acl, perm):
+def _check(shared: Shared, client: Client, node: Node, perm: int, path: str) -> None:
+    if not shared.replica.may(client, node.acl, perm, path):
         raise ClientRefusal(Err.NO_AUTH)
 
 
@@ -153,7 +153,7 @@ def _get_data(shared: Shared, client: Client, xid: int, frame: bytes) -> None:
         if not found.stat:
             raise ClientRefusal(Err.NO_NODE)
         if found.acl is not None:
-            _check(shared, client, found, Perm.READ)
+            _check(shared, client, found, Perm.READ, path)
         body = data_reply(found.data, replica.client_stat(found.stat))
         if not watch:
             _prepare(shared, client, frame, path, stop, found, body)
@@ -169,7 +169,7 @@ def _exists(shared: Shared, client: Client, xid: int, frame: bytes) -> None:
         raise ClientRefusal(Err.BAD_ARGUMENTS)
     node = shared.replica.view.get(path or "/")
     if node is not None and node.acl is not None:
-        _check(shared, client, node, Perm.READ)
+        _check(shared, client, node, Perm.READ, path)
     if watch:
         _set_watch(shared, client, path, watches.DATA)
     if node is None:
@@ -286,7 +286,7 @@ def _count(shared: Shared, client: Client, xid: int, frame: bytes) -> None:
 def _get_acl(shared: Shared, client: Client, xid: int, frame: bytes) -> None:
     path, _ = _path(frame)
     node = _readable(shared, client, path, Perm.READ | Perm.ADMIN)
-    may_see = shared.replica.may(client, node.acl, Perm.ADMIN)
+    may_see = shared.replica.may(client, node.acl, Perm.ADMIN, path)
     shown = acls.expand(node.acl) if may_see else acls.redact(node.acl)
     client.reply(xid, 0, shown + shared.replica.client_stat(node.stat))
 
@@ -409,7 +409,11 @@ def _send_missed(shared: Shared, client: Client, relative_zxid: int, paths: list
         client, relative_zxid, data, exist, child, persistent, recursive, lookup, limit
     ):
         node = served.view.get(path or "/")
-        if node is not None and node.acl is not None and not served.may_hear(client, node.acl):
+        if (
+            node is not None
+            and node.acl is not None
+            and not served.may_hear(client, node.acl, path)
+        ):
             if client.state == states.CLOSED:
                 break
             continue

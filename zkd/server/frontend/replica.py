@@ -135,7 +135,7 @@ class Replica:
                     continue
                 acl = node.acl if node is not None else None
             for client in watchers:
-                if acl is None or self.may_hear(client, acl):
+                if acl is None or self.may_hear(client, acl, node_path):
                     client.out.append(packet)
                     client.sent += 1
                     self.events += 1
@@ -146,15 +146,16 @@ class Replica:
         """What a client gets for a raw stat."""
         return client_stat(stat, self.settings)
 
-    def may(self, client: Client, acl: bytes | None, perm: int) -> bool:
-        """Has the client one of the permissions in perm by this list? Raises Undecided."""
-        return self.skip_acl or acls.check(acl, perm, client.identities, self.auth)
+    def may(self, client: Client, acl: bytes | None, perm: int, path: str) -> bool:
+        """Has the client one of the permissions in perm by the list of the znode at `path`? In a
+        read, an empty path means the root. Raises Undecided."""
+        return self.skip_acl or acls.check(acl, perm, client.identities, self.auth, path or "/")
 
-    def may_hear(self, client: Client, acl: bytes) -> bool:
+    def may_hear(self, client: Client, acl: bytes, path: str) -> bool:
         """Whether the client may get an event of a znode with this ACL. If a plugin has not
         answered, the connection is closed: the client gets the event after it has reconnected."""
         try:
-            return self.may(client, acl, 1)
+            return self.may(client, acl, 1, path)
         except Undecided:
             if client.state != CLOSED:  # by an earlier event of the same transaction
                 client.refuse("auth.undecided")

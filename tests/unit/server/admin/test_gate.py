@@ -44,12 +44,14 @@ def enforced(schemes):
 
 
 class Literally:
+    path_schemes = ()
+
     def matches_any(self, identities, wanted):
         return not set(identities).isdisjoint(wanted)
 
 
-def grants(acl, perm, identities):
-    return acls.check(acl, perm, identities, Literally())
+def grants(acl, perm, identities, path):
+    return acls.check(acl, perm, identities, Literally(), path)
 
 
 def caller(config, *signed, root=None):
@@ -152,10 +154,10 @@ def test_a_handler_runs_only_behind_a_declared_need(need, status):
 
 def test_with_reading_auth_only_a_digest_that_the_root_names_opens_the_tree():
     config, root = load(None, READING), acls.encode([(31, "digest", "ops")])
-    assert caller(config, ("digest", "ops"), root=root).may_read(None)
-    assert not caller(config, ("digest", "made up"), root=root).may_read(None)
+    assert caller(config, ("digest", "ops"), root=root).may_read(None, path="/a")
+    assert not caller(config, ("digest", "made up"), root=root).may_read(None, path="/a")
     assert caller(config, ("digest", "ann"), root=root).may_read(
-        acls.encode([(1, "digest", "ann")])
+        acls.encode([(1, "digest", "ann")]), path="/a"
     )
 
 
@@ -164,7 +166,7 @@ def test_without_the_login_of_clients_only_the_root_can_admit_a_caller():
     config, named = load(None, SASL), acls.encode([(31, "ip", "a")])
     assert verdict(config, Need.ACLS, ("ip", "a")) == "no_auth"
     assert verdict(config, Need.ACLS, ("ip", "a"), root=named) == "ok"
-    assert not caller(config, ("ip", "a"), root=named).may_read(None)
+    assert not caller(config, ("ip", "a"), root=named).may_read(None, path="/a")
 
 
 def test_every_route_of_the_table_is_found_and_declares_a_need():

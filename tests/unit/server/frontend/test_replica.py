@@ -36,9 +36,9 @@ def test_who_may_do_what(front: InOneProcess) -> None:
     replica, client = front.shared.replica, Client()
     client.identities = (("ip", "10.0.0.1"),)
     acl = wire.acls([(1, "ip", "10.0.0.0/8")])
-    assert replica.may(client, acl, 1)
-    assert not replica.may(client, acl, 2)
-    assert replica.may(client, None, 31)
+    assert replica.may(client, acl, 1, "/a")
+    assert not replica.may(client, acl, 2, "/a")
+    assert replica.may(client, None, 31, "/a")
 
 
 def test_the_bytes_of_a_reply_and_of_an_event() -> None:

@@ -16,7 +16,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import Znode
 from zkd.server.admin.console.state import Console
 from zkd.tree.acl import UNDECIDED
-from zkd.tree.paths import ROOT, is_valid
+from zkd.tree.paths import ROOT, is_valid, parent_and_name
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -93,9 +93,16 @@ class Call:
         self.caller.demand(found.acl, perms, path)
         return found
 
+    def parent(self, child: str, perms: int) -> Znode:
+        """The parent of a path that is to be created or deleted, which must grant `perms`."""
+        path = parent_and_name(child)[0]
+        found = self.console.frontends.znode(path)
+        self.caller.demand(found.acl, perms, path, child)
+        return found
+
     def may_on_root(self, perms: int) -> bool:
         """Whether the caller has all of `perms` on the root."""
-        return self.caller.may(self.console.frontends.znode(ROOT).acl, perms)
+        return self.caller.may(self.console.frontends.znode(ROOT).acl, perms, ROOT)
 
     def visible(self, paths: Iterable[str], *, readable: bool = False) -> set[str]:
         """The paths that the caller may know of: see `FrontEnds.visible`."""

@@ -10,7 +10,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.units import hexadecimal
-from zkd.config import gate
 from zkd.config.servers import PARTICIPANT, WILDCARDS, Endpoint, ServerLine, parse_membership
 from zkd.server.admin.console import series
 from zkd.server.admin.console.call import Call
@@ -160,7 +159,7 @@ def recent_events(call: Call) -> Json:
         for one in call.console.events.get(EVENTS_EVERY_S)
         if one.until_ms >= since_ms and one.time_ms <= until_ms
     ]
-    hidden = {} if call.caller.may_read(gate.UNKNOWN) else WITH_PATHS
+    hidden = {} if call.caller.may_read_everything() else WITH_PATHS
     return {
         "events": [
             {

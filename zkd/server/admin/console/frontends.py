@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from zkd.bus.queries import Children, ConsoleQuery, Sessions, Znodes
-from zkd.config.gate import UNKNOWN, Requester
+from zkd.config.gate import Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.questions import ThreadQuestions
@@ -91,7 +91,7 @@ class FrontEnds:
     ) -> set[str]:
         """The paths that the caller could find by listing from the root; with `readable`,
         only if the caller may also read them. The ACL of a missing znode is not known."""
-        if caller.may_read(UNKNOWN):
+        if caller.may_read_everything():
             return set(paths)
         guards = {
             path: [path[:at] or ROOT for at, letter in enumerate(path) if letter == "/"]
@@ -100,7 +100,7 @@ class FrontEnds:
             if is_valid(path) and path.count("/") <= DEPTH_MAX
         }
         found = self.znodes({one for places in guards.values() for one in places})
-        allowed = {path for path, node in found.items() if caller.may_read(node.acl)}
+        allowed = {path for path, node in found.items() if caller.may_read(node.acl, path=path)}
         return {path for path, places in guards.items() if allowed.issuperset(places)}
 
     def children(self, path: str, after: str, limit: int) -> tuple[dict[str, Znode], bool]:

@@ -71,7 +71,7 @@ def _readable(
 ) -> list[HistoryEntry]:
     """`found` without the changes that the ACL of their time or the last ACL of their znode
     hides. `is_newest`: the znode has no later change than these."""
-    if call.caller.may_read(UNKNOWN):
+    if call.caller.may_read_everything():
         return found
     lives: list[list[HistoryEntry]] = []
     for change in reversed(found):
@@ -84,7 +84,7 @@ def _readable(
         for change in life:
             if change.op in SETS_ACL:
                 then = past_acls.set_by(change)
-            if call.caller.may_read(then, last):
+            if call.caller.may_read(then, last, path=change.path):
                 kept.append(change)
     return kept[::-1]
 
@@ -153,9 +153,9 @@ def znode_at(call: Call) -> Json:
     with past.opened(call.config, committed) as timeline:
         for step, searched in past.backwards(timeline, path, after, zxid):
             if one := next((one for one in step if one.op != "setAcl"), None):
-                if one.op != "delete" and not call.caller.may_read(UNKNOWN):
+                if one.op != "delete" and not call.caller.may_read_everything():
                     both = past_acls.then_and_last(timeline, path, zxid, node)
-                    if not call.caller.may_read(*both):
+                    if not call.caller.may_read(*both, path=path):
                         raise _closed(path, is_known=UNKNOWN not in both)
                 return head | _state(one.op != "delete", one.version, one.time_ms, one.data, limit)
             if searched and time.monotonic() > deadline:

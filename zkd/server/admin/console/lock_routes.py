@@ -44,7 +44,7 @@ def locks(call: Call) -> Json:
         one for lock in found for part in (lock.holders, lock.waiters) for one in part[:SHOWN_MAX]
     ]
     nodes = call.console.frontends.znodes(one.path for one in shown)
-    readable = {place for place, node in nodes.items() if call.caller.may_read(node.acl)}
+    readable = {at for at, node in nodes.items() if call.caller.may_read(node.acl, path=at)}
     clients: dict[int, Json] = {}
     if found and call.may_on_root(Perm.READ):
         clients = call.console.frontends.sessions({one.session for one in shown})
@@ -133,7 +133,7 @@ class _Finder:
         return {
             path: (_znode(self._call, path, node[1]), (node[0] or b"")[: DATA_MAX + 1])
             for path in paths
-            if (node := self._reader.node(path)) and self._call.caller.may(node[2], Perm.READ)
+            if (node := self._reader.node(path)) and self._call.caller.may_read(node[2], path=path)
         }
 
     def lock(self, path: str) -> Lock | None:
@@ -163,7 +163,7 @@ class _Present:
         return {
             path: (_znode(self._call, path, node.stat), node.data or b"")
             for path, node in self._call.console.frontends.znodes(paths, DATA_MAX + 1).items()
-            if self._call.caller.may_read(node.acl)
+            if self._call.caller.may_read(node.acl, path=path)
         }
 
     def children(self, path: str) -> Sequence[Znode]:

@@ -18,6 +18,7 @@ from zkd.base.errors import OperatorError
 from zkd.config.gate import Requester
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.reader import TreeReader, open_tree
+from zkd.tree.acl import NO_PATH
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.stat import data_length, num_children
 
@@ -69,12 +70,17 @@ class Size(NamedTuple):
     def fields(self, caller: Requester) -> dict[str, Any]:
         """The size for a caller that may read the top. As in `getAllChildrenNumber`, all znodes are
         counted; the data count only where the caller could list and read them."""
-        size = sum(count for every, count in self.by_acls.items() if caller.may_read(*every))
+        size = sum(
+            count for every, count in self.by_acls.items() if caller.may_read(*every, path=NO_PATH)
+        )
         return {"znodes": self.znodes, "bytes": size, "complete": self.is_complete}
 
 
-def size_of(reader: TreeReader, path: str, stat: bytes, deadline: float) -> Size:
-    """The size of the subtree at `path`, whose top has the raw stat `stat`."""
+def size_of(
+    reader: TreeReader, path: str, stat: bytes, deadline: float, caller: Requester | None = None
+) -> Size:
+    """The size of the subtree at `path`, whose top has the raw stat `stat`. Without `caller`, the
+    size is for all callers, and schemes that decide by path grant nothing in it."""
     none: frozenset[bytes] = frozenset()
     count, by_acls, is_complete = 0, Counter({none: data_length(stat)}), True
     protected: dict[str, frozenset[bytes]] = {}
@@ -82,7 +88,8 @@ def size_of(reader: TreeReader, path: str, stat: bytes, deadline: float) -> Size
         count += len(rows)
         for parent, name, size, acl in rows:  # a parent comes before its children
             every = protected.get(parent, none)
-            if acl is not None and acl not in every:
+            is_new = acl is not None and acl not in every
+            if is_new and not (caller and caller.may_read(acl, path=f"{parent}/{name}")):
                 every |= {acl}
             if every:
                 protected[f"{parent}/{name}"] = every

@@ -36,10 +36,13 @@ def children(call: Call) -> Json:
     parent = call.znode(path)
     after = max(call.text("cursor"), _just_before(prefix))
     page, more = call.console.frontends.children(path, after, limit)
+    below = path.rstrip("/") + "/"
     rows = [
         {"name": name}
         | values.summary(
-            child.stat, call.console.settings, readable=call.caller.may(child.acl, Perm.READ)
+            child.stat,
+            call.console.settings,
+            readable=call.caller.may_read(child.acl, path=below + name),
         )
         for name, child in page.items()
         if name.startswith(prefix)
@@ -78,7 +81,7 @@ def search(call: Call) -> Json:
                     continue
                 path = join(parent, name)
                 if _may_list(call.caller, reader, parent, listable) and (node := reader.node(path)):
-                    readable = call.caller.may(node[2], Perm.READ)
+                    readable = call.caller.may_read(node[2], path=path)
                     fields = values.summary(node[1], call.console.settings, readable=readable)
                     matches.append({"path": path} | fields)
                     if len(matches) == limit:
@@ -98,7 +101,7 @@ def _may_list(caller: Requester, reader: TreeReader, path: str, known: dict[str,
     allowed = known[path]
     for below in reversed(unknown):
         node = reader.node(below) if allowed else None
-        allowed = known[below] = node is not None and caller.may(node[2], Perm.READ)
+        allowed = known[below] = node is not None and caller.may_read(node[2], path=below)
     return allowed
 
 
@@ -107,7 +110,10 @@ def znode(call: Call) -> Json:
     path, limit, settings = call.path(), call.data_limit(), call.console.settings
     node = call.znode(path, data_bytes=1 << 31)
     kind = values.kind_of(node.stat, settings)
-    allowed = sum(bit for bit, _ in PERMISSIONS if call.caller.may(node.acl, bit))
+    asked = dict.fromkeys((Perm.CREATE, Perm.DELETE), path.rstrip("/") + "/")  # any child
+    allowed = sum(
+        bit for bit, _ in PERMISSIONS if call.caller.may(node.acl, bit, asked.get(bit, path))
+    )
     shown = node.acl if allowed & Perm.ADMIN else acls.redact(node.acl)
     return {
         "path": path,
@@ -132,7 +138,7 @@ def _quota(call: Call, path: str) -> Json | None:
     found = {
         place: node.data
         for place, node in call.console.frontends.znodes(wanted, QUOTA_BYTES).items()
-        if call.caller.may(node.acl, Perm.READ)
+        if call.caller.may_read(node.acl, path=place)
     }
     nearest = next((one for one in subtrees if quota.limits_path(one) in found), None)
     if nearest is None:
@@ -155,5 +161,6 @@ def subtree(call: Call) -> Json:
     path = call.path()
     node = call.znode(path)
     with scans.tree_file(call.config) as reader:
-        size = scans.size_of(reader, path, node.stat, time.monotonic() + SIZE_WITHIN_S)
+        deadline = time.monotonic() + SIZE_WITHIN_S
+        size = scans.size_of(reader, path, node.stat, deadline, call.caller)
     return {"path": path} | size.fields(call.caller)

@@ -20,7 +20,6 @@ from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.tree import acl as acls
-from zkd.tree.paths import parent_and_name
 
 SESSION_MS: Final = 20_000
 ANSWER_WITHIN_S: Final = 15.0
@@ -52,7 +51,7 @@ def set_data(call: Call) -> Json:
 def create(call: Call) -> Json:
     """Create a persistent znode with the ACL of its parent."""
     path, data = call.path(), call.data()
-    parent = call.znode(parent_and_name(path)[0], Perm.CREATE)
+    parent = call.parent(path, Perm.CREATE)
     request = string(path) + buffer(data) + acls.expand(parent.acl) + int_(0)
     stat = Create2Response.decode(_write(call, Op.CREATE2, request)).stat
     return {"path": path, "stat": values.stat_fields(stat)}
@@ -61,7 +60,7 @@ def create(call: Call) -> Json:
 def delete(call: Call) -> Json:
     """Delete a znode that has the given version."""
     path, version = call.path(), _version(call.number("version", None, VERSION_MIN, VERSION_MAX))
-    call.znode(parent_and_name(path)[0], Perm.DELETE)
+    call.parent(path, Perm.DELETE)
     _write(call, Op.DELETE, string(path) + version)
     return {"path": path}
 

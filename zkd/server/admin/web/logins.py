@@ -195,13 +195,14 @@ class Schemes:
         """The caller from this origin, with the identities of its login. The caller's methods
         raise Denied if a plugin is late."""
 
-        def grants(acl: bytes | None, perm: int, identities: Identities) -> bool:
+        def grants(acl: bytes | None, perm: int, identities: Identities, path: str) -> bool:
             with self._deciding() as registry:
-                return acls.check(acl, perm, identities, registry)
+                return acls.check(acl, perm, identities, registry, path)
 
         with self._deciding() as registry:
             connection = registry.on_connect(origin)
-        return Requester(self._config, grants, root_acl, signed, connection)
+        by_path = bool(registry.path_schemes)
+        return Requester(self._config, grants, root_acl, signed, connection, by_path=by_path)
 
     @contextmanager
     def _deciding(self) -> Iterator[AuthRegistry]:

@@ -20,6 +20,7 @@ from tornado.web import HTTPError
 from zkd.config.gate import Denied, Need, Requester
 from zkd.plugins.api import Page, PageAnswer, PageRequest
 from zkd.server.admin.web.handlers import Handler, Route
+from zkd.tree.acl import NO_PATH
 
 T = TypeVar("T")
 
@@ -89,7 +90,7 @@ class PageHandler(Handler):
             {name: self.get_query_argument(name) for name in self.request.query_arguments},
             {name.lower(): value for name, value in self.request.headers.get_all()},
             caller.signed,
-            caller.may_read,
+            lambda acl, path=NO_PATH: caller.may_read(acl, path=path),
         )
 
     async def _is_still(self, first: Requester) -> bool:
@@ -140,7 +141,7 @@ class PageHandler(Handler):
 
 def _alike(one: Requester, other: Requester) -> bool:
     """Whether `world:anyone` counts for both callers or for neither."""
-    return one.may_read(None) == other.may_read(None)
+    return one.may_read(None, path=NO_PATH) == other.may_read(None, path=NO_PATH)
 
 
 def _close(body: Iterator[bytes]) -> None:
