@@ -178,7 +178,9 @@ def python() -> Surface:
     found: Surface = {}
     for module, names in (
         ("zkd.plugins.api", None),
+        ("zkd.plugins.setting", ("Setting", "SettingError")),
         ("zkd.testing", ("server", "ensemble")),
+        ("zkd.testing.auth_contract", ("AuthCase", "AuthProviderContract")),
         ("zkd.testing.throwaway", ("Server", "ServerFailed")),
         ("zkd.testing.members", ("Ensemble", "Member")),
     ):

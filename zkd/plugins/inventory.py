@@ -14,6 +14,7 @@ _PROCESSES: dict[Role, str] = {
     "frontend": "front-ends",
     "peer": "peer",
     "admin": "admin",
+    "web": "admin",
     "snapshot": "zkd snapshot",
     "traces": "admin",
 }

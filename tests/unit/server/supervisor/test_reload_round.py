@@ -1,0 +1,52 @@
+"""The outcome of a reload, from the answers of the processes that have plugins."""
+
+from __future__ import annotations
+
+import pytest
+
+from zkd.base.errors import OperatorError
+from zkd.config import load
+from zkd.server.supervisor.reload_round import ANSWERS_WITHIN_S, ReloadRound
+from zkd.server.supervisor.workers import Worker
+
+OLD = {"plugin.auth.a.x": "1", "plugin.auth.a.gone": "1", "plugin.auth.b.x": "1"}
+NEW = {"plugin.auth.a.x": "2", "plugin.auth.b.x": "2"}
+
+
+def begun(new: dict[str, str]) -> ReloadRound:
+    workers = [Worker(name, pid=1, life=1, reloads_plugins=True) for name in ("peer", "admin")]
+    return ReloadRound(7, load(None, OLD), load(None, new), [*workers, Worker("storage", pid=1)], 0)
+
+
+def test_a_plugins_keys_are_in_force_only_if_every_process_has_reloaded_it() -> None:
+    reload = begun(NEW)
+    for worker, outcome in zip(reload.asked, ("reloaded", "restart"), strict=True):
+        assert not reload.is_over(1)
+        outcomes = {"auth.a": "reloaded", "auth.b": outcome}
+        reload.hear(worker, {"plugins_answer": 7, "outcomes": outcomes})
+    assert reload.is_over(1)
+    assert reload.in_force == {"plugin.auth.a.x": "2", "plugin.auth.b.x": "1"}
+    assert reload.changed_keys == ("plugin.auth.a.gone", "plugin.auth.a.x")
+    assert reload.needs_restart == ("plugin.*",)
+
+
+def test_a_process_that_has_ended_is_not_waited_for() -> None:
+    reload = begun(NEW)
+    reload.hear(reload.asked[0], {"plugins_answer": 7, "outcomes": {}})
+    reload.asked[1].life = 2
+    assert reload.is_over(1)
+    assert reload.refusal is None
+
+
+def test_silence_refuses_the_reload_and_an_earlier_rounds_answer_does_not_count() -> None:
+    reload = begun(NEW)
+    for worker, number in zip(reload.asked, (7, 6), strict=True):
+        reload.hear(worker, {"plugins_answer": number, "outcomes": {"auth.a": "reloaded"}})
+    assert reload.is_over(ANSWERS_WITHIN_S + 1)
+    assert "the plugins of admin did not reload within 25 s" in str(reload.refusal)
+    assert reload.in_force == OLD
+
+
+def test_keys_that_do_not_fit_in_a_message_are_refused() -> None:
+    with pytest.raises(OperatorError, match="too large for a reload"):
+        begun({"plugin.auth.a.x": "x" * 70_000})
