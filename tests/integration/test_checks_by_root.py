@@ -15,6 +15,7 @@ import pytest
 from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from tests.integration.test_file_ownership import NOBODY, as_nobody
+from tests.logins.test_settings import Site
 from zkd.base.errors import OperatorError
 from zkd.system import service_user, textfiles
 from zkd.system.service_user import User
@@ -124,3 +125,15 @@ def test_the_server_s_own_errors_name_the_chown(place: Path) -> None:
         with as_nobody(), pytest.raises(OperatorError) as refused:
             read()
         assert refused.value.mend.endswith(f"chown nobody: {key}")
+
+
+def test_a_plugins_secret_file_that_only_root_can_read_fails_the_check(
+    place: Path, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = Site(place / "club")
+    monkeypatch.syspath_prepend(site.folder / "site")
+    with (place / "zoo.cfg").open("a") as file:
+        file.write(f"plugin.auth.club.word.file={site.secret}\n")
+    status, *output = run_zkd("config", "check", place / "zoo.cfg")
+    assert status == 1
+    assert "nobody, cannot read plugin.auth.club.word.file" in "".join(output)

@@ -434,7 +434,7 @@ def test_plugins_are_listed_with_what_becomes_of_them(
     found = {row["plugin"]: row for row in json.loads(capsys.readouterr().out)}
     assert found["auth.digest"]["state"] == "used"
     assert found["auth.digest"]["offers"] == ["digest"]
-    assert found["auth.digest"]["processes"] == ["front-ends", "peer"]
+    assert found["auth.digest"]["processes"] == ["front-ends", "peer", "admin"]
     assert found["auth.ip"]["state"] == "off"
     assert found["snapshot.zkd"]["offers"] == ["zkd"]
     assert found["observer.unwell"]["state"] == "refused"
