@@ -166,7 +166,7 @@ class Unavailable(Disconnect):
 
 
 class Expired(AuthFailed):
-    """Raised for credentials that were genuine, but whose time is over.
+    """Raised for credentials that may have been valid once, such as an old token.
 
     Clients send all their earlier credentials again when they reconnect, and AUTHFAILED would close
     them for good. Therefore the client port reports success and grants no identity. HTTP callers
