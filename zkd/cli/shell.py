@@ -104,6 +104,7 @@ def shell(
         person=Typist(always=yes) if sys.stdin.isatty() and sys.stderr.isatty() else None,
         connect_timeout_s=timeout,
         tls=target.context(),
+        server_config=target.config,
     )
     with closing(run):
         context.exit(_one_shot(run, words) if words else _lines(run, yes))

@@ -10,9 +10,9 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import click
 
@@ -36,8 +36,12 @@ from zkd.jute.codec import wrap_int
 from zkd.jute.protocol import CreateMode, Err, WatcherType
 from zkd.jute.records import ACL, WORLD_ALL, Stat
 
+if TYPE_CHECKING:
+    from zkd.config import Config
+
 CONFIG_NODE = "/zookeeper/config"
 DELETE_BATCH = 1000
+WHY_WORDS_MAX = 1000
 ASK_ABOVE = 1000
 """A person is asked before more znodes than that are deleted."""
 WATCH_MODES = ("PERSISTENT", "PERSISTENT_RECURSIVE")
@@ -69,6 +73,10 @@ class Surroundings(Protocol):
 
     @property
     def client(self) -> Client: ...
+
+    @property
+    def config(self) -> Config | None:
+        """The configuration of the server, if the command line names it."""
 
     def out(self, text: str) -> None:
         """Print to standard output. A terminal obeys nothing in it; a pipe gets it as it is."""
@@ -260,6 +268,21 @@ def whoami(shell: Surroundings, a: Arguments) -> None:
     rows = [{"scheme": scheme, "user": user} for scheme, user in identities]
     lines = [f"{printable(scheme)}: {printable(user)}" for scheme, user in identities]
     _answer(shell, {"identities": rows}, "Auth scheme: User", *lines)
+
+
+@command("why", "operation path [--as scheme:id ...]", "", ("-as", "as"), arguments=2,
+         most=WHY_WORDS_MAX, reads=True)  # fmt: skip
+def why(shell: Surroundings, a: Arguments) -> None:
+    """Explain whether the ACLs allow an operation, such as get, set, create or delete; --as: for
+    other identities. With -s CONFIG, the server's plugins, superusers and default ACLs count."""
+    from zkd.client.why import explain, identity_of  # the plugins are slow to import
+
+    operation, path, *more = a.words
+    if more and not a.values:
+        raise ShellError(COMMANDS["why"].usage_line)
+    others = [identity_of(text) for text in (*a.values, *more)]
+    found = explain(shell.client, operation, check_path(path), others, shell.config)
+    _answer(shell, asdict(found), *map(printable, found.lines()))
 
 
 @command("config", "[-c] [-w] [-s]", "cws", most=0, reads=True)

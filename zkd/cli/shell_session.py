@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import KW_ONLY, dataclass
+from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
@@ -25,6 +26,9 @@ from zkd.client.session import Client, Event, ZkError
 from zkd.client.text import Refused, explain
 from zkd.client.tls import Tls
 from zkd.jute.protocol import Err
+
+if TYPE_CHECKING:
+    from zkd.config import Config
 
 HISTORY_SHOWN = 11
 NOT_FOUND = 127
@@ -71,8 +75,11 @@ class Shell:
     connect_timeout_s: float = 30.0
     person: Typist | None = None
     tls: Tls | None = None
+    server_config: Config | None = None
+    """The configuration of the server at the first `hosts`."""
 
     def __post_init__(self) -> None:
+        self._first_hosts = self.hosts
         self.print_watches = True
         self.history: list[str] = []
         self.status = 0
@@ -87,6 +94,10 @@ class Shell:
         if self._client is None or self._client.state == CLOSED or self._login_refused:
             raise ShellError("Not connected")
         return self._client
+
+    @property
+    def config(self) -> Config | None:
+        return self.server_config if self.hosts == self._first_hosts else None
 
     def out(self, text: str) -> None:
         """Print a line by one write, so that an event of the other thread cannot divide it."""

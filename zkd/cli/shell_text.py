@@ -47,6 +47,8 @@ class Arguments:
     def __init__(self, words: Iterable[str], options: Mapping[str, bool]) -> None:
         """`options`: name without dash -> whether it takes a value. Raises ShellError."""
         self.options: dict[str, str] = {}
+        self.values: list[str] = []
+        """The values of all options, including repeated options."""
         self.words: list[str] = []
         rest = list(words)
         while rest:
@@ -70,6 +72,8 @@ class Arguments:
                 self.options[name] = rest.pop(0)
             else:
                 raise ShellError(f"Missing argument for option: {name}")
+            if options[name]:
+                self.values.append(self.options[name])
         elif name and not equals and all(options.get(c) is False for c in name):
             self.options.update(dict.fromkeys(name, ""))  # -sw is -s -w
         elif options.get(name[:1]):

@@ -164,6 +164,11 @@ class Client:
         """The newest transaction that an answer of this session has shown."""
         return self._connection.last_zxid
 
+    @property
+    def logins(self) -> tuple[tuple[str, str], ...]:
+        """The scheme and the credential of each login of this session."""
+        return tuple(self._connection.logins)
+
     def _on_state(self, state: str) -> None:
         if state == "Expired":
             with self._lock:

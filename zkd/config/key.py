@@ -102,9 +102,10 @@ def own(name: str, kind: Kind, default: Any, help: str, **row: Any) -> Any:
 
 
 def pattern(name: str, kind: Kind, help: str, **row: Any) -> Any:
-    """A key whose name ends in `*`; the attribute maps the rest of the name to the value."""
+    """A key whose name ends in `*`; the attribute maps the rest of the name to the value.
+    The values may contain secrets, so `repr` omits them."""
     return dataclasses.field(
-        default_factory=dict, metadata={"key": Key(name, kind, help, None, **row)}
+        default_factory=dict, repr=False, metadata={"key": Key(name, kind, help, None, **row)}
     )
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from types import MappingProxyType
 
 from zkd.base.addresses import is_within
+from zkd.config.default_acls import read as read_default_acls
 from zkd.config.findings import Finding
 from zkd.config.kinds import MIB
 from zkd.config.sections.admin import AdminSettings
@@ -25,6 +26,7 @@ from zkd.config.sections.tenants import TenantSettings
 from zkd.config.sections.traces import TraceSettings
 from zkd.config.servers import Membership, ServerLine
 from zkd.config.tenants import read as read_tenants
+from zkd.tree.default_acls import DefaultAcl
 from zkd.tree.tenants import Tenant
 
 FLUSH_BYTES_MAX = 64 * MIB
@@ -80,6 +82,11 @@ class Config(
     def tenants(self) -> tuple[Tenant, ...]:
         """The tenants in force, by name. Each call reads their keys again."""
         return read_tenants(self.tenant_settings)[0]
+
+    @property
+    def default_acls(self) -> tuple[DefaultAcl, ...]:
+        """The default ACLs in force. Each call reads their keys again."""
+        return read_default_acls(self.default_acl_settings)[0]
 
     def region_of(self, sid: int) -> str:
         """The name of a server's region; "" if no `region.NAME` line lists the server."""

@@ -53,7 +53,7 @@ _IN_URL: Final = re.compile(
 searched once for each :// in it."""
 _QUERY: Final = re.compile(r'(://[^\s?"]+\??)([^\s"]*)')
 """The second group is the query. A URL without a query matches too, for the same reason."""
-_DIGEST: Final = re.compile(r"(\bdigest:[^\s:,]+:)[^\s,]+")
+_DIGEST: Final = re.compile(r"(\bdigest:[^:,]+:)[^\s,]+", re.IGNORECASE)
 _COMMENT: Final = re.compile(r"\s#")
 _SECRET_IN_COMMENT: Final = re.compile(
     r"((?:passw|passphrase|secret|token|credential|\buser_)\w*)(\s*[=:]|\s).*", re.IGNORECASE
@@ -80,7 +80,7 @@ def is_harmless(name: str) -> bool:
     key, bare = keys.find(name), name.removeprefix(keys.PREFIX)
     if key is None:
         return is_dynamic(name)
-    if bare.startswith(("tenant.", "region.")):  # their names can be any word
+    if bare.startswith(("tenant.", "region.", "acl.default.")):  # their names can be any word
         return True
     if is_secret(name) or _FREE_TEXT.fullmatch(bare):
         return False

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from zkd.base.errors import OperatorError
-from zkd.config import keys, needs, regions, tenants
+from zkd.config import default_acls, keys, needs, regions, tenants
 from zkd.config.findings import Level
 from zkd.config.key import Action
 from zkd.config.kinds import show_ms
@@ -174,6 +174,8 @@ def check(settings: Settings, distributed: bool, has_client_address: bool) -> No
         settings.add(Level.ERROR, fault.key, fault.what, fault.mend)
     for fault in tenants.doubts(known_tenants):
         settings.add(Level.WARNING, fault.key, fault.what, fault.mend)
+    for one in default_acls.read(values.get("default_acl_settings", {}))[1]:
+        settings.add(one.level, one.key, one.what, one.mend)
     for wrong in regions.faults(values.get("regions", {})):
         settings.add(Level.ERROR, wrong.key, wrong.what, wrong.mend)
     if distributed:

@@ -22,7 +22,7 @@ _SECOND_ENTRY: Final = re.compile(rf"[\s;]{_SCHEME}:", re.ASCII)
 _ATTRIBUTE: Final = re.compile(r"[\w.]+=.", re.ASCII)
 """The beginning of one part of a distinguished name."""
 _COMMA: Final = re.compile(r"(?<!\\),")
-_DIGEST_ID: Final = re.compile(r"[^\s:]+:[A-Za-z0-9+/]{22,}={0,2}")
+DIGEST_ID: Final = re.compile(r"[^\s:]+:[A-Za-z0-9+/]{22,}={0,2}")
 _NOBODY: Final = frozenset({"world", "auth", "super", "undecided", "ensemble"})
 """Schemes that name no user."""
 _BUILT_IN: Final = frozenset({"digest", "ip", "sasl", "x509"})
@@ -44,7 +44,7 @@ class Member:
     id: str = field(repr=False)
 
 
-def _entries(text: str) -> list[str]:
+def split_entries(text: str) -> list[str]:
     """Split a list at its commas, except for the commas in a distinguished name."""
     entries: list[str] = []
     for part in filter(None, map(str.strip, _COMMA.split(text))):
@@ -55,7 +55,7 @@ def _entries(text: str) -> list[str]:
     return entries
 
 
-def _member(entry: str) -> Member:
+def parse_member(entry: str) -> Member:
     """Raises ValueError with a sentence that lacks its subject."""
     found = _ENTRY.fullmatch(entry)
     if found is None or not found[2] or found[2][0].isspace():
@@ -69,7 +69,7 @@ def _member(entry: str) -> Member:
         raise ValueError("contains a comment; put the comment on a line of its own")
     if _SECOND_ENTRY.search(id_):
         raise ValueError("contains a second SCHEME:ID; separate entries with commas")
-    if scheme == "digest" and not _DIGEST_ID.fullmatch(id_):
+    if scheme == "digest" and not DIGEST_ID.fullmatch(id_):
         raise ValueError("is not digest:USER:HASH as in an ACL, without password and permissions")
     if scheme == "sasl" and re.search(r"[:\s]", id_):
         raise ValueError("is not sasl:USER; separate entries with commas, and omit permissions")
@@ -89,9 +89,9 @@ def _prefix_length(text: str) -> int:
 
 def _read(text: str) -> ParsedValue:
     members = []
-    for number, entry in enumerate(_entries(text), 1):
+    for number, entry in enumerate(split_entries(text), 1):
         try:
-            members.append(_member(entry))
+            members.append(parse_member(entry))
         except ValueError as error:
             raise ValueError(f"entry {number} {error}") from None
     return ParsedValue(tuple(members))

@@ -8,16 +8,21 @@ declare their settings.
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from importlib.metadata import entry_points
 from pathlib import Path
 
+from zkd.config import default_acls
 from zkd.config.findings import Finding, Level
 from zkd.config.loader import PluginKey
 from zkd.config.roles import unknown_schemes
 from zkd.plugins import declared, loader
 from zkd.plugins.api import ENTRY_POINT_GROUP, KINDS, Config, settings
+from zkd.plugins.auth import AuthRegistry
+from zkd.tree import acl as acls
+from zkd.tree.errors import Undecided
 
 
 @dataclass(slots=True)
@@ -62,6 +67,7 @@ def check_plugins(config: Config, enforced: Sequence[str] = ()) -> Checked:
             what = f"no plugin provides the scheme {scheme}, so the server will not start"
             mend = f"install and configure its plugin, or use {', '.join(sorted(provided))}"
             checked.findings.append(Finding(Level.WARNING, "enforce.auth.schemes", what, mend=mend))
+    checked.findings += _invalid_default_acls(config)
     reloading = {one.source.plugin for one in plugins.auth if loader.overrides(one.item, "reload")}
     for name, declarations in plugins.declared.items():
         for key, one in declared.by_key(declarations).items():
@@ -71,3 +77,21 @@ def check_plugins(config: Config, enforced: Sequence[str] = ()) -> Checked:
             files = declared.files(settings(config, name), declarations)
             checked.files += [(f"plugin.{name}.{key}", path) for key, _, path in files]
     return checked
+
+
+def _invalid_default_acls(config: Config) -> Iterator[Finding]:
+    """A warning for each entry of a default ACL that this server would refuse as the leader."""
+    prefix = default_acls.PREFIX
+    texts = {key.removeprefix(prefix): config[key] for key in config if key.startswith(prefix)}
+    if not texts:
+        return
+    with closing(loader.gather(config, ("auth",))) as plugins:
+        registry = AuthRegistry(plugins, config)
+        for default in default_acls.read(texts)[0]:
+            key = f"{prefix}{default.name}.acl"
+            for number, (_, scheme, id_) in enumerate(acls.parse(default.acl), 1):
+                with suppress(Undecided):
+                    if scheme != "auth" and not registry.is_valid(scheme or "", id_ or ""):
+                        what = f"{key}: no plugin accepts entry {number}, so creates will fail"
+                        mend = f"correct the entry, or enable the scheme {scheme}"
+                        yield Finding(Level.WARNING, key, what, mend=mend)

@@ -190,7 +190,7 @@ def test_all_of_zkclis_commands_are_there() -> None:
     zkcli = """addWatch addauth close config connect create delete deleteall delquota exit get
         getAcl getAllChildrenNumber getEphemerals history listquota ls ls2 printwatches quit
         reconfig redo removewatches rmr set setAcl setquota stat sync version whoami"""
-    assert set(zkcli.split()) | {"help"} == set(names())
+    assert set(zkcli.split()) | {"help", "why"} == set(names())
 
 
 def test_too_few_words_show_the_usage(shell: Shell, capsys: pytest.CaptureFixture[str]) -> None:

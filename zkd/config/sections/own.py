@@ -268,6 +268,15 @@ class OwnSettings:
         minimum=0,
         reloadable=True,
     )
+    default_acl_settings: Mapping[str, str] = pattern(
+        "acl.default.*",
+        TEXT,
+        "Defines a default ACL. At and below acl.default.NAME.path, acl.default.NAME.acl replaces "
+        "the open ACL in creates and in setACL.",
+        default_text="none",
+        own=True,
+        reloadable=True,
+    )
     address_connections_rate: float = own(
         "address.connections.rate",
         REAL,

@@ -32,12 +32,15 @@ from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.limits import LargeRequestBudget
 from zkd.server.frontend.replica import Replica
 from zkd.server.frontend.throttle import Throttle, counts
+from zkd.tree.default_acls import DefaultAcls
 
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.server.frontend.metrics import FrontEndMetrics
 
 monotonic: Final = time.monotonic
+HEADER_BYTES: Final = 8
+"""The xid and the opcode of a request."""
 SEND_AT: Final = 32
 """How many requests are sent on at once, also while more is being read: the peer need not wait."""
 LARGE_MULTI: Final = 4 << 10
@@ -99,6 +102,7 @@ class ToPeer:
         """For the next message to the peer."""
         self._looks_again = False
         """The throttle's line will be looked at again, even if nothing is answered."""
+        self._default_acls: DefaultAcls | None = None
         self.configure(config)
 
     def configure(self, config: Config) -> None:
@@ -107,6 +111,8 @@ class ToPeer:
         self.resumes = config.distributed and bool(
             config.election_wait or config.observer_max_staleness
         )
+        defaults = config.default_acls
+        self._default_acls = DefaultAcls(defaults) if defaults else None
         self.large.configure(config)
         self.large_above = self.large.threshold if self.large.threshold >= 0 else 1 << 62
         self.throttle.configure(config)
@@ -139,6 +145,13 @@ class ToPeer:
         if self._grant.writes == REFUSE and not waits:
             client.refuse("server.not_accepting", opcode=op)
             return
+        if self._default_acls is not None:
+            limit: int = self._config.jute_maxbuffer
+            rewritten = self._default_acls.rewritten(op, body, limit - HEADER_BYTES)
+            if rewritten is None:  # the leader may be unable to read a longer request
+                client.refuse("acl.default.length", opcode=op, limit=limit, key="jute.maxbuffer")
+                return
+            body = rewritten
         large = len(body) > self.large_above or _is_large_multi(op, body)
         if large or op == Op.SYNC or self._keep_requests:
             taken: int = self.large.admit(len(body) + 8)

@@ -1,0 +1,109 @@
+"""Default ACLs: what replaces the open ACL in the requests for a subtree. Pure.
+
+The server that receives a request rewrites it, so the leader needs no knowledge of default ACLs.
+The leader validates the ACL and expands `auth` as if the client had sent it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from zkd.jute.codec import Malformed, Reader, int_at
+from zkd.jute.protocol import Op
+from zkd.tree import acl as acls
+from zkd.tree.paths import ROOT, SYSTEM, ancestors, is_below
+
+_CREATES: Final = frozenset({Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL})
+_WITH_ACLS: Final = _CREATES | {Op.SET_ACL, Op.MULTI}
+_SEQUENTIAL: Final = frozenset({2, 3, 6})
+_OPEN_ENTRY: Final = acls.WORLD_ALL[4:]
+
+_Place = tuple[str, int, int]
+"""The path that selects the default, and the beginning and the end of an ACL in a request."""
+
+
+@dataclass(frozen=True, slots=True)
+class DefaultAcl:
+    """The encoded ACL that the keys `acl.default.NAME.*` give to the subtree at `path`."""
+
+    name: str
+    path: str
+    acl: bytes = field(repr=False)
+
+
+class DefaultAcls:
+    """The default ACLs of a server."""
+
+    def __init__(self, defaults: Iterable[DefaultAcl]) -> None:
+        self._by_path = {one.path: one for one in defaults}
+        self._lengths = frozenset(map(len, self._by_path))
+
+    def of(self, path: str) -> DefaultAcl | None:
+        """The default with the longest path at or above `path`. /zookeeper has none."""
+        if is_below(path, SYSTEM):
+            return None
+        for place in (path, *ancestors(path, self._lengths)):
+            if found := self._by_path.get(place):
+                return found
+        return None
+
+    def rewritten(self, op: int, body: bytes, size_max: int) -> bytes | None:
+        """A request with the defaults in place of its open ACLs, or None if that makes it longer
+        than `size_max`. The unreadable end of a request is kept, for the leader to refuse."""
+        if op not in _WITH_ACLS or _OPEN_ENTRY not in body:
+            return body
+        parts: list[bytes] = []
+        done, size = 0, len(body)
+        with suppress(Malformed):
+            for path, start, end in _places(op, Reader(body)):
+                if _is_open(body[start:end]) and (default := self.of(path)):
+                    parts += (body[done:start], default.acl)
+                    done, size = end, size + len(default.acl) - (end - start)
+        if not parts:
+            return body
+        return b"".join([*parts, body[done:]]) if size <= size_max else None
+
+
+def _is_open(acl: bytes) -> bool:
+    """Whether an encoded ACL would be stored as the open ACL: duplicates are dropped."""
+    entries = int_at(acl, 0)
+    return entries > 0 and acl[4:] == _OPEN_ENTRY * entries
+
+
+def _places(op: int, reader: Reader) -> Iterator[_Place]:
+    """The ACLs in a request. Raises Malformed."""
+    if op != Op.MULTI:
+        yield _place(op, reader)
+        return
+    while True:
+        op, is_end, _ = reader.int_(), reader.boolean(), reader.int_()
+        if is_end:
+            return
+        if op in _CREATES:
+            yield _place(op, reader)
+        elif op in (Op.SET_DATA, Op.DELETE, Op.CHECK):
+            reader.skip()
+            if op == Op.SET_DATA:
+                reader.skip()
+            reader.int_()
+        else:
+            raise Malformed(f"operation {op} is not allowed in a multi")
+
+
+def _place(op: int, reader: Reader) -> _Place:
+    """Read a create or a setACL. A sequential znode has no name yet, so its parent counts."""
+    path = reader.string() or ""
+    if op != Op.SET_ACL:
+        reader.skip()
+    start = reader.pos
+    acls.skip(reader)
+    end = reader.pos
+    flags_or_version = reader.int_()
+    if op == Op.CREATE_TTL:
+        reader.long()
+    if op != Op.SET_ACL and flags_or_version in _SEQUENTIAL:
+        path = path.rpartition("/")[0] or ROOT
+    return path, start, end
