@@ -155,6 +155,29 @@ def test_a_sign_in_and_a_silent_stream_end_with_their_token(port: int) -> None:
     assert not me(port, cookie_of(signed))["signed_in"]
 
 
+def test_a_slow_body_changes_nothing_after_its_login_has_ended(
+    port: int, server: testing.Server
+) -> None:
+    snapshot = ask(port, "/commands/snapshot", authorization=bearer("bak")).body
+    root = server.client(auth_data=[("digest", "root:secret")])
+    root.create("/late", b"early")
+    end = time.time() + 2
+    requests = [
+        ("POST", "/commands/restore", "adm", snapshot),
+        ("PUT", "/api/v1/znode?path=/late", "ann", b'{"data": "late", "version": 0}'),
+    ]
+    connections = [http.client.HTTPConnection("127.0.0.1", port, timeout=10) for _ in requests]
+    for connection, (method, path, user, body) in zip(connections, requests, strict=True):
+        headers = JSON | {"Authorization": bearer(user, end), "Content-Length": str(len(body))}
+        connection.request(method, path, body[:-1], headers)
+    until(lambda: time.time() > end)
+    for connection, (*_, body) in zip(connections, requests, strict=True):
+        with closing(connection):
+            connection.send(body[-1:])
+            assert connection.getresponse().status == 401
+    assert root.get("/late")[0] == b"early"
+
+
 def test_a_sign_in_and_a_stream_follow_a_lost_group_and_a_revocation(
     port: int, passes: Passes
 ) -> None:

@@ -157,6 +157,8 @@ class ApiHandler(CookieHandler):
     async def get(self, **named: str) -> None:
         route = self._route
         try:
+            if self._body:
+                await self.admit_again()
             body = self._json_body() if route.method in ("POST", "PUT") else {}
             if route is REDIRECT:
                 self.reply(route.status, {"url": await self._begin_redirect(body)})

@@ -183,6 +183,12 @@ class Handler(RequestHandler):
             raise Denied("unavailable", NOT_SERVING) from None
         return self.caller
 
+    async def admit_again(self) -> None:
+        """Check a login that can end again, because a body can take long. Raises Denied."""
+        granted = self.login.granted if self.login is not None else None
+        if granted is not None and (granted.expires_at, granted.recheck_s) != (None, None):
+            await self.admit(self.route.need)
+
     def refuse(self, denied: Denied) -> None:
         """Report a refusal, and answer with it."""
         self.report_refusal(denied)

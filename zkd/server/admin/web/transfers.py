@@ -22,6 +22,7 @@ from tornado.web import stream_request_body
 
 from zkd.base.errors import OperatorError
 from zkd.bus.queries import Statistics
+from zkd.config.gate import Denied
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.actions import Action, Limiter
 from zkd.storage.files import pending_restore
@@ -182,6 +183,7 @@ class Restore(Action):
         before: str | None
         try:
             await asyncio.to_thread(self._keep, file)
+            await self.admit_again()
             if self.site.config.distributed:
                 zxid, before = await asyncio.to_thread(
                     self.site.snapshots.put_back,
@@ -193,6 +195,10 @@ class Restore(Action):
                 zxid, before = await self._restored()
         except NoSnapshot as refusal:
             self._refuse_body(refusal)
+            return
+        except Denied as denied:
+            self.limiter.give_back()
+            self.refuse(denied)
             return
         except (OperatorError, OSError, TimeoutError) as error:
             self.limiter.give_back()
