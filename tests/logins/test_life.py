@@ -272,6 +272,7 @@ def test_expired_credentials_give_no_access_where_a_login_is_required(
     client.add_auth("ticket", ann.ticket(3600))
     client.create(path, ephemeral=True)
     with logged_in(strict, ann.ticket(-1)) as expired:
+        until(lambda: "auth.expired" in strict.log.read_text())
         assert expired.call(wire.PING)[0] == expired.call(wire.CLOSE_SESSION)[0] == 0
 
 

@@ -102,6 +102,7 @@ def _authenticated(
     named: bool,
 ) -> None:
     if isinstance(result, Expired):
+        shared.log.info("auth.expired", client=client.peer, scheme=scheme, reason=str(result))
         shared.metrics.auth_expired.add(scheme)
         shared.logins.expired.setdefault(client, False)
         _answer(shared, client, xid, b"")
