@@ -51,7 +51,8 @@ def of_threads(interrupted: FrameType | None) -> dict[str, str]:
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     main = threading.main_thread().ident
     found = {}
-    for ident, frame in list(sys._current_frames().items())[:THREADS_MAX]:
+    main_first = sorted(sys._current_frames().items(), key=lambda one: one[0] != main)
+    for ident, frame in main_first[:THREADS_MAX]:
         name = names.get(ident, "")
         key = f"{name} {ident}" if not name or name in found else name
         found[key] = _line(interrupted if ident == main and interrupted else frame)

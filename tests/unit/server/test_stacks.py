@@ -7,7 +7,7 @@ import re
 import signal
 import threading
 
-from zkd.server.stacks import SILENT, SilentStacks, of_threads
+from zkd.server.stacks import SILENT, THREADS_MAX, SilentStacks, of_threads
 
 
 def test_each_thread_has_its_name_and_its_innermost_call_first() -> None:
@@ -22,6 +22,21 @@ def test_each_thread_has_its_name_and_its_innermost_call_first() -> None:
     assert re.match(r"\S*threading.py:\d+ wait < ", found["waits"])
     here = r"zkd/server/stacks.py:\d+ of_threads < unit/server/test_stacks.py:\d+ test_each_thread"
     assert re.match(here, found["MainThread"])
+
+
+def test_the_main_thread_is_shown_among_too_many_others() -> None:
+    ending = threading.Event()
+    threads = [threading.Thread(target=ending.wait) for _ in range(THREADS_MAX)]
+    for thread in threads:
+        thread.start()
+    try:
+        found = of_threads(None)
+    finally:
+        ending.set()
+        for thread in threads:
+            thread.join()
+    assert len(found) == THREADS_MAX
+    assert "MainThread" in found
 
 
 def count_for_ever(ready: int) -> None:
