@@ -144,6 +144,7 @@ def test_every_reloadable_key_changes_at_once_and_the_server_goes_on(served: Ser
         "history.retain": "1d",
         "console.login.timeout": "1h",
         "tenant.*": "/shop",
+        "acl.default.*": "/shop",
         **dict.fromkeys(("role.monitor", "role.backup", "role.admin"), "sasl:ops"),
         # A busy machine takes more than the 77 ms of the other keys to open a session.
         "nio.sessionlessCnxnTimeout": "7777",
@@ -151,7 +152,9 @@ def test_every_reloadable_key_changes_at_once_and_the_server_goes_on(served: Ser
     }
     wanted = [key for key in keys.TABLE if key.reloadable and not is_pending(key)]
     changes = {key.name: special.get(key.name) or another(key) for key in wanted}
-    lines = {name.replace("tenant.*", "tenant.shop.paths"): text for name, text in changes.items()}
+    examples = {"tenant.*": "tenant.shop.paths", "acl.default.*": "acl.default.shop.path"}
+    lines = {examples.get(name, name): text for name, text in changes.items()}
+    lines["acl.default.shop.acl"] = "ip:127.0.0.1:cdrwa"
     served.write(**lines)
     line = served.reload()
     assert [key for key in changes if key not in line] == []
