@@ -11,8 +11,9 @@ from typing import Final
 from zkd.archive import lineage, times
 from zkd.archive.callers import Caller
 from zkd.archive.changes import ChangeFinder, HistoryEntry
+from zkd.archive.omitting import is_same_transaction
 from zkd.archive.packing import Damaged
-from zkd.archive.segment import Segment, is_same_transaction, time_of
+from zkd.archive.segment import Segment, time_of
 from zkd.archive.store import Store
 from zkd.archive.timeline import Span, Timeline, timelines
 from zkd.base.ensemble_identity import EnsembleIdentity

@@ -7,7 +7,7 @@ a guessed value.
 from __future__ import annotations
 
 from zkd.archive.segment import Segment
-from zkd.base.omitted import placeholder
+from zkd.base.omitted import MARK, placeholder
 from zkd.config.omission import Omission
 from zkd.jute import txn
 from zkd.jute.codec import Malformed, Reader, buffer, int_, int_at
@@ -20,6 +20,19 @@ def without_values(segment: Segment, omission: Omission) -> Segment:
     bodies = [_transaction(body, omission) for body in segment]
     content, lengths = b"".join(bodies), list(map(len, bodies))
     return Segment(segment.after, content, lengths, segment.callers, is_filtered=True)
+
+
+def is_same_transaction(one: bytes | None, other: bytes | None) -> bool:
+    """Whether two timelines have the same transaction. Either may lack its digest. If one has a
+    placeholder, only the headers are compared."""
+    if one is None or other is None or one[: txn.HEADER_BYTES] != other[: txn.HEADER_BYTES]:
+        return False
+    if one == other or MARK in one or MARK in other:
+        return True
+    try:
+        return _transaction(one, Omission()) == _transaction(other, Omission())
+    except Malformed:
+        return False
 
 
 def _transaction(body: bytes, omission: Omission) -> bytes:

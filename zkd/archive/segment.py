@@ -53,12 +53,6 @@ def time_of(body: bytes) -> int:
     return int(_ZXID_AND_TIME.unpack_from(body)[1])
 
 
-def is_same_transaction(one: bytes | None, other: bytes | None) -> bool:
-    """Whether two timelines have the same transaction. Only the headers are compared, because a
-    history may lack values and digests."""
-    return one is not None and other is not None and one[:HEADER_BYTES] == other[:HEADER_BYTES]
-
-
 class Segment(Sequence[bytes]):
     """The transactions that follow the zxid `after`, at least one. `content`: all of them, one
     behind the other; `lengths`: the bytes of each. `is_filtered`: the transactions have no digests,

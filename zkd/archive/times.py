@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from zkd.archive.lineage import comparable, floor_of
-from zkd.archive.segment import is_same_transaction, time_of, zxid_of
+from zkd.archive.omitting import is_same_transaction
+from zkd.archive.segment import time_of, zxid_of
 from zkd.archive.timeline import Span, Timeline
 from zkd.base.ensemble_identity import EPOCH_JUMP
 
