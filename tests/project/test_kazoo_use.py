@@ -25,6 +25,11 @@ def imported(tree: ast.AST) -> set[str]:
 
 def test_only_zkd_testing_imports_kazoo() -> None:
     assert {name: found for name, tree in SOURCES.items() if (found := imported(tree))} == {
+        "zkd/testing/auth_contract.py": {
+            "kazoo.exceptions.AuthFailedError",
+            "kazoo.exceptions.NoAuthError",
+            "kazoo.security.make_acl",
+        },
         "zkd/testing/members.py": {"kazoo.client.KazooClient"},
         "zkd/testing/throwaway.py": {"kazoo.client.KazooClient"},
     }
