@@ -64,8 +64,12 @@ class Bus:
 
     def answer(self, message: tuple[Any, ...], reply: Callable[[Query], Reply]) -> None:
         """Answer a QUERY with what `reply` returns for its query."""
-        _, ident, form, (name, life) = message
-        self.send(name, life, (REPLY, ident, self.name, reply(unpack(form))))
+        self.reply(message, reply(unpack(message[2])))
+
+    def reply(self, message: tuple[Any, ...], answer: Reply) -> None:
+        """Send the REPLY to a QUERY. Any thread may call this method."""
+        _, ident, _, (name, life) = message
+        self.send(name, life, (REPLY, ident, self.name, answer))
 
     def stay_reachable(self, runtime_dir: Path) -> None:
         """Listen again, in this directory, if the sockets of the inbox have been removed."""

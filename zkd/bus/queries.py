@@ -122,12 +122,25 @@ class CloseSession(NamedTuple):
     session: int
 
 
+# -- questions between members (zkd/local/members.py) ---------------------------------------------
+
+
+class AskMembers(NamedTuple):
+    """A question as in zkd/jute/member_questions.py. The admin process replies with this server's
+    answer in `body`. A member's peer replies with the other members' answers in `bodies`."""
+
+    body: bytes
+    timeout_s: float
+    only: list[int] | None = None
+    """The server IDs that are meant; None for all."""
+
+
 Order = Reset | SetTraceMask | Shed | MoveLeader
 ConsoleQuery = (
     Applied | Znodes | Children | SessionPage | Sessions | SessionCount | WatchPaths | Ephemerals
     | SlowRequests | CloseSession
 )  # fmt: skip
-Query = Statistics | Order | ConsoleQuery
+Query = Statistics | Order | ConsoleQuery | AskMembers
 
 _ORDERS: Final[dict[str, type[Order]]] = {
     "reset": Reset, "trace_mask": SetTraceMask, "shed": Shed, "move_leader": MoveLeader,
@@ -146,6 +159,8 @@ def pack(query: Query) -> dict[str, Any]:
         lists = {"zxids": query.steps, "clients": query.clients, "owners": query.owners}
         parts = sorted([*query.parts, "steps"] if query.steps else query.parts)
         return {"parts": parts} | {key: list(ids) for key, ids in lists.items() if ids}
+    if isinstance(query, AskMembers):
+        return {"parts": [], "members": tuple(query)}
     if isinstance(query, Order):
         needed = ["ensemble"] if query == Reset("observers") else []  # by earlier releases
         return {"parts": needed, _NAMES[type(query)]: query[0]}
@@ -154,6 +169,8 @@ def pack(query: Query) -> dict[str, Any]:
 
 def unpack(form: Mapping[str, Any]) -> Query:
     """Return the query that has this form on the bus."""
+    if "members" in form:
+        return AskMembers(*form["members"][:3])
     if "console" in form:
         name, arguments = form["console"]
         return _CONSOLE[name](*arguments)

@@ -6,9 +6,12 @@ ask; no word needs to be on a whitelist. Works with the queries of zkd/bus/queri
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import time
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +29,8 @@ from zkd.config.runtime import of_a_running_server
 
 CALLERS_WITHIN_S: Final = 2.0
 _SOCKET = re.compile(r"(frontend-\d+|peer|storage|admin)\.(\d+)")
+_LIVES: Final = itertools.count()
+"""Each question has an inbox of its own, so that threads can ask at the same time."""
 
 
 def living(runtime_dir: Path) -> dict[str, int]:
@@ -72,11 +77,12 @@ def folder_of_server(config: Config) -> Path:
     """Where the sockets of the running server of this configuration are. Raises OperatorError."""
     folder = of_a_running_server(config.data_dir, config.runtime_dir)
     if folder is None:
-        raise _not_running(config.data_dir)
+        raise not_running(config.data_dir)
     return folder
 
 
-def _not_running(where: Path) -> OperatorError:
+def not_running(where: Path) -> OperatorError:
+    """The error for a directory at which no server can be asked."""
     return OperatorError(
         "no server is running on this data directory, or this user cannot access it",
         str(where),
@@ -89,7 +95,7 @@ def ask_at(folder: Path, kinds: tuple[str, ...], query: Query) -> dict[str, Repl
     """Return the answers of `ask` for the server that has its sockets in this directory."""
     lives = {name: life for name, life in living(folder).items() if name.split(" ")[0] in kinds}
     if {name.split(" ")[0] for name in lives} != set(kinds):
-        raise _not_running(folder)
+        raise not_running(folder)
     answers = _ask(folder, lives, query)
     if missing := sorted(set(lives) - set(answers)):
         raise OperatorError(
@@ -104,7 +110,7 @@ def answers_at(folder: Path, query: Query, within_s: float) -> tuple[dict[str, R
     """The answers of all processes that answer in time, by name, and the names of the others."""
     lives = living(folder)
     if not lives:
-        raise _not_running(folder)
+        raise not_running(folder)
     answers = _ask(folder, lives, query, within_s)
     return answers, sorted({*lives, "peer", "storage", "admin"} - answers.keys())
 
@@ -112,20 +118,35 @@ def answers_at(folder: Path, query: Query, within_s: float) -> tuple[dict[str, R
 def _ask(
     folder: Path, lives: dict[str, int], query: Query, within_s: float = 5.0
 ) -> dict[str, Reply]:
-    name, life = f"console {os.getpid()}", 1
+    with asking(folder, lives, query) as wait:
+        return wait(within_s, lives)
+
+
+@contextmanager
+def asking(
+    folder: Path, lives: dict[str, int], query: Query
+) -> Iterator[Callable[[float, Collection[str]], dict[str, Reply]]]:
+    """Send a query to these processes. Yields a function that waits for the named processes, at
+    most until so many seconds after the query, and returns all answers so far."""
+    name, life = f"console {os.getpid()}", next(_LIVES) % 1_000_000 + 1
     bus = Bus(name, life, folder)
     bus.lives = lives
     questions = Questions(bus)
-    if os.getuid() == 0:  # the server's user has to be able to answer
-        owner = folder.stat()
-        os.chown(place(folder, name, life), owner.st_uid, owner.st_gid)
-    try:
-        question = questions.ask(query, lives, lambda _: None)
-        end = time.monotonic() + within_s
-        while question.missing and (left := end - time.monotonic()) > 0:
+
+    def wait(within_s: float, names: Collection[str]) -> dict[str, Reply]:
+        end = began + within_s
+        while not question.missing.isdisjoint(names) and (left := end - time.monotonic()) > 0:
             if frame := bus.inbox.recv(left):
                 questions.take_reply(decode(frame))
+        return question.answers
+
+    try:
+        if os.getuid() == 0:  # the server's user has to be able to answer
+            owner = folder.stat()
+            os.chown(place(folder, name, life), owner.st_uid, owner.st_gid)
+        question = questions.ask(query, lives, lambda _: None)
+        began = time.monotonic()
+        yield wait
     finally:
         bus.close()
         Path(place(folder, name, life)).unlink(missing_ok=True)
-    return question.answers

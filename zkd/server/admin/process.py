@@ -24,14 +24,17 @@ import zmq
 from zkd import logs
 from zkd.archive.callers import Caller
 from zkd.bus.messages import CALLERS, DURABLE, JOIN, KEEP, QUERY, REPLY, TRACES, decode
-from zkd.bus.queries import Query, Reply, Statistics
+from zkd.bus.queries import AskMembers, Query, Reply, Statistics, unpack
 from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
+from zkd.server.admin.answering import Answering
 from zkd.server.admin.certificates import Certificates
+from zkd.server.admin.console.frontends import FrontEnds
 from zkd.server.admin.counter_totals import CounterTotals
 from zkd.server.admin.event_recorder import EventRecorder
 from zkd.server.admin.exporters import ExporterRunner, access_settings, exporter_settings
 from zkd.server.admin.history import Recorder
+from zkd.server.admin.member_state import MemberState
 from zkd.server.admin.metrics import AdminMetrics, as_families
 from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import ObserverRunner, pages_of
@@ -98,6 +101,14 @@ class Admin:
             lambda: child.runtime_dir,
         )
         self.recorder = Recorder(self.config, self.log, self.metrics.registry)
+        state = MemberState(
+            self.config,
+            self.questions,
+            FrontEnds(self.config, self.questions),
+            self.recorder,
+            lambda: child.runtime_dir,
+        )
+        self._answering = Answering(state, self.bus, self.log)
         self._event_recorder = EventRecorder(child)
         self.traces = TraceRunner(
             self.config, self.log, self.metrics.registry, self.questions.ask_named
@@ -184,7 +195,14 @@ class Admin:
             elif message[0] == REPLY:
                 self.questions.take_reply(message)
             elif message[0] == QUERY:
-                self.bus.answer(message, self._reply)
+                self._on_query(message)
+
+    def _on_query(self, message: tuple[Any, ...]) -> None:
+        query = unpack(message[2])
+        if isinstance(query, AskMembers):
+            self._answering.take(message, query)
+        else:
+            self.bus.reply(message, self._reply(query))
 
     def _lives(self, lives: dict[str, int]) -> None:
         """Some process has begun another life."""

@@ -1,0 +1,20 @@
+"""The topics that members can ask each other about (zkd/local/members.py).
+
+A topic's function runs in a thread of the admin process. It gets the arguments as they were read
+from JSON, and returns what can be written as JSON. It only reads, returns no secret, and does not
+ask other members. ACLs are applied by the member that has asked. OperatorError, ApiError and
+TimeoutError become a `Silence` with their text; any other exception is also logged.
+
+Members of different releases ask each other, so arguments and answers may only grow.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from zkd.server.admin.member_state import MemberState
+
+TOPICS: Final[dict[str, Callable[[MemberState, Any], Any]]] = {
+    "id": lambda state, _: state.config.my_id or 0,
+}
