@@ -24,6 +24,8 @@ class HistoryEntry(TxnChange):
     """A change of a znode with its client. `caller` is None if it was not recorded here."""
 
     caller: Caller | None
+    author_unknown: str | None = None
+    """Why a client's change has no caller, as a sentence (zkd/local/authors.py)."""
 
 
 def needles_of_subtree(path: str) -> list[bytes]:

@@ -19,6 +19,7 @@ from zkd.config.gate import UNKNOWN, Denied
 from zkd.config.omission import Omission
 from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
+from zkd.local.authors import with_authors
 from zkd.server.admin.console import past, past_acls, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -30,6 +31,7 @@ from zkd.tree.paths import ROOT
 LIST_WITHIN_S: Final = 2.0
 FIND_WITHIN_S: Final = 5.0
 SETS_ACL: Final = ("create", "setAcl")
+AUTHOR_HIDDEN: Final = "Authors are shown only to users with the r permission on /."
 
 
 def changes(call: Call) -> Json:
@@ -54,6 +56,8 @@ def changes(call: Call) -> Json:
         shown = _readable(call, timeline, found, node, is_newest=upto == MAX_ZXID)
     if found and not shown and node is None and upto == MAX_ZXID:
         raise _closed(path)
+    if shows_callers:
+        shown = list(with_authors(shown, call.config))
     return {
         "path": path,
         "next": None if cursor is None else hexadecimal(cursor),
@@ -118,6 +122,7 @@ def _closed(path: str, *, is_known: bool = True) -> Denied:
 
 def _change(change: HistoryEntry, *, shows_callers: bool) -> Json:
     caller = change.caller if shows_callers else None
+    why = change.author_unknown if shows_callers or change.by_server else AUTHOR_HIDDEN
     return {
         "zxid": hexadecimal(change.zxid),
         "time_ms": change.time_ms,
@@ -129,6 +134,8 @@ def _change(change: HistoryEntry, *, shows_callers: bool) -> Json:
         "session": hexadecimal(change.session) if change.session else None,
         "user": caller.identity or None if caller else None,
         "address": caller.address or None if caller else None,
+        "server": caller.server or None if caller else None,
+        "author_unknown": why,
     }
 
 
