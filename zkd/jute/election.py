@@ -28,6 +28,8 @@ ANONYMOUS: Final = (1 << 63) - 1
 ADDRESSES_MAX: Final = 2048
 MESSAGE_MAX: Final = 512 * 1024
 """Longest notification on the wire."""
+MESSAGE_MIN: Final = 28
+"""Shortest notification. Shorter messages are zkd's own."""
 VERSION: Final = 0x2
 """Notifications with a configuration."""
 
@@ -47,7 +49,6 @@ _WILDCARDS = ("", "0.0.0.0", "::")
 _INITIAL = Struct(">qqi")
 _VOTE = Struct(">iqqqq")
 """state, leader, zxid, round, epoch of the leader."""
-_OLD_BYTES = 28
 _VOTE_BYTES = 40
 """The vote and a version, which is 0 whatever its four bytes say."""
 _HEAD_BYTES = 44
@@ -130,7 +131,7 @@ class Notification(NamedTuple):
         """From a message without its length; None for what must be dropped: too short, between
         the known lengths, or of a configuration that is longer than the message."""
         size = len(data)
-        if size == _OLD_BYTES:
+        if size == MESSAGE_MIN:
             state, leader, zxid, round_ = Struct(">iqqq").unpack(data)
             return cls(state, leader, zxid, round_, zxid >> 32, 0)
         if size < _VOTE_BYTES:

@@ -1,5 +1,6 @@
 """The questions that members ask each other on the election port, and their answers.
 
+    first message, of the asker:   long mark   long sid
     frame: int length   byte kind   int number   rest
     rest of a QUESTION: long sid of the receiver   short length   identity of the ensemble   body
     rest of an ANSWER: body
@@ -17,19 +18,23 @@ from struct import Struct
 from typing import Any, Final, Literal, NamedTuple, get_args
 
 from zkd.base.escape import visible
-from zkd.jute.codec import INT, Malformed
+from zkd.jute.codec import INT, LONG, Malformed
+from zkd.jute.election import Initial
 
 QUESTION_BYTES_MAX: Final = 256 << 10
 ANSWER_BYTES_MAX: Final = 8 << 20
 """The limits of a packed body."""
 JSON_BYTES_MAX: Final = 32 << 20
 """The limit of a body's JSON."""
+TIMEOUT_S_MAX: Final = 60.0
 COMPRESS_FROM_BYTES: Final = 4096
 TEXT_MAX: Final = 1000
 """The characters of a `Silence` that are kept."""
 FRAMES_AT_ONCE_MAX: Final = 128
 """More frames in one read are a flood: a member has far fewer questions open."""
 
+MARK: Final = b"\xffzkd-ask"
+"""In the place of the election protocol's version. It is negative, so it is no server ID."""
 WELCOME: Final = 1
 QUESTION: Final = 2
 ANSWER: Final = 3
@@ -121,6 +126,18 @@ def _unpack(body: bytes) -> dict[str, Any]:
 
 
 # ---- frames
+
+
+def encode_greeting(sid: int) -> bytes:
+    """The first message of a connection for questions."""
+    return MARK + LONG.pack(sid)
+
+
+def read_greeting(data: bytes) -> tuple[Initial, int] | None:
+    """Who connects, and the length of the message; None if bytes are missing. `data` begins with
+    MARK."""
+    end = len(MARK) + LONG.size
+    return (Initial(*LONG.unpack_from(data, len(MARK))), end) if len(data) >= end else None
 
 
 class Frame(NamedTuple):

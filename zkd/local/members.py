@@ -18,13 +18,12 @@ from zmq import ZMQError
 from zkd.base.errors import OperatorError
 from zkd.bus.queries import AskMembers, Reply
 from zkd.jute.codec import Malformed
-from zkd.jute.member_questions import Silence, pack_question, read_answer
+from zkd.jute.member_questions import TIMEOUT_S_MAX, Silence, pack_question, read_answer
 from zkd.local.processes import asking, living, not_running
 
 __all__ = ["Replies", "Silence", "ask"]
 
 TIMEOUT_S: Final = 2.0
-TIMEOUT_S_MAX: Final = 60.0
 SLACK_S: Final = 1.0
 """How much longer the peer process is waited for than the members."""
 

@@ -113,9 +113,14 @@ def before(config: str, identity: EnsembleIdentity | None) -> str:
     return config if identity is None else f"{_MARK}{identity.text()}\n{config}"
 
 
+def is_stated(text: str) -> bool:
+    """Whether the configuration of a notification begins with an identity."""
+    return text.startswith(_MARK)
+
+
 def split(text: str) -> tuple[str, EnsembleIdentity | None]:
     """The reverse of `before`. Raises ValueError."""
-    if not text.startswith(_MARK):
+    if not is_stated(text):
         return text, None
     line, _, config = text.partition("\n")
     return config, EnsembleIdentity.parse(line.removeprefix(_MARK))

@@ -131,7 +131,15 @@ class OwnSettings:
         "quorum.compression",
         BOOL,
         True,
-        "Compress connections between servers of different regions, if both servers enable it.",
+        "Compress connections between servers of different regions, if both servers enable it, "
+        "and large answers to other members.",
+    )
+    quorum_answers: bool = own(
+        "quorum.answers",
+        BOOL,
+        True,
+        "Answer other members' questions about this server's clients, load, events and problems, "
+        "for their consoles and commands.",
     )
     log_retain: int = own(
         "log.retain",

@@ -28,6 +28,7 @@ class Belonging:
         self._config = config
         self._log = log
         self._strangers: set[tuple[int, str, str]] = set()
+        self._identity: EnsembleIdentity | None = None
         self._wait = ""
         self._report_at: float | None = None
 
@@ -35,12 +36,17 @@ class Belonging:
         """The identity on disk. `blank`: the server has neither a transaction nor an epoch, so an
         ID from a start as a standalone server names no data. Raises OperatorError."""
         found = identity.read(self._config.data_dir)
-        return EnsembleIdentity(floor=found.floor) if blank and found.settled else found
+        self._identity = EnsembleIdentity(floor=found.floor) if blank and found.settled else found
+        return self._identity
+
+    def present(self) -> EnsembleIdentity:
+        """The identity, also while there is no core. Raises OperatorError."""
+        return self._identity or self.read(blank=False)
 
     def save(self, output: SaveIdentity) -> None:
         """Raises OperatorError."""
         identity.write(self._config.data_dir, output.identity)
-        found = output.identity
+        self._identity = found = output.identity
         self._log.info("member.identity", ensemble=found.id, settled=found.settled)
 
     def stranger(self, output: Stranger) -> None:

@@ -25,13 +25,14 @@ from zkd.bus.messages import (
     LEARNERS_NEED,
     OPENED,
     QUERY,
+    REPLY,
     REQUESTS,
     SAVED,
     TOUCH,
     TRUNCATED,
     decode,
 )
-from zkd.bus.queries import MoveLeader, Orders, Reply, Reset, Statistics, reply
+from zkd.bus.queries import AskMembers, MoveLeader, Orders, Reply, Reset, Statistics, reply, unpack
 from zkd.server.child import NOT_SERVING, SupervisorGone
 from zkd.server.peer import statistics
 from zkd.server.peer.member import belonging, lag, read_only, settings, status
@@ -49,6 +50,7 @@ from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.network import Network
 from zkd.server.peer.member.pacing import FULL_BATCH
 from zkd.server.peer.member.preference import Preference
+from zkd.server.peer.member.questions import MemberQuestions
 from zkd.server.peer.member.read_only import ReadOnly
 from zkd.server.peer.member.refusal import Refusal
 from zkd.server.peer.member.roles import Roles
@@ -162,6 +164,9 @@ class MemberProcess:
         self.preference = Preference()
         self.refusal = Refusal(parts.log, config)
         self.belonging = belonging.Belonging(config, parts.log)
+        self.questions = MemberQuestions(
+            config, parts.bus, self.network.election, self.belonging.present
+        )
         self.roles = Roles(config, parts, sessions, self.driver, self.service, self.member_metrics)
         self.core_settings = settings.core_settings(config)
         self.freshness = Freshness()
@@ -196,6 +201,7 @@ class MemberProcess:
             CLAIM: Claims(self.service, parts.frontends, sessions).on_claim,
             CONN_CLOSED: self.frontends.on_conn_closed,
             QUERY: self._on_query,
+            REPLY: self.questions.on_reply,
         }
         self.driver.connect(
             self._make_carriers(),
@@ -294,6 +300,7 @@ class MemberProcess:
             self._end_core("the storage process has died", keep=True)
         self.storage.connect(life)
         self.frontends.forget_ended(lives)
+        self.questions.on_lives(lives)
 
     def _on_opened(self, message: tuple[Any, ...]) -> None:
         """Storage has begun an incarnation: begin with what is on the disk."""
@@ -480,6 +487,7 @@ class MemberProcess:
         )
         self.log.info("config.activated", version=hex(membership.version))
         self.network.members_changed()
+        self.questions.members_changed()
         if self.config.my_id in membership.servers:
             self.child.say(members=True)
         else:
@@ -677,8 +685,12 @@ class MemberProcess:
         return status.data_age_s(self.freshness, self.driver.core)
 
     def _on_query(self, message: tuple[Any, ...]) -> None:
+        query = unpack(message[2])
+        if isinstance(query, AskMembers):
+            self.questions.ask(message, query)
+            return
         orders: Orders = {Reset: self._reset, MoveLeader: self._move_leader}
-        self.parts.bus.answer(message, lambda query: reply(query, self._statistics, orders))
+        self.parts.bus.reply(message, reply(query, self._statistics, orders))
 
     def _reset(self, order: Reset) -> Reply:
         statistics.reset(self.parts, order)

@@ -1,7 +1,8 @@
 """The lifecycle of one election port connection, and the state kept for each peer.
 
 The bytes before the first notification (who connects, then SASL if that is wanted) are limited in
-number and in time. From then on a connection belongs to one peer, or it is closed.
+number and in time. From then on a connection belongs to one peer, or to a `Talk` of questions
+between members, or it is closed.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Protocol, cast
 
 from zkd.base.escape import printable
-from zkd.jute import election
+from zkd.jute import election, member_questions
 from zkd.jute.codec import Malformed
 from zkd.server.peer.wire.admission import REFUSAL
 from zkd.server.peer.wire.election_claims import ANSWER_S, Replacements, host_of
@@ -40,6 +41,8 @@ class ElectionPeer:
     sid: int
     slot: bytes | None = None
     last: bytes | None = None
+    heard: bytes = b""
+    """The last notification that has come over `connection`."""
     connection: ElectionConnection | None = None
     dialling: bool = False
     announced: tuple[Address, ...] = ()
@@ -52,6 +55,19 @@ class ElectionPeer:
     replacements: Replacements = field(default_factory=Replacements)
     examined: bool = False
     """Whether two servers have its number is being found out."""
+
+
+class Talk(Protocol):
+    """One end of a connection that carries questions instead of notifications."""
+
+    def began(self, connection: ElectionConnection) -> None:
+        """TLS and the login are done."""
+
+    def received(self, data: bytes) -> None:
+        """Bytes have come. Raises Malformed."""
+
+    def ended(self, connection: ElectionConnection) -> None:
+        """The connection has ended, perhaps without `began`."""
 
 
 class ConnectionEvents(Protocol):
@@ -67,6 +83,9 @@ class ConnectionEvents(Protocol):
 
     def introduced(self, connection: ElectionConnection, initial: election.Initial) -> None:
         """An accepted connection has said who it is."""
+
+    def asked(self, connection: ElectionConnection, sid: int) -> Talk | None:
+        """An accepted connection is for questions. Returns who takes them; None if it is closed."""
 
     def settled(self, peer: ElectionPeer, connection: ElectionConnection) -> None:
         """A connection opened here is ready for notifications."""
@@ -89,7 +108,9 @@ class ElectionConnection(asyncio.Protocol):
         where: str,
         peer: ElectionPeer | None,
         host: str,
+        talk: Talk | None = None,
     ) -> None:
+        """`talk`: the connection is opened here for questions, and has no peer."""
         self._loop = loop
         self._settings = settings
         self._events = events
@@ -104,7 +125,11 @@ class ElectionConnection(asyncio.Protocol):
         self._opened_at = 0.0
         self.entered = asyncio.Event()
         """All that comes before the first notification has been said, or it has ended."""
-        self._outgoing = peer is not None
+        self._outgoing = peer is not None or talk is not None
+        self._talk = talk
+        self._for_questions = talk is not None
+        self.hung_up = False
+        """Whether the other side has ended the connection."""
         self._transport: asyncio.Transport | None = None
         self.settled = False
         """Whether all that comes before the first notification has been said."""
@@ -146,9 +171,12 @@ class ElectionConnection(asyncio.Protocol):
             return
         self._awaits_first = security.client_tls is not None
         self._opened_at = self._loop.time()
-        first = election.encode_initial(
-            settings.my_id, settings.addresses, many=settings.multi_address
-        )
+        if self._for_questions:
+            first = member_questions.encode_greeting(settings.my_id)
+        else:
+            first = election.encode_initial(
+                settings.my_id, settings.addresses, many=settings.multi_address
+            )
         if security.client_exchange is not None:
             self._exchange = security.client_exchange(self.host)
             self._exchange.woken = self._exchange_woken
@@ -189,6 +217,7 @@ class ElectionConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._stop_timer()
         self.entered.set()
+        self.hung_up = not self.reason and not isinstance(exc, TimeoutError)
         at_once = self._loop.time() - self._opened_at < self._settings.handshake_timeout_s
         if self._awaits_first and at_once and not self.reason:
             self.reason = self.rejection = (
@@ -201,13 +230,17 @@ class ElectionConnection(asyncio.Protocol):
             log.warning("election.refused", peer=self.where, reason="it sent nothing")
         self.reason = self.reason or "closed"  # a login may still end
         self._events.lost(self)
+        if self._talk is not None:
+            self._talk.ended(self)
 
     # -- before the first notification ---------------------------------------------------------
 
     def _go_on(self) -> None:
         """As far as the bytes go."""
         if not self._outgoing and self._initial is None:
-            found = election.read_initial(self._before)
+            self._for_questions = self._before.startswith(member_questions.MARK)
+            read = member_questions.read_greeting if self._for_questions else election.read_initial
+            found = read(self._before)
             if found is None:
                 return
             self._initial, end = found
@@ -233,7 +266,13 @@ class ElectionConnection(asyncio.Protocol):
         self._stop_timer()
         self._events.entered(self)
         self.entered.set()
-        if self._outgoing:
+        if self._for_questions:
+            self.settled = True
+            if self._initial is not None:
+                self._talk = self._events.asked(self, self._initial.sid)
+            if self._talk is not None:
+                self._talk.began(self)
+        elif self._outgoing:
             assert self.peer is not None
             if self.peer.sid > self._settings.my_id:
                 self.reason = "the server with the higher ID must open the connection"
@@ -282,6 +321,8 @@ class ElectionConnection(asyncio.Protocol):
     # -- notifications -------------------------------------------------------------------------
 
     def _take(self, data: bytes) -> None:
+        if self._talk is not None and not self.reason:
+            self._talk.received(data)
         peer = self.peer
         if peer is None or peer.connection is not self:
             return
@@ -330,6 +371,17 @@ class ElectionConnection(asyncio.Protocol):
         """Send this beside the notifications."""
         if self._transport is not None and not self._paused:
             self._transport.write(election.frame(message))
+
+    def write(self, data: bytes) -> None:
+        """Send bytes of a `Talk`, unless the connection has ended."""
+        if self._transport is not None and not (self.reason or self.ended):
+            self._transport.write(data)
+
+    def unsent_bytes(self) -> int:
+        """The bytes that wait for the socket."""
+        if self._transport is None or self.reason or self.ended:
+            return 0
+        return self._transport.get_write_buffer_size()
 
     def unanswered_ms(self) -> int:
         """See `reachability.py`."""

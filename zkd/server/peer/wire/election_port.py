@@ -10,7 +10,8 @@ behind the socket's. A connection that says nothing, or nonsense, is closed afte
 log; it takes nothing from the others.
 Two servers that say they have the same server ID are both named in the log
 (election_duplicates.py). Attempts to connect to one peer are at least a back-off apart, and go on
-as long as a message waits.
+as long as a message waits. Questions between members have connections of their own (asking.py,
+askers.py).
 Source: `quorum/QuorumCnxManager.java` of Apache ZooKeeper;
 docs/development/quorum-protocol.md 11.
 """
@@ -21,13 +22,13 @@ import asyncio
 import random
 import socket
 import ssl
-from collections.abc import Collection, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from typing import Any, Protocol
 
 from zkd.base.errors import OperatorError
 from zkd.jute import election
 from zkd.server.peer.wire import sockets
-from zkd.server.peer.wire.election_connection import ElectionConnection, ElectionPeer
+from zkd.server.peer.wire.election_connection import ElectionConnection, ElectionPeer, Talk
 from zkd.server.peer.wire.election_duplicates import Duplicates
 from zkd.server.peer.wire.election_settings import ElectionSettings
 from zkd.server.peer.wire.sockets import Address, log
@@ -77,6 +78,8 @@ class ElectionNet:
         self._next_anonymous = -1
         self._rejections: dict[int, str] = {}
         self._duplicates = Duplicates(loop, settings, self)
+        self.admit_asker: Callable[[ElectionConnection, int], Talk | None] | None = None
+        """Takes the accepted connections for questions; see `asked`."""
         self.closed = False
 
     async def start(self) -> None:
@@ -145,6 +148,16 @@ class ElectionNet:
     def connected(self) -> frozenset[int]:
         """The peers with a connection."""
         return frozenset(sid for sid, peer in self._peers.items() if peer.connection)
+
+    def connected_at(self, sid: int) -> float:
+        """Since when the connection to a peer stands, by the loop's clock; 0 without one."""
+        peer = self._peers.get(sid)
+        return peer.connection.settled_at if peer and peer.connection else 0.0
+
+    def last_notification(self, sid: int) -> bytes:
+        """The last notification on the connection to a peer; empty without either."""
+        peer = self._peers.get(sid)
+        return peer.heard if peer and peer.connection else b""
 
     def rejection(self) -> str:
         """Why TLS or the login fails with a member that runs; empty if it fails with none."""
@@ -239,15 +252,25 @@ class ElectionNet:
     async def open(self, peer: ElectionPeer, addresses: Sequence[Address]) -> ElectionConnection:
         """Connect to the first of these addresses that answers, and do all that comes before the
         first notification. OSError if none answers."""
+        connection = await self._open(addresses, peer, None)
+        await connection.entered.wait()
+        return connection
+
+    async def open_for_questions(self, addresses: Sequence[Address], talk: Talk) -> None:
+        """Connect as `open` does, for questions. Raises OSError, or else `talk` hears the rest."""
+        await self._open(addresses, None, talk)
+
+    async def _open(
+        self, addresses: Sequence[Address], peer: ElectionPeer | None, talk: Talk | None
+    ) -> ElectionConnection:
         settings = self.settings
         sock, (host, _) = await sockets.dial(
             self.loop, addresses, settings.connect_timeout_s, settings.options
         )
         connection = ElectionConnection(
-            self.loop, settings, self, sockets.other_side(sock), peer, host
+            self.loop, settings, self, sockets.other_side(sock), peer, host, talk
         )
         await sockets.adopt(self.loop, connection, sock, settings.security, host)
-        await connection.entered.wait()
         return connection
 
     async def _dial(self, peer: ElectionPeer, tries: list[tuple[Address, ...]]) -> None:
@@ -330,6 +353,13 @@ class ElectionNet:
         if not self._duplicates.examines(peer, connection, initial):
             self.welcome(peer, connection, initial)
 
+    def asked(self, connection: ElectionConnection, sid: int) -> Talk | None:
+        """An accepted connection is for questions, and is authenticated if need be."""
+        if self.admit_asker is None:
+            connection.refuse("this server takes no questions")
+            return None
+        return self.admit_asker(connection, sid)
+
     def welcome(
         self, peer: ElectionPeer, connection: ElectionConnection, initial: election.Initial
     ) -> None:
@@ -347,7 +377,7 @@ class ElectionNet:
     def settled(self, peer: ElectionPeer, connection: ElectionConnection) -> None:
         """From now on this is the peer's connection."""
         old, peer.connection = peer.connection, connection
-        connection.peer = peer
+        connection.peer, peer.heard = peer, b""
         connection.settled_at = self.loop.time()
         peer.announced, peer.expected = (), False
         peer.failures, peer.not_before = 0, 0.0
@@ -361,6 +391,8 @@ class ElectionNet:
     def received(self, peer: ElectionPeer, message: bytes) -> None:
         """A message has come over a peer's connection."""
         self._rejections.pop(peer.sid, None)
+        if len(message) >= election.MESSAGE_MIN:
+            peer.heard = message
         if not self._duplicates.warned(peer, message):
             self.events.on_message(peer.sid, message)
 

@@ -1,0 +1,144 @@
+"""Relays questions between this server's processes and the other members.
+
+    zkd/local/members.py -- QUERY --> ask --> wire/asking.py --> other members
+    other members --> wire/askers.py --> answer -- QUERY --> admin process
+
+The bodies of questions and answers are not read here. The role of this server plays no part, so
+members also answer without a quorum.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Mapping
+from functools import partial
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.bus.messages import QUERY
+from zkd.bus.queries import AskMembers, pack
+from zkd.jute.codec import Malformed
+from zkd.jute.election import Notification
+from zkd.jute.member_questions import TIMEOUT_S_MAX, Question, Silence, pack_silence
+from zkd.server.peer.wire.askers import Askers
+from zkd.server.peer.wire.asking import Asking, Then
+from zkd.zab import identities
+
+if TYPE_CHECKING:
+    from zkd.bus.bus import Bus
+    from zkd.bus.sockets import Outbox
+    from zkd.config import Config
+    from zkd.server.peer.wire.election_port import ElectionNet
+
+RELAYED_MAX: Final = 64
+"""The questions of all other members that wait for the admin process."""
+_APACHE: Final = pack_silence("apache", "it runs Apache ZooKeeper")
+
+
+class MemberQuestions:
+    """Asks other members for local processes, and the admin process for other members."""
+
+    def __init__(
+        self, config: Config, bus: Bus, port: ElectionNet, identity: Callable[[], EnsembleIdentity]
+    ) -> None:
+        self._config = config
+        self._bus = bus
+        self._port = port
+        self._identity = identity
+        self._members: dict[int, Asking] = {}
+        self._admin: Outbox | None = None
+        self._relayed: dict[int, tuple[float, Then]] = {}
+        """By the ident of the QUERY: when it was sent, and who gets the answer."""
+        self._idents = itertools.count(1)
+        port.admit_asker = Askers(self._answer).admit
+
+    # -- asking --------------------------------------------------------------------------------
+
+    def ask(self, message: tuple[Any, ...], query: AskMembers) -> None:
+        """Handle the QUERY of a local process. Its REPLY follows when no member is awaited."""
+        self.members_changed()
+        asked = [sid for sid in self._members if query.only is None or sid in query.only]
+        bodies: dict[int, bytes] = {}
+
+        def reply_if_complete() -> None:
+            if len(bodies) == len(asked):
+                self._bus.reply(message, {"server_id": self._config.my_id, "bodies": bodies})
+
+        def take(sid: int, body: bytes) -> None:
+            bodies[sid] = body
+            reply_if_complete()
+
+        reply_if_complete()
+        for sid in asked:
+            if self._is_apache(sid):
+                take(sid, _APACHE)
+            else:
+                self._members[sid].ask(query.body, query.timeout_s, partial(take, sid))
+
+    def members_changed(self) -> None:
+        """Follow the configuration that is in use."""
+        others = self._config.membership.servers.keys() - {self._config.my_id}
+        for sid, member in list(self._members.items()):
+            if sid not in others or member.addresses != self._port.addresses(sid):
+                self._members.pop(sid).close()
+        for sid in others - self._members.keys():
+            self._members[sid] = Asking(self._port, sid, self._port.addresses(sid), self._stated)
+
+    def _stated(self) -> bytes:
+        return self._identity().text().encode()
+
+    def _is_apache(self, sid: int) -> bool:
+        """Whether the member's votes state no identity. Apache ZooKeeper would log an error with a
+        stack trace for each connection (`QuorumCnxManager.handleConnection`)."""
+        said = Notification.read(self._port.last_notification(sid))
+        return said is not None and not identities.is_stated(said.config)
+
+    # -- answering -----------------------------------------------------------------------------
+
+    def _answer(self, question: Question, then: Then) -> None:
+        now = monotonic()
+        if len(self._relayed) >= RELAYED_MAX:  # a REPLY is lost if this process stands still
+            late = now - TIMEOUT_S_MAX
+            self._relayed = {ident: one for ident, one in self._relayed.items() if one[0] > late}
+        if (silence := self._refusal(question)) is not None:
+            then(pack_silence(*silence))
+            return
+        if self._admin is None:
+            self._admin = self._bus.connect_queue("admin", self._bus.lives["admin"])
+        ident = next(self._idents)
+        self._relayed[ident] = now, then
+        form = pack(AskMembers(question.body, TIMEOUT_S_MAX))
+        self._admin.send((QUERY, ident, form, (self._bus.name, self._bus.life)))
+
+    def _refusal(self, question: Question) -> Silence | None:
+        try:
+            theirs = EnsembleIdentity.parse(question.identity)
+        except ValueError as error:
+            raise Malformed(f"a question has an invalid ensemble identity: {error}") from None
+        if not self._config.quorum_answers:
+            return Silence("refused", "it has quorum.answers=false")
+        if self._identity().excludes(theirs):
+            return Silence("refused", "its data belongs to another ensemble")
+        if question.receiver != self._config.my_id:
+            return Silence("refused", f"its address leads to server {self._config.my_id}")
+        if not self._bus.lives.get("admin"):
+            return Silence("error", "its admin process is not running")
+        if len(self._relayed) >= RELAYED_MAX:
+            text = f"{RELAYED_MAX} questions wait for its admin process, which is the limit"
+            return Silence("refused", text)
+        return None
+
+    def on_reply(self, message: tuple[Any, ...]) -> None:
+        """Handle a REPLY of the admin process."""
+        _, ident, _, answer = message
+        if (relayed := self._relayed.pop(ident, None)) is not None:
+            relayed[1](answer["body"])
+
+    def on_lives(self, lives: Mapping[str, int]) -> None:
+        """End the questions that an earlier life of the admin process has not answered."""
+        if self._admin is not None and self._admin.life != lives.get("admin"):
+            self._admin.close()
+            self._admin, relayed, self._relayed = None, self._relayed, {}
+            for _, then in relayed.values():
+                then(pack_silence("error", "its admin process has restarted"))

@@ -1,0 +1,233 @@
+"""The connection over which this server asks one other member.
+
+It is opened by the first question, and kept. Every question gets exactly one body: the member's
+answer, or the reason for its silence. Two memories keep a silent member from delaying anybody:
+
+    late: it has let a question time out, and has sent nothing since. Questions fail at once, and
+          pings find out when it is back
+    held: it does not take such connections. It is not connected to again for a while, because each
+          attempt is an entry in its log
+
+Both end when the election gets a new connection to the member, which has then probably restarted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import re
+import ssl
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from zkd.jute import member_questions as wire
+from zkd.jute.member_questions import Frame, FrameDecoder, Question, Silence
+from zkd.server.peer.wire.election_connection import ElectionConnection
+from zkd.server.peer.wire.election_port import ElectionNet
+from zkd.server.peer.wire.sockets import Address
+
+OPEN_MAX: Final = 32
+"""The questions to one member that wait for their answers."""
+PING_EVERY_S: Final = 1.0
+PING_FOR_S: Final = 60.0
+"""A late member is pinged for this long after the last question."""
+HOLD_REFUSED_S: Final = 30.0
+HOLD_UNKNOWN_S: Final = 600.0
+"""For a member that closes the connection without a word."""
+_PING_NUMBER: Final = 0
+
+Then = Callable[[bytes], None]
+
+
+class _Open(NamedTuple):
+    body: bytes
+    then: Then
+    timers: tuple[asyncio.TimerHandle, ...]
+
+
+class Asking:
+    """Asks one member. No method blocks."""
+
+    def __init__(
+        self,
+        port: ElectionNet,
+        sid: int,
+        addresses: Sequence[Address],
+        identity: Callable[[], bytes],
+    ) -> None:
+        """`identity`: returns this server's ensemble identity, as a question states it."""
+        self._port = port
+        self._loop = port.loop
+        self._sid = sid
+        self.addresses = addresses
+        self._identity = identity
+        self._open: dict[int, _Open] = {}
+        self._numbers = itertools.count()
+        self._connection: ElectionConnection | None = None
+        self._frames = FrameDecoder(wire.ANSWER_BYTES_MAX)
+        self._attempt_at: float | None = None
+        """When the present connection, or the attempt to get one, was begun."""
+        self._welcomed = False
+        self._hung_up = False
+        """The last connection was closed before its welcome."""
+        self._asked_at = 0.0
+        self._heard_at = 0.0
+        self._late: Silence | None = None
+        self._held: Silence | None = None
+        self._held_until = 0.0
+        self._election_at = 0.0
+        """`ElectionNet.connected_at` when the member became late or held."""
+        self._pinger: asyncio.TimerHandle | None = None
+        self._closed = False
+
+    def ask(self, body: bytes, timeout_s: float, then: Then) -> None:
+        """Ask a question. `then` may be called before this method returns."""
+        self._asked_at = now = self._loop.time()
+        if self._port.connected_at(self._sid) != self._election_at:
+            self._held = None
+            if self._port.connected_at(self._sid):
+                self._late = None
+        silence = self._held if self._held and now < self._held_until else self._late
+        if silence is None and len(self._open) >= OPEN_MAX:
+            text = f"{OPEN_MAX} other questions wait for its answer, which is the limit"
+            silence = Silence("refused", text)
+        if silence is not None:
+            then(wire.pack_silence(*silence))
+            return
+        number = next(self._numbers) % 0xFFFFFFFF + 1
+        timers = (
+            self._loop.call_later(timeout_s / 2, self._ping),  # is only the answer slow?
+            self._loop.call_later(timeout_s, self._timed_out, number, now, timeout_s),
+        )
+        self._open[number] = _Open(body, then, timers)
+        if self._welcomed:
+            self._send(number, body)
+        else:
+            self._connect()
+
+    def close(self) -> None:
+        """The member has left the configuration, or has another address."""
+        self._closed, self._late = True, None
+        self._fail_all(Silence("unreachable", "the configuration has just changed"))
+        if self._connection is not None:
+            self._connection.abort("the configuration has changed")
+
+    # -- questions -----------------------------------------------------------------------------
+
+    def _send(self, number: int, body: bytes) -> None:
+        if self._connection is not None:
+            rest = Question(self._sid, self._identity(), body).encode()
+            self._connection.write(Frame(wire.QUESTION, number, rest).encode())
+
+    def _end(self, number: int, body: bytes) -> None:
+        if (question := self._open.pop(number, None)) is not None:
+            for timer in question.timers:
+                timer.cancel()
+            question.then(body)
+
+    def _fail_all(self, silence: Silence) -> None:
+        for number in list(self._open):
+            self._end(number, wire.pack_silence(*silence))
+
+    def _timed_out(self, number: int, asked_at: float, timeout_s: float) -> None:
+        silence = Silence("timeout", f"it did not respond within {timeout_s:g} s")
+        if self._heard_at < asked_at:
+            self._late = Silence("timeout", "it has stopped responding")
+            self._election_at = self._port.connected_at(self._sid)
+            if self._pinger is None:
+                self._keep_pinging()
+        self._end(number, wire.pack_silence(*silence))
+
+    def _ping(self) -> None:
+        if self._welcomed:
+            self._send(_PING_NUMBER, wire.PING)
+
+    def _keep_pinging(self) -> None:
+        self._pinger = None
+        if self._loop.time() - self._asked_at > PING_FOR_S:
+            self._late = None
+        if self._late is not None:
+            self._pinger = self._loop.call_later(PING_EVERY_S, self._keep_pinging)
+            self._ping()
+            self._connect()
+
+    # -- the connection ------------------------------------------------------------------------
+
+    def _connect(self) -> None:
+        if self._attempt_at is None and not (self._closed or self._port.closed):
+            self._attempt_at = self._loop.time()
+            self._port.spawn(self._dial())
+
+    async def _dial(self) -> None:
+        try:
+            await self._port.open_for_questions(self.addresses, self)
+        except ssl.SSLError as error:
+            self._hold(Silence("refused", f"TLS with it fails: {error}"), HOLD_REFUSED_S)
+        except OSError as error:
+            self._lost(Silence("unreachable", f"it cannot be reached: {_plain(error)}"))
+
+    def began(self, connection: ElectionConnection) -> None:
+        """See `Talk`. The asker speaks first: that tells the other side that no login follows."""
+        self._connection = connection
+        self._frames = FrameDecoder(wire.ANSWER_BYTES_MAX)
+        connection.write(Frame(wire.WELCOME).encode())
+        if self._closed:
+            connection.abort("the configuration has changed")
+
+    def received(self, data: bytes) -> None:
+        """See `Talk`."""
+        was_welcomed = self._welcomed
+        for frame in self._frames.feed(data):
+            if frame.kind == wire.ANSWER:
+                self._end(frame.number, frame.rest)
+            elif frame.kind == wire.WELCOME and not self._welcomed:
+                self._welcomed, self._hung_up = True, False
+                for number, question in self._open.items():
+                    self._send(number, question.body)
+                if self._late is not None:
+                    self._ping()
+        if was_welcomed:
+            self._heard_at, self._late = self._loop.time(), None
+
+    def ended(self, connection: ElectionConnection) -> None:
+        """See `Talk`."""
+        was_welcomed = self._welcomed
+        self._connection, self._welcomed = None, False
+        if connection.hung_up and not was_welcomed:
+            self._closed_without_a_word()
+        elif connection.rejection and not was_welcomed:
+            self._hold(Silence("refused", connection.rejection), HOLD_REFUSED_S)
+        else:
+            self._lost(Silence("unreachable", f"the connection to it ended: {connection.reason}"))
+
+    def _closed_without_a_word(self) -> None:
+        """A process that dies does that too, so only the second time counts."""
+        if not self._hung_up:
+            self._hung_up, self._attempt_at = True, None
+            self._connect()
+        elif self._port.connected_at(self._sid):
+            self._hold(Silence("older", "it runs zkd 0.8.0 or earlier"), HOLD_UNKNOWN_S)
+        else:
+            text = (
+                "it closes the connection: it does not run zkd 0.9.0 or later, or it does not "
+                "accept this server's TLS or SASL settings"
+            )
+            self._hold(Silence("refused", text), HOLD_UNKNOWN_S)
+
+    def _hold(self, silence: Silence, hold_s: float) -> None:
+        self._held, self._held_until, self._late = silence, self._loop.time() + hold_s, None
+        self._election_at = self._port.connected_at(self._sid)
+        self._lost(silence)
+
+    def _lost(self, silence: Silence) -> None:
+        """A member to which an attempt fails at once delays nobody, so it is not late."""
+        began, self._attempt_at, self._hung_up = self._attempt_at, None, False
+        if self._late is not None:
+            is_quick = began is not None and self._loop.time() - began < PING_EVERY_S
+            self._late = None if is_quick else silence
+        self._fail_all(silence)
+
+
+def _plain(error: OSError) -> str:
+    """The text of an error without the numbers of the system."""
+    return re.sub(r"\[Errno -?\d+\] ", "", str(error))
