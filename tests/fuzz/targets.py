@@ -20,7 +20,8 @@ from tests.harness import wire
 from tests.zab.group import SETTINGS, Group
 from tests.zab.hand import Hand, ack_epoch
 from tests.zab.rows import rows
-from zkd.jute import election, quorum
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.jute import election, member_questions, quorum
 from zkd.jute.codec import Malformed
 from zkd.jute.quorum import Kind
 from zkd.sasl.digest import SERVERS, DigestClient, DigestServer, keys
@@ -253,6 +254,39 @@ def voters_say() -> Iterator[bytes]:
     yield b"\0" + wire.long(1) + election.frame(old)
 
 
+def asker(data: bytes) -> None:
+    """Somebody connects to the election port for questions. Each body is read as a question and as
+    an answer."""
+    told = data[1:]
+    found = member_questions.read_greeting(told)
+    if found is None:
+        return
+    decoder = member_questions.FrameDecoder(member_questions.QUESTION_BYTES_MAX)
+    with contextlib.suppress(Malformed):
+        for piece in pieces(data[:1] + told[found[1] :]):
+            for frame in decoder.feed(piece):
+                question = member_questions.Question.read(frame.rest)
+                with contextlib.suppress(ValueError):
+                    EnsembleIdentity().excludes(EnsembleIdentity.parse(question.identity))
+                for read in (member_questions.read_question, member_questions.read_answer):
+                    with contextlib.suppress(Malformed):
+                        read(question.body)
+
+
+def askers_say() -> Iterator[bytes]:
+    identity = EnsembleIdentity("0123456789abcdef", True, former=("f" * 16,)).text().encode()
+    for body in (
+        member_questions.PING,
+        member_questions.pack_question("facts", {"problems": True}),
+        member_questions.pack_answer([[1.5, None, "a"]] * 500),
+        member_questions.pack_silence("older", "it is old"),
+    ):
+        rest = member_questions.Question(VOTER, identity, body).encode()
+        frame = member_questions.Frame(member_questions.QUESTION, 1, rest).encode()
+        yield b"\0" + member_questions.encode_greeting(1) + frame
+        yield b"\x09" + member_questions.encode_greeting(1) + frame + frame
+
+
 @cache
 def _beating() -> Group:
     group = Group(settings=replace(SETTINGS, side_connections=True))
@@ -336,6 +370,7 @@ TARGETS = {
     "learner": Target(learner, learners_say),
     "remote": Target(remote, remote_learners_say),
     "voter": Target(voter, voters_say),
+    "asker": Target(asker, askers_say),
     "heartbeats": Target(heartbeats, members_beat),
     "login": Target(login, servers_log_in),
     "web": Target(lambda data: web.stranger(pieces(data)), web.examples, elsewhere=True),

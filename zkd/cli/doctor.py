@@ -14,7 +14,9 @@ from zkd.client.target import Target
 from zkd.config import Config
 from zkd.config.exposures import Exposure
 from zkd.diagnosis import checkup
+from zkd.diagnosis.member_reports import problems_in, reports_of
 from zkd.diagnosis.tree_checks import KEPT_EVERY, Comparison, compare_trees, servers_of
+from zkd.local.members import Replies
 
 _ALONE = (
     "warning: only one server was queried, so no trees were compared; specify the addresses of "
@@ -60,21 +62,25 @@ def all_(target: Target, as_json: bool) -> None:
     """Check the local server's file permissions, the state of all members, and their trees.
 
     The command includes `zkd doctor files` and `zkd doctor digest` where they apply, and changes
-    nothing.
+    nothing. On a member's host, it also shows the problems that all other members report.
 
-    Exit status: 0 if there are at most warnings, 1 if there are errors.
+    Exit status: 0 if there are at most warnings, 1 if there are errors. A member that SERVER does
+    not name causes only warnings.
     """
     names, local = servers_of(target), checkup.local_files(target)
     exposed = [] if local is None else checkup.wrong_permissions(local)
     if local is not None and not as_json:
         _print_files(local, exposed)
     statuses = checkup.statuses_of(target, names)
+    reports = reports_of(target, statuses)
     trees = compare_trees(target, names) if len(names) > 1 else None
     if as_json:
         servers = [one.as_object() | {"faults": checkup.faults_of(one)} for one in statuses]
         rows = list(map(checkup.file_object, exposed))
         compared = None if trees is None else trees.as_object()
-        options.print_json({"files": rows, "servers": servers, "digest": compared})
+        members = [{"id": sid, **one} for sid, one in reports.answers.items()]
+        others = {"members": members, "silent_members": reports.silent_json()}
+        options.print_json({"files": rows, "servers": servers, "digest": compared, **others})
     else:
         for one in statuses:
             faults, mode = checkup.faults_of(one), one.facts.get("mode", "in an unknown mode")
@@ -82,8 +88,11 @@ def all_(target: Target, as_json: bool) -> None:
             for text in one.facts.get("problems", ()):
                 if text not in faults:
                     say(f"  warning: {text}")
+        _print_members(reports, named={one.member for one in statuses})
         if trees is not None:
             _print_trees(trees)
+    for line in reports.warnings():
+        tell(line)
     if trees is None and statuses[0].facts.get("mode") in ("leader", "follower", "observer"):
         tell(_ALONE)
     differ = trees is not None and trees.equal is False
@@ -153,6 +162,15 @@ def _print_files(server: Config, found: list[Exposure]) -> None:
             say("  the server will not start with these permissions")
     if not found:
         say(f"{server.data_dir}: the permissions are correct")
+
+
+def _print_members(reports: Replies, named: set[int | None]) -> None:
+    for sid, report in reports.answers.items():
+        if sid not in named:
+            state = "serving" if report["serving"] else "not serving"
+            say(f"server {sid}: {state}, {report['role'] or 'in an unknown mode'}")
+            for problem in problems_in(report):
+                say(f"  warning: {problem}")
 
 
 def _print_trees(trees: Comparison) -> None:

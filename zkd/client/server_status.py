@@ -22,7 +22,7 @@ from zkd.client.addresses import address_of, split
 from zkd.client.own_answers import knows_info, parse_feed
 from zkd.client.tls import Tls, WrongHost
 from zkd.client.words import NOT_SERVING, REFUSED, ask, values_in
-from zkd.status.problems import Symptoms, problems
+from zkd.status.problems import Problem, Symptoms, problems
 
 if TYPE_CHECKING:
     from zkd.client.session import Client
@@ -76,6 +76,9 @@ class ServerStatus:
     """The reason that a waiting zkd server gives."""
     other_id: int | None = None
     """The member that has answered at the address of the member that was asked."""
+    member: int | None = None
+    reported: list[Problem] = field(default_factory=list)
+    """The server's ID, and the further problems that it has reported through another member."""
 
     @property
     def usable(self) -> bool:

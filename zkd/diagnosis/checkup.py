@@ -70,7 +70,7 @@ def faults_of(status: ServerStatus) -> list[str]:
     """Return why a server takes no writes, and its problems that are faults."""
     found = [
         str(one)
-        for one in problems(status.symptoms)
+        for one in (*problems(status.symptoms), *status.reported)
         if one.code in _FAULTS or (one.code, one.severity) == ("files_low", CRITICAL)
     ]
     return [status.error, *found] if status.error else found

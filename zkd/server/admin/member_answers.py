@@ -13,8 +13,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from zkd.server.admin.member_facts import facts
 from zkd.server.admin.member_state import MemberState
 
 TOPICS: Final[dict[str, Callable[[MemberState, Any], Any]]] = {
     "id": lambda state, _: state.config.my_id or 0,
+    "facts": facts,
 }

@@ -20,6 +20,8 @@ class MemberState:
     server."""
 
     config: Config
+    admin_port: int
+    """The port of the admin server; 0 if it is not known."""
     questions: ThreadQuestions
     frontends: FrontEnds
     recorder: Recorder

@@ -101,8 +101,10 @@ class Admin:
             lambda: child.runtime_dir,
         )
         self.recorder = Recorder(self.config, self.log, self.metrics.registry)
+        ports = (one.getsockname()[1] for one in child.admin_listeners)
         state = MemberState(
             self.config,
+            next(ports, self.config.admin_server_port),
             self.questions,
             FrontEnds(self.config, self.questions),
             self.recorder,

@@ -81,7 +81,10 @@ class Bus:
         self.sent.setdefault(name, []).append(message)
 
     def answer(self, message: tuple[Any, ...], reply: Any) -> None:
-        self.sent.setdefault("answers", []).append((reply(unpack(message[2])),))
+        self.reply(message, reply(unpack(message[2])))
+
+    def reply(self, message: tuple[Any, ...], answer: Any) -> None:
+        self.sent.setdefault("answers", []).append((answer,))
 
     def take(self, name: str) -> list[tuple[Any, ...]]:
         """What this process has been sent since the last time."""
