@@ -21,6 +21,7 @@ RELEASED = [
     (q.SetTraceMask(0), {"parts": [], "trace_mask": 0}),
     (q.Shed(5), {"parts": [], "shed": 5}),
     (q.MoveLeader(0), {"parts": [], "move_leader": 0}),
+    (q.AskMembers(b"body", 2.0, [2]), {"parts": [], "members": (b"body", 2.0, [2])}),
     (q.Applied(), {"console": ("applied", ())}),
     (q.Znodes(["/a"], 9), {"console": ("znodes", (["/a"], 9))}),
     (q.Children("/a", "b", 9), {"console": ("children", ("/a", "b", 9))}),
