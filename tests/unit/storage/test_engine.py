@@ -493,11 +493,12 @@ def test_a_flush_that_ends_at_a_close_without_its_list_holds_the_right_digest(
 
 
 def overtake_checkpoints(engine, model, rounds, between=lambda: None):
-    """Append faster than the thread copies; returns the largest size that the log's WAL had."""
+    """Append faster than the thread copies; returns the largest size that the log's WAL had.
+    `between` runs while the thread is idle, and no slice ends early, so a round has no race."""
     largest = 0
     for _ in range(rounds):
-        engine.work(0.001)
         between()
+        engine.work(60)
         engine.append([model.set("/n", bytes(2 * TAIL_BYTES))])
         largest = max(largest, database.wal_path(engine.log.path).stat().st_size)
         engine.keeper._worker.submit(int).result()
