@@ -210,6 +210,20 @@ def test_a_cached_password_lasts_for_the_grace(make, slapd):
     until(lambda: outcome(provider) == ["ann", "@ops"])
 
 
+def test_a_cached_password_cannot_be_guessed_during_an_outage(make, slapd):
+    provider = make(timeout="1s")
+    first = login(provider)
+    with slapd.frozen():
+        for guess in [0] * 20 + list(range(9)):
+            assert outcome(provider, f"ann:{guess}") is Unavailable
+        assert outcome(provider) == ["ann", "@ops"], "a repeated password is one guess"
+        assert outcome(provider, "ann:9") is outcome(provider) is Unavailable
+        assert ids(provider.recheck(first)) == ["ann", "@ops"]
+    until(lambda: outcome(provider) == ["ann", "@ops"])
+    with slapd.frozen():
+        assert outcome(provider) == ["ann", "@ops"]
+
+
 def test_a_wrong_service_password_is_tried_once_and_mended_by_reload(make, slapd):
     settings = {"service_password_file": None, "service_password": "not this one"}
     provider = make(**settings)

@@ -115,7 +115,7 @@ def server(installed: None) -> Iterator[testing.Server]:
 @pytest.fixture(scope="module")
 def strict(installed: None) -> Iterator[testing.Server]:
     enforce = {"enforce.auth.enabled": "true", "enforce.auth.schemes": "ticket"}
-    with testing.server(SETTINGS | enforce) as started:
+    with testing.server(SETTINGS | enforce | {"audit.enable": "true"}) as started:
         yield started
 
 
@@ -273,6 +273,8 @@ def test_expired_credentials_give_no_access_where_a_login_is_required(
     client.create(path, ephemeral=True)
     with logged_in(strict, ann.ticket(-1)) as expired:
         until(lambda: "auth.expired" in strict.log.read_text())
+        audit = strict.data_dir / "zookeeper_audit.log"
+        until(lambda: "operation=authenticate" in audit.read_text())
         assert expired.call(wire.PING)[0] == expired.call(wire.CLOSE_SESSION)[0] == 0
 
 

@@ -9,9 +9,14 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import Final
+from weakref import WeakValueDictionary
 
 from zkd_auth_ldap.names import Account, Credential
+
+GUESSES_MAX: Final = 10
+"""The different passwords that can be tried for one user while the directory does not answer."""
 
 
 @dataclass(frozen=True)
@@ -21,11 +26,13 @@ class Verdict:
     - `account`: None if the credential was rejected.
     - `asked_at`: the monotonic time before the question was sent.
     - `genuine`: whether the directory has ever accepted the credential.
+    - `guesses`: keys of the user's credentials that got no answer; the user's verdicts share it.
     """
 
     account: Account | None
     asked_at: float
     genuine: bool
+    guesses: set[bytes] = field(default_factory=set, repr=False)
 
 
 class Cache:
@@ -42,6 +49,8 @@ class Cache:
         self._genuine: OrderedDict[bytes, Verdict] = OrderedDict()
         self._wrong: OrderedDict[bytes, Verdict] = OrderedDict()
         self._asking: dict[bytes, Future[Verdict]] = {}
+        self._guesses: WeakValueDictionary[str, set[bytes]] = WeakValueDictionary()
+        """By user. An entry lives as long as a verdict, so other names cannot displace it."""
 
     def __len__(self) -> int:
         return len(self._genuine) + len(self._wrong)
@@ -50,6 +59,11 @@ class Cache:
         """Return the last verdict, however old it is."""
         with self._lock:
             return self._find(self._key(credential))
+
+    def is_guessed(self, user: str) -> bool:
+        """Return whether GUESSES_MAX passwords of the user were tried without an answer."""
+        with self._lock:
+            return len(self._guesses.get(user, ())) >= GUESSES_MAX
 
     def since(
         self, oldest: float, credential: Credential, ask: Callable[[], Account | None]
@@ -71,11 +85,18 @@ class Cache:
             asked_at = time.monotonic()
             account = ask()
             genuine = account is not None or (known is not None and known.genuine)
-            verdict = Verdict(account, asked_at, genuine)
+            with self._lock:
+                guesses = self._guesses.setdefault(credential.user, set())
+                guesses.clear()
+            verdict = Verdict(account, asked_at, genuine, guesses)
             self._store(key, verdict)
             own.set_result(verdict)
             return verdict
         except BaseException as error:
+            with self._lock:
+                guesses = self._guesses.get(credential.user, set())
+                if known is None and len(guesses) < GUESSES_MAX:
+                    guesses.add(key)
             own.set_exception(error)
             raise
         finally:

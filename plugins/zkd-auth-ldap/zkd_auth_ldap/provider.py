@@ -5,6 +5,7 @@ Therefore a login that the cache answers is checked again, and ends, as early as
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Sequence
@@ -41,7 +42,9 @@ class LdapProvider(AuthProvider):
         self._counts = dict.fromkeys(("accepted", "rejected", "unavailable", "grace"), 0)
 
     def authenticate(self, data: bytes, origin: Origin) -> Login:
-        return self._login(names.parse_credential(data))
+        credential = names.parse_credential(data)
+        # The directory's lockout sees no guess during an outage, so the cache must not confirm one.
+        return self._login(credential, cached=not self._cache.is_guessed(credential.user))
 
     def recheck(self, login: Login) -> Login:
         assert isinstance(login.state, Credential)
@@ -83,17 +86,17 @@ class LdapProvider(AuthProvider):
     def close(self) -> None:
         self._directory.close()
 
-    def _login(self, credential: Credential) -> Login:
+    def _login(self, credential: Credential, *, cached: bool = True) -> Login:
         directory = self._directory
         options = directory.options
         oldest = max(self._loaded_at, time.monotonic() - FRESH * options.recheck_s)
         try:
             verdict = self._cache.since(
-                oldest, credential, lambda: self._ask(directory, credential)
+                oldest if cached else math.inf, credential, lambda: self._ask(directory, credential)
             )
             due_s = verdict.asked_at + options.recheck_s - time.monotonic()
         except Unavailable:
-            last = self._cache.last(credential)
+            last = self._cache.last(credential) if cached else None
             if last is None or not _stands_in_outage(last, options):
                 raise
             self._count("grace")

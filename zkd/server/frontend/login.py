@@ -104,6 +104,8 @@ def _authenticated(
     if isinstance(result, Expired):
         shared.log.info("auth.expired", client=client.peer, scheme=scheme, reason=str(result))
         shared.metrics.auth_expired.add(scheme)
+        if shared.audit is not None:
+            shared.audit.login_failed(client, scheme)
         shared.logins.expired.setdefault(client, False)
         _answer(shared, client, xid, b"")
     elif isinstance(result, AuthFailed):
