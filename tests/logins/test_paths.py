@@ -43,6 +43,9 @@ PLUGIN = """
         def is_group(self, identity_id):
             return identity_id.startswith("@")
 
+        def redact(self, acl_id):
+            return acl_id.partition("=")[0]
+
         def matches_path(self, identity_id, acl_id, path, permission):
             if acl_id != "owner":
                 return identity_id == acl_id
@@ -313,6 +316,9 @@ def test_why_says_what_it_cannot_know(
     assert "InvalidACL" in notes[1]
     status, text = run_zkd("shell", "-s", config, "why", "get", "/", "--as", "digest:ann:hunter2")
     assert (status, "hunter2" in text) == (1, False)
+    root.create("/keyed", acl=[ACL(31, Id("home", "cy=hunter2")), ROOT])
+    found = why(run_zkd, config, login, "set", "/keyed", "--as", "home:cy=hunter2")
+    assert (found["entry"], "hunter2" in str(found)) == ("home:cy:cdrwa", False)
 
 
 @pytest.mark.slow

@@ -132,8 +132,13 @@ class _Inquiry:
             self.path,
             parent_and_name(self.path)[0] if of_parent else self.path,
             " or ".join(name for bit, name in _NAMES.items() if bit & self.perm),
-            [_shown(*one) for one in self.identities],
+            [self._shown(*one) for one in self.identities],
         )
+
+    def _shown(self, scheme: str, id_: str) -> str:
+        """An identity without its secret. Without its plugin, an ID is shown as getAcl shows it."""
+        id_ = id_.partition(":")[0] if scheme == "digest" else self.registry.redact(scheme, id_)
+        return f"{scheme}:{id_}"
 
     def _own_identities(self) -> list[Identity]:
         """whoAmI, with the hashes of the session's own digest logins."""
@@ -206,11 +211,11 @@ class _Inquiry:
             self._decide("allowed", "an empty ACL allows everything")
             return
         for entry, identity, found in self._candidates(entries, self.perm):
-            shown = f"{_shown(*entry[1:])}:{permissions(entry[0])}"
+            shown = f"{self._shown(*entry[1:])}:{permissions(entry[0])}"
             if isinstance(found, str) and not self._is_proved(entries, entry, identity):
-                doubts.append(f"the entry {shown} may match {_shown(*identity)}: {found}")
+                doubts.append(f"the entry {shown} may match {self._shown(*identity)}: {found}")
                 continue
-            answer.entry, answer.identity = shown, _shown(*identity)
+            answer.entry, answer.identity = shown, self._shown(*identity)
             self._decide("allowed", f"the entry {shown} matches {answer.identity}")
             if identity[0] == "digest" and ":" not in identity[1]:
                 answer.notes.append("this assumes that the user has the password of that entry")
@@ -226,7 +231,7 @@ class _Inquiry:
         else:
             self._decide("refused", f"no entry grants {answer.permission} to these identities")
         granting = [one for one in entries if one[0] & self.perm]
-        listed = ", ".join(_shown(*one[1:]) for one in granting) or "nobody"
+        listed = ", ".join(self._shown(*one[1:]) for one in granting) or "nobody"
         answer.notes.append(f"the ACL grants {answer.permission} to {listed}")
         if not self.is_own and any(one[1] not in ("digest", "sasl", "x509") for one in granting):
             answer.notes.append("a client's address and groups count only if --as lists them")
@@ -305,7 +310,9 @@ class _Inquiry:
             yield f"a default ACL may replace the open ACL; to check that, {_NAME_CONFIG}"
         elif default := DefaultAcls(self.config.default_acls).of(self.path):
             entries = acls.parse(default.acl)
-            shown = ",".join(f"{_shown(s or '', i or '')}:{permissions(p)}" for p, s, i in entries)
+            shown = ",".join(
+                f"{self._shown(s or '', i or '')}:{permissions(p)}" for p, s, i in entries
+            )
             yield f"{PREFIX}{default.name}.acl replaces the open ACL with {shown}"
             if any(one[1] == "auth" for one in entries) and not any(
                 self.registry.is_authenticated(scheme) and not self.registry.is_group(scheme, id_)
@@ -316,7 +323,3 @@ class _Inquiry:
 
 def _is_masked(entry: Entry) -> bool:
     return entry[1] == "digest" and entry[2].endswith(_MASK)
-
-
-def _shown(scheme: str, id_: str) -> str:
-    return f"{scheme}:{id_.partition(':')[0] if scheme == 'digest' else id_}"

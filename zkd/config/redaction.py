@@ -54,6 +54,11 @@ searched once for each :// in it."""
 _QUERY: Final = re.compile(r'(://[^\s?"]+\??)([^\s"]*)')
 """The second group is the query. A URL without a query matches too, for the same reason."""
 _DIGEST: Final = re.compile(r"(\bdigest:[^:,]+:)[^\s,]+", re.IGNORECASE)
+_IDENTITIES: Final = re.compile(r"role\.\w+|acl\.default\..+\.acl|tenant\..+\.identities")
+_OF_PLUGIN: Final = re.compile(
+    r"((?:^|,)\s*(?!(?:world|auth|digest|ip|sasl|x509|ldap|oidc):)[\w.-]+:)[^,]+", re.IGNORECASE
+)
+"""An entry whose ID may be a secret, because only its plugin knows the scheme."""
 _COMMENT: Final = re.compile(r"\s#")
 _SECRET_IN_COMMENT: Final = re.compile(
     r"((?:passw|passphrase|secret|token|credential|\buser_)\w*)(\s*[=:]|\s).*", re.IGNORECASE
@@ -92,6 +97,8 @@ def is_harmless(name: str) -> bool:
 
 def shown(name: str, value: str) -> str:
     """The value of a key as every output may show it."""
+    if _IDENTITIES.fullmatch(name.removeprefix(keys.PREFIX)):
+        value = _OF_PLUGIN.sub(rf"\1{HIDDEN}", value)
     if is_harmless(name):
         return shown_harmless(value)
     is_switch = value.lower() in ("true", "false") and not is_secret(name)
