@@ -41,6 +41,14 @@ BADGE = f"""
     def zkd_auth_providers(config):
         return [Badge()]
 """
+BY_PATH = f"""{BADGE}
+    def matches_path(self, identity_id, acl_id, path, permission):
+        is_shared = permission == 1 and path in ("/", "/open/shut")
+        return identity_id == acl_id or is_shared
+
+    Badge.matches_path = matches_path
+"""
+"""The scheme `badge`, in which every user may read two znodes, but not the znodes below them."""
 COMMON = {
     "frontends": "1",
     "admin.serverPort": "{admin}",
@@ -87,6 +95,7 @@ class Kind:
     scheme: str
     settings: Mapping[str, str]
     members: int = 1
+    plugin: str = BADGE
 
     @property
     def has_tls(self) -> bool:
@@ -174,7 +183,7 @@ def guarded(kind: Kind, folder: Path) -> Iterator[Guarded]:
     servers = Guarded(kind, folder)
     (folder / "site").mkdir()
     if kind.scheme == "badge":
-        PluginFolder(folder / "site").add("auth.badge", BADGE)
+        PluginFolder(folder / "site").add("auth.badge", kind.plugin)
     if kind.scheme == "pass":
         Passes(folder / "site", groups=GROUPS, passwords={one: one for one in GROUPS} | PASSWORDS)
     with ExitStack() as stack:

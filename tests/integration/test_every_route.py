@@ -21,6 +21,7 @@ import pytest
 from tests.harness import plants, routes, stranger, wire
 from tests.harness.certificates import Authority
 from tests.harness.guarded import (
+    BY_PATH,
     PLAIN,
     PLUGIN,
     ROLES,
@@ -44,6 +45,7 @@ KINDS = {
     "SASL": Kind("sasl", PLAIN | SASL),
     "certificates": Kind("x509", TLS | HTTPS),
     "plugin": Kind("badge", PLAIN | PLUGIN | enforced("badge")),
+    "by path": Kind("badge", PLAIN | PLUGIN | enforced("badge"), plugin=BY_PATH),
     "tokens and roles": Kind("pass", PLAIN | ROLES | enforced("pass")),
 }
 OWNER_GETS = {
@@ -243,6 +245,7 @@ def test_no_route_gives_more_than_the_client_port(
             assert not caller.knows & {"nameQchildQ", "valueQclosedQ", "valueQoldQ", "valueQhashQ"}
             assert caller.client is None or {"valueQopenQ", "valueQinnerQ"} <= caller.knows
         assert all(one.client is not None for one in others if one.name.startswith("other"))
+        assert any("valueQshutQ" in one.knows for one in others) == (kind == "by path")
 
         reading = trial.requests(lambda one: one.method == "GET" and not routes.erases_plants(one))
         trial.ask_all(trial.callers, reading)
