@@ -2,8 +2,9 @@
 
     python -m tests.bench.logins --before ../0.8.0/.venv/bin/python --members 3
 
-Each pair is measured on its own, run by run in turn. A client with a plugin's login is compared
-with an anonymous client on open znodes, and with a digest login on znodes that an ACL protects.
+A client with a plugin's login is compared with an anonymous client on open znodes, and with a
+digest login on znodes that an ACL protects. The two sides of a pair run at the same time and share
+the cores, because runs in turn differ by more than the 10% that is to be measured.
 """
 
 from __future__ import annotations
@@ -11,14 +12,15 @@ from __future__ import annotations
 import os
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
 
 import click
 
 from tests.bench import compare, servers
-from tests.bench.compare import Contender
-from tests.bench.generator import Timing, build, parse_case
+from tests.bench.compare import Contender, Row
+from tests.bench.generator import Case, Timing, build, parse_case, run
 from tests.harness.plugin_packages import installed
 from tests.logins.identity_provider import IdentityProvider
 from tests.logins.slapd import Slapd
@@ -56,20 +58,34 @@ def pairs(stack: ExitStack, members: int, before: str | None) -> list[tuple[Cont
     return found
 
 
+def together(pair: tuple[Contender, Contender], case: Case, timing: Timing, rounds: int) -> Row:
+    """Run a case on both sides at once, `rounds` times. The sides take turns to start first."""
+    row = Row(case, {one.name: [] for one in pair})
+
+    def measure(one: Contender) -> None:
+        result = run(one.servers, case, timing, pids=one.pids, options=one.options)
+        row.runs[one.name].append(result)
+
+    with ThreadPoolExecutor(2) as threads:
+        for number in range(rounds):
+            list(threads.map(measure, reversed(pair) if number % 2 else pair))
+    return row
+
+
 @click.command(help=__doc__.split("\n\n", 1)[0])
 @click.option("--before", metavar="PYTHON", help="The Python of an earlier release, compiled.")
 @click.option("--members", default=1, show_default=True)
 @click.option("--rounds", default=9, show_default=True)
-@click.option("--seconds", default=1.0, show_default=True)
+@click.option("--seconds", default=2.0, show_default=True)
 def main(before: str | None, members: int, rounds: int, seconds: float) -> None:
     build()
     began, timing, bad = time.time(), Timing(seconds, 0.2), 0
     with ExitStack() as stack:
         for base, other in pairs(stack, members, before):
-            rows = compare.compare([base, other], map(parse_case, CASES), timing, rounds)
+            rows = [together((base, other), parse_case(case), timing, rounds) for case in CASES]
             click.echo(compare.table(rows, base.name, other.name) + "\n")
             bad += sum(row.bad for row in rows)
-    click.echo(compare.footer(timing, rounds, began))
+    click.echo(f"{rounds} rounds of {seconds:g} s, both sides at once; {time.time() - began:.0f} s")
     sys.exit(1 if bad else 0)
 
 
