@@ -4,35 +4,46 @@ import { html, useId, useLayoutEffect, useRef, useState } from "../lib/libraries
 import { Notice } from "./layout.js";
 import { Text } from "./text.js";
 
-/** A modal dialog that awaits `onConfirm` and shows its error. The focus starts on the first field, or on Cancel. */
-export function Confirm({ title, verb, tone = "danger", onConfirm, onClose, children }) {
+/** A key that is held down must not answer a second question that the user has not read. */
+function ignoreHeldEnter(event) {
+  if (event.repeat && event.key === "Enter" && event.target.localName !== "textarea") event.preventDefault();
+}
+
+/**
+ * A modal dialog that awaits `onConfirm` and shows its error. It stays open if the result is false.
+ * The focus starts on the first field, or on Cancel. Enter in a field confirms.
+ */
+export function Confirm({ title, verb, tone = "danger", kind, disabled = false, onConfirm, onClose, children }) {
   const dialog = useRef();
   const id = useId();
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState(null);
   useLayoutEffect(() => dialog.current.showModal(), []);
 
-  async function confirm() {
-    if (busy) return;
+  async function confirm(event) {
+    event.preventDefault();
+    if (busy || disabled) return;
     setBusy(true);
+    setError(null);
     try {
-      await onConfirm();
-      dialog.current?.close();
+      if ((await onConfirm()) !== false) return dialog.current?.close();
     } catch (failure) {
       setError(failure);
-      setBusy(false);
     }
+    setBusy(false);
   }
 
   return html`
-    <dialog ref=${dialog} aria-labelledby=${id} onClose=${onClose}>
-      <h2 id=${id}>${title}</h2>
-      ${children}
-      ${error && html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`}
-      <div class="actions">
-        <button type="button" class="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
-        <button type="button" class="button ${tone}" aria-disabled=${busy} onClick=${confirm}>${verb}</button>
-      </div>
+    <dialog ref=${dialog} class=${kind} aria-labelledby=${id} onClose=${onClose}>
+      <form onSubmit=${confirm} onKeyDown=${ignoreHeldEnter}>
+        <h2 id=${id}>${title}</h2>
+        ${children}
+        ${error && html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`}
+        <div class="actions">
+          <button type="button" class="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
+          <button class="button ${tone}" aria-disabled=${busy || disabled}>${verb}</button>
+        </div>
+      </form>
     </dialog>
   `;
 }
