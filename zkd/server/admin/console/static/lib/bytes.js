@@ -1,7 +1,8 @@
 // The data of znodes as base64, text, hex and indented JSON.
 
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
-const MAX_INDENT = 40;
+const MAX_DEPTH = 64;
+const MAX_INDENTATION = 500000;
 const hex = (number, digits = 2) => number.toString(16).padStart(digits, "0");
 
 export const fromBase64 = (text) => Uint8Array.from(atob(text ?? ""), (character) => character.charCodeAt(0));
@@ -44,25 +45,38 @@ export function hexDump(bytes, width = 16) {
   return rows(bytes, width, line);
 }
 
+/** Returns whether a text is a JSON object or array. */
+export function isJson(text) {
+  try {
+    return JSON.parse(text) instanceof Object;
+  } catch {
+    return false;
+  }
+}
+
 /**
- * Returns the tokens of a JSON object or array with indentation between them, or null for other text.
+ * Returns the tokens of a JSON object or array with indentation between them. Returns null for other
+ * text, and for JSON that is nested so deeply that its indentation would block the page.
  * The tokens stay as they were written: parsing would round 64-bit numbers and drop repeated keys.
  */
 export function jsonTokens(text) {
-  try {
-    if (!(JSON.parse(text) instanceof Object)) return null;
-  } catch {
-    return null;
-  }
+  if (!isJson(text)) return null;
+  const tokens = [];
   let depth = 0;
-  const newLine = () => `\n${"  ".repeat(Math.min(depth, MAX_INDENT))}`;
-  return text.match(JSON_TOKEN).map((token) => {
+  let indentation = 0;
+  function newLine() {
+    indentation += 2 * depth;
+    return `\n${"  ".repeat(depth)}`;
+  }
+  for (const [token] of text.matchAll(JSON_TOKEN)) {
     if (token === "{" || token === "[") depth++;
     if (token === "}" || token === "]") depth--;
-    if ("{[,".includes(token)) return token + newLine();
-    if ("}]".includes(token)) return newLine() + token;
-    return token === ":" ? ": " : token;
-  });
+    if ("{[,".includes(token)) tokens.push(token + newLine());
+    else if ("}]".includes(token)) tokens.push(newLine() + token);
+    else tokens.push(token === ":" ? ": " : token);
+    if (depth > MAX_DEPTH || indentation > MAX_INDENTATION) return null;
+  }
+  return tokens;
 }
 
 /** Returns an answer's data in the form that is best to compare: indented JSON, text or hex. */

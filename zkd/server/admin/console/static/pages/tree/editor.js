@@ -5,7 +5,7 @@ import {
   fromBase64,
   fromHex,
   fromText,
-  jsonTokens,
+  isJson,
   readable,
   toBase64,
   toHex,
@@ -65,7 +65,7 @@ function Conflict({ base, current }) {
 function Form({ base, onDone }) {
   const { path } = base;
   const form = useMemo(() => formOf(base), [base]);
-  const wasJson = useMemo(() => jsonTokens(form.text), [form]);
+  const wasJson = useMemo(() => isJson(form.text), [form]);
   const [text, setText] = useState(drafts.get(path)?.text ?? form.text);
   const [current, setCurrent] = useState(null);
   const [error, setError] = useState(null);
@@ -107,7 +107,7 @@ function Form({ base, onDone }) {
       </label>
       ${error && html`<${Notice} tone="critical" role="alert" title="Saving failed"><${Text} value=${error.message} /><//>`}
       <div class="actions">
-        <span class="note" role="status">${wasJson && !jsonTokens(text) && "This is no longer valid JSON."}</span>
+        <span class="note" role="status">${wasJson && !isJson(text) && "This is no longer valid JSON."}</span>
         <button class="button ${current ? "danger" : "primary"}" aria-disabled=${busy}>
           ${current ? `Overwrite version ${current.stat.version}` : "Save"}
         </button>
