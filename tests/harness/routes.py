@@ -25,7 +25,10 @@ from zkd.server.admin.web.routes import routes
 
 VALUES: Mapping[str, Sequence[object]] = {
     "path": plants.PATHS,
-    "q": ["name"],
+    "q": ["Q"],
+    "acl": [[{"scheme": "world", "id": "anyone", "perms": "cdrwa"}]],
+    "aversion": [0],
+    "to": ["/copied"],
     "name": ["disk-full"],
     "file": ["", "main.js", "../../../../zoo1.cfg"],
     "version": [-1],

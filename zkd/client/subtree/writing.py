@@ -187,8 +187,7 @@ class Writer:
                 changes += [(path, request) for request in self._creation(path, znode)]
             elif there[path][0]:
                 changes.append((path, rq.set_data(full(path), znode.data, -1)))
-        room = min(BATCH_BYTES, self.max_request - MULTI_BYTES)
-        for some in _groups(changes, lambda one: OPERATION_BYTES + len(one[1].record), room):
+        for some in multis(changes, self.max_request):
             if len(some) == 1:
                 self._call(*some[0])
                 continue
@@ -247,6 +246,14 @@ class Writer:
                 "another client is writing there, or this session has no DELETE permission; run "
                 "the command again",
             )
+
+
+def multis(
+    changes: Iterable[tuple[str, rq.Request]], max_request: int, most: float = inf
+) -> Iterator[list[tuple[str, rq.Request]]]:
+    """Yield paths with their requests in groups that each fit into one multi."""
+    room = min(BATCH_BYTES, max_request - MULTI_BYTES)
+    return _groups(changes, lambda one: OPERATION_BYTES + len(one[1].record), room, most)
 
 
 def _above(path: str) -> Iterator[str]:

@@ -17,6 +17,7 @@ STATUSES: Final = gate.STATUSES | {
     "node_exists": 409,
     "not_empty": 409,
     "refused": 409,
+    "lockout": 409,
     "too_large": 413,
     "not_json": 415,
     "timeout": 504,

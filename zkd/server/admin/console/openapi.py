@@ -12,6 +12,11 @@ from zkd.server.admin.console.values import Json
 FIELDS: Final = {
     "path": ("string", "The path of a znode."),
     "prefix": ("string", "Return only names that start with this prefix."),
+    "sort": ("string", "name, number, time or size; with `-` before it, the largest come first."),
+    "acl": ("array", "Entries with `scheme`, `id`, `perms` and, for digest, perhaps `password`."),
+    "aversion": ("integer", "The expected version of the ACL."),
+    "force": ("boolean", "Set the ACL even if the caller loses READ or ADMIN."),
+    "to": ("string", "The path of the copy."),
     "q": ("string", "The text to search for (case-insensitive)."),
     "cursor": ("string", "The `next` field of the previous response."),
     "limit": ("integer", "The maximum number of list entries, or of bytes of data."),

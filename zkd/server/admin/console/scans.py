@@ -31,6 +31,7 @@ Place = tuple[str, str]
 CACHE_BYTES: Final = 2 << 20
 SLICE_ROWS: Final = 5000
 RANGE: Final = "FROM node WHERE (parent, name) > (?, ?) AND parent < ? ORDER BY parent, name"
+BETWEEN: Final = "FROM node WHERE parent = ? AND name > ? AND name < ?"
 
 
 @contextmanager
@@ -117,6 +118,21 @@ def child_stats(reader: TreeReader, path: str, limit: int) -> list[tuple[str, by
     sql = "SELECT name, stat FROM node WHERE parent = ? AND name > '' LIMIT ?"
     rows: list[Any] = reader.db.execute(sql, (path.rstrip("/"), limit)).fetchall()
     return rows
+
+
+def children_between(
+    reader: TreeReader, path: str, after: str, before: str, limit: int
+) -> Iterator[tuple[str, bytes, bytes | None]]:
+    """The name, the raw stat and the ACL of the last `limit` children between two names."""
+    sql = f"SELECT name, stat, acl {BETWEEN} ORDER BY name DESC LIMIT ?"
+    rows: Any = reader.db.execute(sql, (path.rstrip("/"), after, before, limit))
+    return iter(rows)
+
+
+def has_more_between(reader: TreeReader, path: str, after: str, before: str, most: int) -> bool:
+    """Whether more than `most` children are between two names."""
+    sql = f"SELECT 1 {BETWEEN} LIMIT 1 OFFSET ?"
+    return bool(reader.db.execute(sql, (path.rstrip("/"), after, before, most)).get)
 
 
 def session_timeout(reader: TreeReader, session: int) -> int | None:

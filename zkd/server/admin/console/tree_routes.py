@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Generator
+from contextlib import closing
 from typing import Final
 
 from zkd.audit.sinks import PERMISSIONS
 from zkd.config.gate import Requester, letters
 from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
-from zkd.server.admin.console import scans, values
+from zkd.server.admin.console import acl_edits, scans, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.orders import Child, Order
 from zkd.server.admin.console.values import Json
-from zkd.storage.reader import TreeReader
+from zkd.storage.reader import Node, TreeReader
 from zkd.storage.schema import join
-from zkd.tree import acl as acls
 from zkd.tree import ephemeral, quota
 from zkd.tree import stat as stats
 from zkd.tree.paths import ROOT
 
 PAGE_MAX: Final = 1000
+SORTED_MAX: Final = 100_000
+WANTED_CHARS_MAX: Final = 1000
 SEARCH_WITHIN_S: Final = 0.5
 SIZE_WITHIN_S: Final = 1.0
 QUOTA_DEPTH_MAX: Final = 64
@@ -31,28 +35,49 @@ LAST_CHARACTER: Final = "\U0010ffff"
 
 def children(call: Call) -> Json:
     """A page of the children of a znode."""
-    path, prefix = call.path(), call.text("prefix")
+    path, order = call.path(), Order.parse(call.text("sort"))
     limit = call.number("limit", 200, 1, PAGE_MAX)
-    parent = call.znode(path)
-    after = max(call.text("cursor"), _just_before(prefix))
-    page, more = call.console.frontends.children(path, after, limit)
+    total = stats.num_children(call.znode(path).stat)
     below = path.rstrip("/") + "/"
-    rows = [
-        {"name": name}
-        | values.summary(
-            child.stat,
-            call.console.settings,
-            readable=call.caller.may_read(child.acl, path=below + name),
+    with closing(_candidates(call, path, order, total, limit)) as rows:
+        found = (
+            Child(name, stat if call.caller.may_read(acl, path=below + name) else None)
+            for name, stat, acl in rows
         )
-        for name, child in page.items()
-        if name.startswith(prefix)
-    ]
+        page, cursor = order.page(found, call.text("cursor"), limit)
+    settings = call.console.settings
     return {
         "path": path,
-        "total": stats.num_children(parent.stat),
-        "next": rows[-1]["name"] if more and rows and len(rows) == len(page) else None,
-        "children": rows,
+        "total": total,
+        "next": cursor,
+        "children": [{"name": one.name} | values.summary(one.stat, settings) for one in page],
     }
+
+
+def _candidates(
+    call: Call, path: str, order: Order, total: int, limit: int
+) -> Generator[tuple[str, bytes, bytes | None], None, None]:
+    """The name, the raw stat and the ACL of children, which include the wanted page and the child
+    after it. The front-ends list only by ascending name, so many children in another order are
+    read from the tree file."""
+    prefix, cursor = call.text("prefix"), call.text("cursor")
+    after, before = _just_before(prefix), prefix + LAST_CHARACTER
+    if order == Order() or total <= PAGE_MAX:
+        after, most = (max(after, cursor), limit + 1) if order == Order() else (after, PAGE_MAX)
+        page = call.console.frontends.children(path, after, most)[0]
+        yield from ((name, one.stat, one.acl) for name, one in page.items() if name < before)
+        return
+    with scans.tree_file(call.config) as reader:
+        most = SORTED_MAX
+        if order.field == "name":
+            before, most = min(before, cursor or before), limit + 1
+        elif scans.has_more_between(reader, path, after, before, most):
+            raise ApiError(
+                "too_large",
+                f"The console sorts at most {most:,} children by {order.field}. "
+                "Sort by name, or enter the beginning of the names.",
+            )
+        yield from scans.children_between(reader, path, after, before, most)
 
 
 def _just_before(prefix: str) -> str:
@@ -64,30 +89,65 @@ def _just_before(prefix: str) -> str:
 
 def search(call: Call) -> Json:
     """The znodes below a path whose name or path contains a text."""
-    top, wanted = call.path(ROOT), call.text("q").casefold()
-    limit = call.number("limit", 100, 1, PAGE_MAX)
+    wanted = call.text("q").casefold()
     if not wanted:
         raise ApiError("bad_request", "`q` must be part of a name or path.")
+    in_path = "/" in wanted
+
+    def is_candidate(parent: str, name: str) -> bool:
+        return wanted in (f"{parent}/{name}" if in_path else name).casefold()
+
+    def fields(path: str, node: Node) -> Json:
+        readable = call.caller.may_read(node[2], path=path)
+        return values.summary(node[1] if readable else None, call.console.settings)
+
+    return _matches(call, "", is_candidate, fields)
+
+
+def search_values(call: Call) -> Json:
+    """The znodes below a path whose data contain a text."""
+    wanted = call.text("q").casefold()
+    if not 0 < len(call.text("q")) <= WANTED_CHARS_MAX:
+        raise ApiError("bad_request", f"`q` must have between 1 and {WANTED_CHARS_MAX} characters.")
+
+    def fields(path: str, node: Node) -> Json | None:
+        data, stat, acl = node
+        # The ACL comes first, so that not even the duration depends on whether hidden data match.
+        if call.caller.may_read(acl, path=path) and (found := values.excerpt(data or b"", wanted)):
+            return values.summary(stat, call.console.settings) | {"excerpt": found}
+        return None
+
+    return _matches(call, ", length(data)", lambda parent, name, size: bool(size), fields)
+
+
+def _matches(
+    call: Call,
+    columns: str,
+    is_candidate: Callable[..., bool],
+    fields: Callable[[str, Node], Json | None],
+) -> Json:
+    """One page of a search among the znodes that the caller could list. `is_candidate` gets a row
+    of `scans.slices`. `fields` returns None for a candidate that does not match."""
+    top, limit = call.path(ROOT), call.number("limit", 100, 1, PAGE_MAX)
     cursors = call.console.cursors
     after = cursors.place(call.text("cursor")) if call.text("cursor") else None
     call.znode(top)
-    deadline, in_path = time.monotonic() + SEARCH_WITHIN_S, "/" in wanted
+    deadline = time.monotonic() + SEARCH_WITHIN_S
     matches: list[Json] = []
     with scans.tree_file(call.config) as reader:
         listable = {top.rstrip("/"): True}
-        for rows in scans.slices(reader, top, after=after):
-            for parent, name in rows:
-                if wanted not in (f"{parent}/{name}" if in_path else name).casefold():
+        for rows in scans.slices(reader, top, columns, after):
+            for row in rows:
+                if not is_candidate(*row):
                     continue
-                path = join(parent, name)
-                if _may_list(call.caller, reader, parent, listable) and (node := reader.node(path)):
-                    readable = call.caller.may_read(node[2], path=path)
-                    fields = values.summary(node[1], call.console.settings, readable=readable)
-                    matches.append({"path": path} | fields)
-                    if len(matches) == limit:
-                        return {"matches": matches, "next": cursors.add((parent, name))}
+                path = join(row[0], row[1])
+                node = _may_list(call.caller, reader, row[0], listable) and reader.node(path)
+                if node and (found := fields(path, node)):
+                    matches.append({"path": path} | found)
+                if len(matches) == limit or time.monotonic() > deadline:
+                    return {"matches": matches, "next": cursors.add(row[:2])}
             if len(rows) == scans.SLICE_ROWS and time.monotonic() > deadline:
-                return {"matches": matches, "next": cursors.add(rows[-1])}
+                return {"matches": matches, "next": cursors.add(rows[-1][:2])}
     return {"matches": matches, "next": None}
 
 
@@ -114,17 +174,13 @@ def znode(call: Call) -> Json:
     allowed = sum(
         bit for bit, _ in PERMISSIONS if call.caller.may(node.acl, bit, asked.get(bit, path))
     )
-    shown = node.acl if allowed & Perm.ADMIN else acls.redact(node.acl)
     return {
         "path": path,
         "kind": kind,
         "ttl_ms": ephemeral.ttl_ms(stats.owner(node.stat)) if kind == "ttl" else None,
         **values.data_fields(node.data, limit),
         "stat": values.stat_fields(Stat.from_bytes(stats.client_stat(node.stat, settings))),
-        "acl": [
-            {"scheme": scheme, "id": id_, "perms": letters(perms)}
-            for perms, scheme, id_ in acls.parse(shown)
-        ],
+        "acl": acl_edits.shown(node.acl, may_administer=bool(allowed & Perm.ADMIN)),
         "allowed": letters(allowed),
         "quota": _quota(call, path),
     }

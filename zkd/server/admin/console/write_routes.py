@@ -6,7 +6,7 @@ the caller. So the leader checks the ACL, and the audit log and the history name
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import ExitStack
 from typing import Final
 
 from zkd.base.errors import OperatorError
@@ -33,6 +33,8 @@ REFUSALS: Final[dict[int, tuple[str, str]]] = {
     Err.NODE_EXISTS: ("node_exists", "This znode already exists."),
     Err.NOT_EMPTY: ("not_empty", "This znode has children. Delete them first."),
     Err.NO_CHILDREN_FOR_EPHEMERALS: ("refused", "An ephemeral znode cannot have children."),
+    Err.INVALID_ACL: ("refused", "The leader does not accept this ACL."),
+    Err.UNIMPLEMENTED: ("refused", "TTL znodes require extendedTypesEnabled=true."),
     Err.QUOTA_EXCEEDED: ("refused", "This change would exceed a quota."),
     Err.BAD_ARGUMENTS: ("refused", "The server does not allow this change to this znode."),
     Err.OPERATION_TIMEOUT: ("unavailable", LATE),
@@ -42,9 +44,9 @@ REFUSALS: Final[dict[int, tuple[str, str]]] = {
 
 def set_data(call: Call) -> Json:
     """Set the data of a znode that has the given version."""
-    path, data, version = call.path(), call.data(), _version(call.body.get("version"))
+    path, data, version = call.path(), call.data(), version_of(call.body.get("version"))
     call.znode(path, Perm.WRITE)
-    stat = Stat.decode(_write(call, Op.SET_DATA, string(path) + buffer(data) + version))
+    stat = Stat.decode(write(call, Op.SET_DATA, string(path) + buffer(data) + version))
     return {"path": path, "stat": values.stat_fields(stat)}
 
 
@@ -53,38 +55,65 @@ def create(call: Call) -> Json:
     path, data = call.path(), call.data()
     parent = call.parent(path, Perm.CREATE)
     request = string(path) + buffer(data) + acls.expand(parent.acl) + int_(0)
-    stat = Create2Response.decode(_write(call, Op.CREATE2, request)).stat
+    stat = Create2Response.decode(write(call, Op.CREATE2, request)).stat
     return {"path": path, "stat": values.stat_fields(stat)}
 
 
 def delete(call: Call) -> Json:
     """Delete a znode that has the given version."""
-    path, version = call.path(), _version(call.number("version", None, VERSION_MIN, VERSION_MAX))
+    path, version = call.path(), version_of(call.number("version", None, VERSION_MIN, VERSION_MAX))
     call.parent(path, Perm.DELETE)
-    _write(call, Op.DELETE, string(path) + version)
+    write(call, Op.DELETE, string(path) + version)
     return {"path": path}
 
 
-def _version(value: object) -> bytes:
+def version_of(value: object, name: str = "version") -> bytes:
+    """The encoded version that a request names. The wildcard of the client protocol is refused."""
     if type(value) is not int or value == ANY_VERSION or not VERSION_MIN <= value <= VERSION_MAX:
-        raise ApiError("bad_request", "`version` must be the current version of the znode.")
+        raise ApiError("bad_request", f"`{name}` must be the current {name} of the znode.")
     return int_(value)
 
 
-def _write(call: Call, op: int, body: bytes) -> Reader:
+def refusal(err: int) -> ApiError:
+    """The error for a code of the client protocol."""
+    return ApiError(*REFUSALS.get(err, ("refused", f"The server returned error {err}.")))
+
+
+def write(call: Call, op: int, body: bytes) -> Reader:
     """Send one request as the caller, and return a reader of its reply. Raises ApiError."""
-    if HEADER_BYTES + len(body) > (limit := call.config.jute_maxbuffer):
-        raise ApiError("too_large", f"The request is larger than jute.maxbuffer ({limit} bytes).")
-    outcome = "Nothing was changed."
-    try:
-        runtime_dir = call.console.site.runtime_dir()
-        with closing(TrustedSession(runtime_dir, SESSION_MS, ANSWER_WITHIN_S)) as session:
+    with Session(call) as session:
+        return session.write(op, body)
+
+
+class Session(ExitStack):
+    """A session that acts for the caller. It begins with its first request."""
+
+    def __init__(self, call: Call) -> None:
+        super().__init__()
+        self._call = call
+        self._trusted: TrustedSession | None = None
+
+    def write(self, op: int, body: bytes) -> Reader:
+        """Send a request, and return a reader of its reply. Raises ApiError."""
+        if HEADER_BYTES + len(body) > (limit := self._call.config.jute_maxbuffer):
+            text = f"The request is larger than jute.maxbuffer ({limit} bytes)."
+            raise ApiError("too_large", text)
+        outcome = "Nothing was changed."
+        try:
+            session = self._trusted = self._trusted or self._begin()
             outcome = "The change may have been applied. Read the znode again to find out."
-            session.act_for(call.origin.address or "0.0.0.0", call.port, call.caller.identities)
             session.request(op, body)
             err, reply = session.reply()
-    except (OSError, OperatorError) as error:
-        raise ApiError("unavailable", f"The server is not accepting writes. {outcome}") from error
-    if err:
-        raise ApiError(*REFUSALS.get(err, ("refused", f"The server returned error {err}.")))
-    return reply
+        except (OSError, OperatorError) as error:
+            text = f"The server is not accepting writes. {outcome}"
+            raise ApiError("unavailable", text) from error
+        if err:
+            raise refusal(err)
+        return reply
+
+    def _begin(self) -> TrustedSession:
+        call = self._call
+        session = TrustedSession(call.console.site.runtime_dir(), SESSION_MS, ANSWER_WITHIN_S)
+        self.callback(session.close)
+        session.act_for(call.origin.address or "0.0.0.0", call.port, call.caller.identities)
+        return session

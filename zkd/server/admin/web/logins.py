@@ -196,16 +196,17 @@ class Schemes:
         raise Denied if a plugin is late."""
 
         def grants(acl: bytes | None, perm: int, identities: Identities, path: str) -> bool:
-            with self._deciding() as registry:
+            with self.deciding() as registry:
                 return acls.check(acl, perm, identities, registry, path)
 
-        with self._deciding() as registry:
+        with self.deciding() as registry:
             connection = registry.on_connect(origin)
         by_path = bool(registry.path_schemes)
         return Requester(self._config, grants, root_acl, signed, connection, by_path=by_path)
 
     @contextmanager
-    def _deciding(self) -> Iterator[AuthRegistry]:
+    def deciding(self) -> Iterator[AuthRegistry]:
+        """The registry, for one thread at a time. Raises Denied if a plugin is late."""
         registry = self.registry()
         try:
             with self._lock:

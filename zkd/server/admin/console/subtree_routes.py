@@ -1,0 +1,292 @@
+"""The routes that export, delete and copy a subtree.
+
+Each reads the subtree from the tree file, as it was at one zxid. The formats and the batches are
+the ones of `zkd subtree` (zkd/client/subtree).
+"""
+
+from __future__ import annotations
+
+import io
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from zkd.base.units import hexadecimal
+from zkd.bus.queries import Applied
+from zkd.client import requests as rq
+from zkd.client.subtree import exporting, lines, stored, writing
+from zkd.jute.codec import long_at
+from zkd.jute.protocol import Err, Op, Perm
+from zkd.plugins.api import SnapshotNode
+from zkd.server.admin.console import scans, values, write_routes
+from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.values import Json
+from zkd.storage.reader import TreeReader
+from zkd.storage.schema import join
+from zkd.tree import acl as acls
+from zkd.tree import stat as stats
+from zkd.tree.paths import ROOT, SYSTEM, is_below, is_valid, parent_and_name
+
+ZNODES_MAX: Final = 50_000
+COPIED_MAX: Final = 20_000
+BYTES_MAX: Final = 16_000_000
+"""The most bytes of paths, ACLs and data that one request holds in memory."""
+NAMED_MAX: Final = 20
+FLUSHED_WITHIN_S: Final = 6.0
+FLUSHED_POLL_S: Final = 0.05
+DELETING_S: Final = 5.0
+"""A request begins no further batch of deletes after this time."""
+TRIES: Final = 3
+COUNTER: Final = 0xFFFF_FFFF
+"""The part of a zxid that counts the transactions of an epoch."""
+
+
+@dataclass(slots=True)
+class Subtree:
+    """The znodes that a caller can list and read, each after its parent. `hidden`: the znodes that
+    the caller can list and cannot read. Nothing below them is included."""
+
+    zxid: int
+    nodes: list[SnapshotNode] = field(default_factory=list)
+    hidden: list[str] = field(default_factory=list)
+
+
+def export(call: Call) -> Json:
+    """A subtree in the format of `zkd subtree export`, and what the file lacks."""
+    top, file = call.path(), io.BytesIO()
+    found = _read(call, top, ZNODES_MAX, "zkd subtree export", with_data=True)
+    masked = set(_masked(call, found.nodes))
+    znodes = (
+        stored.znode_of(replace(one, acl=acls.redact(one.acl)) if one.path in masked else one, top)
+        for one in found.nodes
+    )
+    count = exporting.export(znodes, top, found.zxid, file, lambda *_: None, refused=found.hidden)
+    return {
+        "path": top,
+        "znodes": count,
+        "left_out": _some(found.hidden),
+        "masked": _some(sorted(masked)),
+        "file": file.getvalue().decode(),
+    }
+
+
+def deletion(call: Call) -> Json:
+    """The plan for the deletion of a subtree."""
+    top = call.path()
+    found, forbidden = _doomed(call, top)
+    settings = call.console.settings
+    ephemerals = [one for one in found.nodes if values.owner_of(one.stat, settings)]
+    return {
+        "path": top,
+        "zxid": hexadecimal(found.zxid),
+        "znodes": len(found.nodes),
+        "bytes": sum(stats.data_length(one.stat) for one in found.nodes),
+        "ephemerals": _some([one.path for one in ephemerals]),
+        "sessions": len({stats.owner(one.stat) for one in ephemerals}),
+        "forbidden": _some(forbidden),
+    }
+
+
+def delete(call: Call) -> Json:
+    """Delete a subtree that has no znode newer than its plan."""
+    top, planned = call.path(), call.hexadecimal("zxid")
+    found, forbidden = _doomed(call, top)
+    if forbidden:
+        text = f"The ACLs do not let you read and delete {forbidden[0]}. Nothing was deleted."
+        raise ApiError("no_auth", text)
+    _require_planned({one.path: one.stat for one in found.nodes}, planned)
+    paths = [one.path for one in reversed(found.nodes)]
+    deleted, deadline = 0, time.monotonic() + DELETING_S
+    with _batches(call) as send:
+        for batch in _grouped(call, {path: rq.delete(path, -1) for path in paths}):
+            if deleted and time.monotonic() > deadline:
+                return {"path": top, "deleted": deleted, "complete": False}
+            deleted += _delete_batch(call, send, batch, planned)
+    return {"path": top, "deleted": deleted, "complete": True}
+
+
+def copy(call: Call) -> Json:
+    """Copy a subtree with its ACLs to a new path. Ephemeral znodes are skipped."""
+    source, top, caller = call.path(), call.body.get("to"), call.caller
+    if not isinstance(top, str) or not is_valid(top):
+        raise ApiError("bad_request", "`to` must be the path of a znode, such as /app/b.")
+    if is_below(top, source) or is_below(top, SYSTEM):
+        raise ApiError("refused", f"The copy cannot be inside its source, or inside {SYSTEM}.")
+    call.parent(top, Perm.CREATE)
+    if call.console.frontends.znodes([top]):
+        raise ApiError("node_exists", f"{top} already exists. Choose another path.")
+    found = _read(call, source, COPIED_MAX, "zkd cp", with_data=True)
+    if lacking := found.hidden or _masked(call, found.nodes):
+        text = f"The ACL of {lacking[0]} hides its data or its digest hashes from you."
+        raise ApiError("no_auth", f"{text} Nothing was copied.")
+    acl_of: dict[str, bytes | None] = {}
+    creations: dict[str, rq.Request] = {}
+    for node in found.nodes:
+        znode = stored.znode_of(node, source)
+        if znode.kind != lines.EPHEMERAL:
+            path = znode.below(top)
+            if znode.path:
+                parent = parent_and_name(node.path)[0]
+                caller.demand(acl_of[parent], Perm.CREATE, parent, path)
+            acl_of[node.path], creations[path] = node.acl, writing.creation(path, znode)
+    if not creations:
+        raise ApiError("refused", "An ephemeral znode cannot be copied.")
+    with _batches(call) as send:
+        for batch in _grouped(call, creations):
+            send(batch)
+    skipped = len(found.nodes) - len(creations)
+    return {"path": top, "created": len(creations), "ephemerals_skipped": skipped}
+
+
+# -- reading -------------------------------------------------------------------------------------
+
+
+def _read(call: Call, top: str, most: int, command: str, *, with_data: bool) -> Subtree:
+    """Read a subtree of at most `most` znodes. `command` can do the same without a limit.
+    /zookeeper is no part of the subtree at the root."""
+
+    def too_large(limit: str) -> ApiError:
+        return ApiError("too_large", f"The console's limit for this is {limit}. Use `{command}`.")
+
+    call.znode(top)
+    with scans.tree_file(call.config) as reader:
+        _catch_up(call, reader)
+        found, size = Subtree(reader.zxid), 0
+        readable: set[str] = set()
+        for path in _paths(reader, top, most, too_large(f"{most:,} znodes")):
+            if path != top and parent_and_name(path)[0] not in readable:
+                continue
+            if (node := reader.node(path)) is None:
+                raise ApiError("no_node", f"The znode {path} does not exist.")
+            data, stat, acl = node
+            if path == top:
+                call.caller.demand(acl, Perm.READ, top)
+            elif not call.caller.may_read(acl, path=path):
+                found.hidden.append(path)
+                continue
+            readable.add(path)
+            data = data if with_data else None
+            size += len(path) + len(acl or b"") + len(data or b"")
+            if size > BYTES_MAX:
+                raise too_large(f"{BYTES_MAX // 10**6} MB")
+            found.nodes.append(SnapshotNode(path, data, stat, acl))
+    return found
+
+
+def _paths(reader: TreeReader, top: str, most: int, too_many: ApiError) -> Iterator[str]:
+    """The paths of a subtree. They are counted first, so that too many are refused quickly."""
+    count, place = reader.count_below(top, None, most)
+    if place is not None and count < most:
+        count += reader.count_below(top, place, most)[0]
+    if count >= most:
+        raise too_many
+    yield top
+    for rows in scans.slices(reader, top):
+        paths = (join(parent, name) for parent, name in rows)
+        yield from (path for path in paths if top != ROOT or path != SYSTEM)
+
+
+def _catch_up(call: Call, reader: TreeReader) -> None:
+    """Wait until the reader has all changes that clients of this server have seen."""
+    applied = max(call.console.frontends.ask_all(Applied()))
+    deadline = time.monotonic() + FLUSHED_WITHIN_S
+    while applied & COUNTER and reader.refresh() < applied:
+        if time.monotonic() > deadline:
+            text = "The tree file lacks the latest changes. Try again after `flush.interval`."
+            raise ApiError("unavailable", text)
+        time.sleep(FLUSHED_POLL_S)
+
+
+def _masked(call: Call, nodes: Iterable[SnapshotNode]) -> list[str]:
+    """The znodes whose ACLs have hashes that the caller may not see."""
+    return [
+        one.path
+        for one in nodes
+        if one.acl is not None
+        and not call.caller.may(one.acl, Perm.ADMIN, one.path)
+        and acls.redact(one.acl) != one.acl
+    ]
+
+
+def _some(paths: list[str]) -> Json:
+    return {"count": len(paths), "paths": paths[:NAMED_MAX]}
+
+
+def _doomed(call: Call, top: str) -> tuple[Subtree, list[str]]:
+    """A subtree that is to be deleted, and the paths that the caller cannot read or delete."""
+    if top == ROOT or is_below(top, SYSTEM):
+        raise ApiError("refused", f"The console deletes no subtree at / or in {SYSTEM}.")
+    found = _read(call, top, ZNODES_MAX, "zkd shell deleteall", with_data=False)
+    above = parent_and_name(top)[0]
+    acl_of = {one.path: one.acl for one in found.nodes}
+    acl_of[above] = call.console.frontends.znode(above).acl
+    kept = [
+        one.path
+        for one in found.nodes
+        if not call.caller.may(acl_of[parent_and_name(one.path)[0]], Perm.DELETE, one.path)
+    ]
+    return found, kept + found.hidden
+
+
+# -- writing -------------------------------------------------------------------------------------
+
+
+class _Sender:
+    """Sends batches as the caller, each as one transaction, and counts the changed znodes."""
+
+    def __init__(self, session: write_routes.Session) -> None:
+        self._session = session
+        self.done = 0
+
+    def __call__(self, batch: dict[str, rq.Request]) -> None:
+        """Raises ApiError, whose text begins with the path that the server has refused."""
+        results = rq.response(Op.MULTI, self._session.write(*rq.multi(batch.values())))
+        for path, code in zip(batch, results, strict=True):
+            # The other parts of a multi that has failed have these two codes.
+            if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
+                refusal = write_routes.refusal(code)
+                raise ApiError(refusal.code, f"{path}: {refusal}")
+        self.done += len(batch)
+
+
+@contextmanager
+def _batches(call: Call) -> Iterator[_Sender]:
+    """A sender of batches. An error says how many znodes were changed before it."""
+    with write_routes.Session(call) as session:
+        sender = _Sender(session)
+        try:
+            yield sender
+        except ApiError as error:
+            if not sender.done:
+                raise
+            text = f"{error} The first {sender.done:,} changes were made and remain."
+            raise ApiError(error.code, text) from error
+
+
+def _grouped(call: Call, requests: dict[str, rq.Request]) -> Iterator[dict[str, rq.Request]]:
+    return map(dict, writing.multis(requests.items(), call.config.jute_maxbuffer, writing.BATCH))
+
+
+def _delete_batch(call: Call, send: _Sender, batch: dict[str, rq.Request], planned: int) -> int:
+    """Delete the znodes of a batch that still exist, and return their number."""
+    tries = TRIES
+    while present := call.console.frontends.znodes(batch):
+        _require_planned({path: node.stat for path, node in present.items()}, planned)
+        try:
+            send({path: request for path, request in batch.items() if path in present})
+            break
+        except ApiError as error:
+            tries -= 1
+            if error.code != "no_node" or not tries:
+                raise
+    return len(present)
+
+
+def _require_planned(found: dict[str, bytes], planned: int) -> None:
+    """Raise ApiError if one of these raw stats belongs to a znode that is newer than the plan."""
+    for path, stat in found.items():
+        if long_at(stat, stats.CZXID) > planned:
+            raise ApiError("bad_version", f"{path} was created after the plan was made.")
