@@ -82,6 +82,33 @@ def pages(tab: Tab, shoot: Shoot, shop: Shop) -> None:
     shoot("tree-conflict")
 
 
+def tree_tools(tab: Tab, shoot: Shoot) -> None:
+    tab.open("tree", path="/shop/orders")
+    tab.button("Sort by time").click()
+    shoot("tree-sorted")
+    tab.open("tree", path=CONFIG, q="true", **{"in": "values"})
+    shoot("tree-values")
+    for name, path, button in [
+        ("tree-export", "/", "Export"),
+        ("tree-duplicate", "/shop/config", "Duplicate"),
+        ("tree-delete", "/shop/services", "Delete subtree"),
+    ]:
+        tab.open("tree", path=path)
+        tab.button(button).click()
+        shoot(name)
+        tab.page.keyboard.press("Escape")
+    tab.open("tree", path=CONFIG, tab="details")
+    tab.button("Edit ACL").click()
+    tab.page.get_by_label("admin").uncheck()
+    tab.button("Add entry").click()
+    tab.page.get_by_label("ID", exact=True).last.fill("checkout")
+    tab.page.get_by_label("Password").fill("secret")
+    tab.button("Save").click()
+    tab.shows("lock yourself out")
+    shoot("tree-acl")
+    tab.page.keyboard.press("Escape")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Pictures of each page of the console.")
     parser.add_argument("folder", type=Path)
@@ -104,6 +131,7 @@ def main() -> None:
             shoot("sign-in")
             tab.sign_in("ops", "secret")
             time.sleep(max(0, warm - time.monotonic()))
+            tree_tools(tab, shoot)
             pages(tab, shoot, shop)
             ensemble.kill(former)
             tab.open("ensemble", range="10m")

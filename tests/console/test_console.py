@@ -363,6 +363,8 @@ def views(alice: KazooClient) -> list[tuple[str, dict[str, str], str]]:
         ("tree", {"path": "/app/config"}, '"pool"'),
         ("tree", {"path": "/app/config", "tab": "details"}, "1 znode"),
         ("tree", {"path": "/app/config", "tab": "history"}, '"pool"'),
+        ("tree", {"path": "/app/jobs"}, "job-000"),
+        ("tree", {"q": "pool", "in": "values"}, "/app/config"),
         ("sessions", {}, "Identity"),
         ("sessions", {"id": session_of(alice)}, "Identities"),
         ("locks", {}, "Holding"),
@@ -401,6 +403,17 @@ def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
     tab.press(tab.button("Close session"))
     check(tab)
     tab.page.keyboard.press("Escape")
+    for path, button, text in [
+        ("/app", "Edit ACL", "Add entry"),
+        ("/app", "Export", "left out"),
+        ("/app", "Duplicate", "New path"),
+        ("/locks", "Delete subtree", "to confirm"),
+    ]:
+        tab.open("tree", path=path, tab="details")
+        tab.button(button).click()
+        tab.shows(text)
+        check(tab)
+        tab.page.keyboard.press("Escape")
     visitor.open("ensemble")
     visitor.press(visitor.button("Sign in"))
     visitor.page.evaluate(axe)

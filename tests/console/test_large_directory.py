@@ -40,6 +40,20 @@ def test_a_million_children_are_paged_filtered_and_searched() -> None:
             with timed("the next page"):
                 tab.button("Next page").click()
                 expect(entries.first).to_contain_text("job-0000100")
+            with timed("the first page by descending name"):
+                tab.button("Sort by name, ascending").click()
+                expect(entries.first).to_contain_text("job-0999999")
+            with timed("refuse to sort them by time"):
+                tab.button("Sort by time").click()
+                tab.shows("at most 100,000 children")
+            with timed("sort 100,000 of them by time"):
+                tab.page.get_by_role("searchbox", name="Names that start").fill("job-05")
+                expect(entries.first).to_contain_text("job-0599999")
+            with timed("refuse to export them"):
+                tab.button("Export").click()
+                tab.shows("50,000 znodes")
+                tab.page.keyboard.press("Escape")
+            tab.button("Sort by name").click()
             with timed("the last names, by their beginning"):
                 tab.page.get_by_role("searchbox", name="Names that start").fill("job-099999")
                 expect(entries).to_have_count(10)

@@ -24,6 +24,7 @@ const PATHS = {
   right: "M9.5 6l6 6-6 6",
   left: "M14.5 6l-6 6 6 6",
   up: "M12 19V5M6.5 10.5 12 5l5.5 5.5",
+  close: "M6.5 6.5l11 11M17.5 6.5l-11 11",
   folder: "M3.5 5.5h6l2 2.5h9v10.5h-17z",
   znode: "M6 3.5h8l4 4v13H6zM13.5 3.5V8H18",
   ephemeral: "M13 3 5.5 13.5H11L10.5 21l8-10.5H13z",

@@ -63,7 +63,7 @@ function Viewer({ znode, children }) {
   ];
 
   return html`
-    <div class="toolbar">
+    <div class="toolbar ${!bytes.length && znode.stat.num_children ? "only-children" : ""}">
       ${bytes.length > 0 && html`<${Choice} label="Show the data as" options=${forms} value=${form} onChange=${setChosen} />`}
       ${layers && html`<${Choice} label="Compression" options=${layers} value=${stored} onChange=${setStored} />`}
       <div class="actions">${text && !truncated && html`<${Copy} label="Copy the data" text=${text} />`}${children}</div>

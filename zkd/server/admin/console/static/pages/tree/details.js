@@ -3,24 +3,12 @@
 import { bytes, count, dateAndClock, MISSING, milliseconds, plural } from "../../lib/format.js";
 import { html } from "../../lib/libraries.js";
 import { useApi } from "../../lib/load.js";
-import { Badge, Bar, Facts } from "../../parts/layout.js";
+import { Bar, Facts } from "../../parts/layout.js";
 import { PathLink, SessionLink } from "../../parts/links.js";
-import { Table } from "../../parts/table.js";
 import { Text } from "../../parts/text.js";
+import { AclTable, EditAcl, PERMISSIONS } from "./acl.js";
 
-const PERMISSIONS = { c: "create", d: "delete", r: "read", w: "write", a: "admin" };
 const mono = (text) => html`<span class="mono">${text}</span>`;
-const permissions = (letters) =>
-  html`<span class="badges">${[...letters].map((letter) => html`<${Badge}>${PERMISSIONS[letter] ?? letter}<//>`)}</span>`;
-const ACL = [
-  { title: "Scheme", cell: ({ scheme }) => html`<${Text} value=${scheme} />` },
-  {
-    title: "ID",
-    kind: "double free",
-    cell: ({ id }) => html`<span class="mono"><${Text} value=${id} /></span>`,
-  },
-  { title: "Permissions", kind: "wide", cell: ({ perms }) => permissions(perms) },
-];
 
 function Subtree({ path }) {
   const { data, error } = useApi("subtree", { path });
@@ -51,7 +39,7 @@ function Quota({ quota }) {
   return html`<${Facts} facts=${facts} />`;
 }
 
-export function Details({ znode: { path, stat, acl, quota, ttl_ms, allowed } }) {
+export function Details({ znode: { path, stat, acl, quota, ttl_ms, allowed }, me, onChange }) {
   const facts = [
     ["Created", stat.ctime ? dateAndClock(stat.ctime) : MISSING],
     ["Changed", stat.mtime ? dateAndClock(stat.mtime) : MISSING],
@@ -69,8 +57,11 @@ export function Details({ znode: { path, stat, acl, quota, ttl_ms, allowed } }) 
   return html`
     <h3 class="section">Stat</h3>
     <${Facts} facts=${facts} />
-    <h3 class="section">ACL <span class="about">your permissions: ${[...allowed].map((letter) => PERMISSIONS[letter]).join(", ")}</span></h3>
-    <${Table} label="ACL" columns=${ACL} rows=${acl ?? []} />
+    <div class="section with-action">
+      <h3>ACL <span class="about">your permissions: ${[...allowed].map((letter) => PERMISSIONS[letter]).join(", ")}</span></h3>
+      ${me.may_write && allowed.includes("a") && html`<${EditAcl} path=${path} onChange=${onChange} />`}
+    </div>
+    <${AclTable} label="ACL" acl=${acl} />
     <h3 class="section">Quota</h3>
     <${Quota} quota=${quota} />
   `;

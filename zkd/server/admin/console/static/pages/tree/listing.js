@@ -1,29 +1,63 @@
 // Lists of znodes. A list is one stop for the Tab key, and the arrow keys move within it.
 
-import { bytes, compact, plural } from "../../lib/format.js";
+import { bytes, compact, MISSING, moment, plural } from "../../lib/format.js";
 import { html, useEffect, useLayoutEffect, useRef, useState } from "../../lib/libraries.js";
 import { usePages, useScan } from "../../lib/load.js";
 import { childOf, nameOf, parentOf } from "../../lib/paths.js";
-import { go, link } from "../../lib/router.js";
-import { Search } from "../../parts/controls.js";
+import { amend, go, link, useRoute } from "../../lib/router.js";
+import { Choice, Search } from "../../parts/controls.js";
 import { Icon } from "../../parts/icon.js";
 import { Empty, Loaded, More, Pager } from "../../parts/states.js";
+import { directionOf, orderOf, SortButton } from "../../parts/table.js";
 import { Text, visible } from "../../parts/text.js";
 
 const PAGE = 100;
+const SEARCHES = [
+  ["names", "Names"],
+  ["values", "Values"],
+];
+
+/** The order that the user has chosen for the children of each path. */
+const sorts = new Map();
 
 function iconOf({ readable, children, kind }) {
   if (!readable) return "locks";
   return children ? "folder" : kind === "ephemeral" ? "ephemeral" : "znode";
 }
 
-function sizeOf({ readable, children, data_length }) {
-  if (!readable) return "no access";
-  if (!children) return bytes(data_length);
-  return html`${compact(children)}<span class="unseen"> children</span><${Icon} name="right" />`;
+/** The cells after a name. A narrow list has room only for the main one: the sorted one, or else the size. */
+function Cells({ znode: { readable, children, data_length, mtime, ephemeral_owner }, field }) {
+  if (!readable) return html`<span class="note main">no access</span>`;
+  const main = field === "time" || field === "size" ? field : children ? "children" : "size";
+  const cell = (name, content) => html`<span class="note ${name} ${name === main ? "main" : ""}">${content}</span>`;
+  return html`
+    ${ephemeral_owner && cell("owner mono", html`<span class="unseen">owned by </span>${ephemeral_owner}`)}
+    ${children > 0 && cell("children", html`${compact(children)}<span class="unit"> ${children === 1 ? "child" : "children"}</span><${Icon} name="right" />`)}
+    ${cell("time", mtime ? moment(mtime) : MISSING)} ${cell("size", bytes(data_length))}
+  `;
 }
 
-function Entries({ entries, chosen, parameters, onLeft, focusInList }) {
+function Excerpt({ text, start, end }) {
+  const characters = [...text];
+  const part = (from, to) => html`<${Text} value=${characters.slice(from, to).join("").replace(/[ \t\r\n]+/g, " ")} />`;
+  return html`<span class="excerpt mono">${part(0, start)}<mark>${part(start, end)}</mark>${part(end)}</span>`;
+}
+
+function Sorting({ sort, onSort }) {
+  const order = orderOf(sort);
+  const button = (field, title, first) => html`
+    <${SortButton} label=${title} field=${field} first=${first} sort=${sort} onSort=${onSort} aria-pressed=${order.field === field}
+      aria-label="Sort by ${field}${order.field === field ? `, ${directionOf(order)}` : ""}" />
+  `;
+  return html`
+    <div class="sorting" role="group" aria-label="Order">
+      ${button("name", "Name")}${button("number", "Number")}
+      <span class="time">${button("time", "Time", "-time")}</span><span class="size">${button("size", "Size", "-size")}</span>
+    </div>
+  `;
+}
+
+function Entries({ entries, chosen, parameters, field, onLeft, focusInList }) {
   const list = useRef();
   const stop = Math.max(
     0,
@@ -66,7 +100,8 @@ function Entries({ entries, chosen, parameters, onLeft, focusInList }) {
         tabindex=${index === stop ? 0 : -1} aria-current=${znode.path === chosen ? "true" : null}>
         <${Icon} name=${iconOf(znode)} />
         <span class="name mono"><${Text} value=${znode.name ?? znode.path} /></span>
-        <span class="note">${sizeOf(znode)}</span>
+        <${Cells} znode=${znode} field=${field} />
+        ${znode.excerpt && html`<${Excerpt} ...${znode.excerpt} />`}
       </a>
     </li>
   `;
@@ -76,7 +111,9 @@ function Entries({ entries, chosen, parameters, onLeft, focusInList }) {
 /** One page of the children of `folder`. `changes` counts the user's changes, which are shown at once. */
 export function Children({ folder, chosen, tab, changes, focusInList }) {
   const [prefix, setPrefix] = useState("");
-  const pages = usePages("children", { path: folder, prefix, limit: PAGE }, { every: 5000 });
+  const [sort, setSort] = useState(sorts.get(folder) ?? "name");
+  sorts.set(folder, sort);
+  const pages = usePages("children", { path: folder, prefix, sort, limit: PAGE }, { every: 5000 });
   const seen = useRef(changes);
   useEffect(() => {
     if (seen.current !== changes) pages.reload();
@@ -88,7 +125,7 @@ export function Children({ folder, chosen, tab, changes, focusInList }) {
     ${
       children.length
         ? html`<${Entries} entries=${children.map((child) => ({ ...child, path: childOf(folder, child.name) }))}
-          chosen=${chosen} parameters=${{ tab }} onLeft=${() => go("tree", above)} focusInList=${focusInList} />`
+          chosen=${chosen} parameters=${{ tab }} field=${orderOf(sort).field} onLeft=${() => go("tree", above)} focusInList=${focusInList} />`
         : html`<${Empty} icon="search" title=${prefix ? "No names with this prefix" : "No children"} />`
     }
     <${Pager} pages=${pages} shown=${children.length} total=${prefix || !children.length ? null : total} />
@@ -102,17 +139,23 @@ export function Children({ folder, chosen, tab, changes, focusInList }) {
       </div>
       <${Search} label="Names that start with" value=${prefix} onSearch=${setPrefix} />
     </div>
-    <${Loaded} result=${pages}>${list}<//>
+    <${Sorting} sort=${sort} onSort=${setSort} />
+    ${
+      pages.error?.code === "too_large"
+        ? html`<${Empty} icon="folder" title="Too many children for this order">${pages.error.message}<//>`
+        : html`<${Loaded} result=${pages}>${list}<//>`
+    }
   `;
 }
 
-/** The znodes whose names contain `q`. */
+/** The znodes whose names or values contain `q`. */
 export function Matches({ q, chosen, tab }) {
-  const scan = useScan("search", { q, limit: PAGE }, "matches");
+  const where = useRoute().parameters.in === "values" ? "values" : null;
+  const scan = useScan(where ? "search/values" : "search", { q, limit: PAGE }, "matches");
   const list = (matches) => html`
     ${
       matches.length
-        ? html`<${Entries} entries=${matches} chosen=${chosen} parameters=${{ q, tab }} />`
+        ? html`<${Entries} entries=${matches} chosen=${chosen} parameters=${{ q, in: where, tab }} />`
         : html`<${Empty} icon="search" title=${scan.more ? "No match so far" : "No znode matches"} />`
     }
     <${More} scan=${scan} title="Continue searching" />
@@ -123,6 +166,8 @@ export function Matches({ q, chosen, tab }) {
         <h2>Matches for <span class="mono"><${Text} value=${q} /></span></h2>
         <a class="button quiet" href=${link("tree", { path: chosen, tab })}>Close</a>
       </div>
+      <${Choice} label="Search in" options=${SEARCHES} value=${where ?? "names"}
+        onChange=${(value) => amend({ in: value === "values" ? value : null })} />
     </div>
     <${Loaded} result=${scan}>${list}<//>
   `;

@@ -38,7 +38,7 @@ function Crumbs({ path }) {
   `;
 }
 
-export function Tree({ me, parameters: { path = "/", q, tab } }) {
+export function Tree({ me, parameters: { path = "/", q, tab, in: where } }) {
   const [changes, setChanges] = useState(0);
   const folder = useLoad(`${changes}${path}`, () => folderOf(path), { keep: true });
   const focusInList = useRef(false);
@@ -48,13 +48,13 @@ export function Tree({ me, parameters: { path = "/", q, tab } }) {
       text.length > 1 &&
       text.startsWith("/") &&
       (await get("znode", { path: text, limit: 1 }).catch(() => null));
-    go("tree", exact ? { path: text } : { path, q: text });
+    go("tree", exact ? { path: text } : { path, q: text, in: text && where });
   }
 
   const children = (data) =>
     html`<${Children} key=${data} folder=${data} chosen=${path} tab=${tab} changes=${changes} focusInList=${focusInList} />`;
   return html`
-    <${Page} title="Tree" actions=${html`<${Search} label="Search names, or go to a path" value=${q} live=${false} onSearch=${search} />`}>
+    <${Page} title="Tree" actions=${html`<${Search} label="Search names, values or a path" value=${q} live=${false} onSearch=${search} />`}>
       <${Crumbs} path=${path} />
       <div class="browser ${!q && folder.data === parentOf(path) && path !== "/" ? "leaf" : ""}">
         <section class="card listing" aria-label=${q ? "Matches" : "Children"}>

@@ -14,6 +14,7 @@ import { Create, Delete } from "./changes.js";
 import { Data } from "./data.js";
 import { Details } from "./details.js";
 import { History } from "./history.js";
+import { SubtreeTools } from "./subtree.js";
 
 const TABS = [
   ["data", "Data"],
@@ -63,7 +64,7 @@ export function Znode({ path, tab, me, onChange }) {
           <h2><span class="mono"><${Text} value=${nameOf(path)} /></span> ${znode && html`<${Badge} tone=${znode.kind === "persistent" ? "" : "accent"}>${znode.kind === "ttl" ? "TTL" : capital(znode.kind)}<//>`}</h2>
           ${znode && html`<${Summary} znode=${znode} />`}
         </div>
-        <div class="actions">${mayCreate && open(Create, "New child")}${mayDelete && open(Delete, "Delete", "risky")}</div>
+        <div class="actions">${mayCreate && open(Create, "New child")}<${SubtreeTools} path=${path} result=${result} me=${me} onChange=${changed} />${mayDelete && open(Delete, "Delete", "risky")}</div>
       </div>
       <${Choice} kind="tabs" label="About the znode" options=${TABS} value=${shown} onChange=${(value) => amend({ tab: value === "data" ? null : value })} />
       ${content()}

@@ -1,0 +1,145 @@
+// Changes the ACL of a znode, if the ACL still has the version that the user began with.
+
+import { get, send } from "../../lib/api.js";
+import { html, useRef, useState } from "../../lib/libraries.js";
+import { useApi } from "../../lib/load.js";
+import { Confirm } from "../../parts/dialog.js";
+import { Icon } from "../../parts/icon.js";
+import { Badge, Notice } from "../../parts/layout.js";
+import { Loaded } from "../../parts/states.js";
+import { Table } from "../../parts/table.js";
+import { Text, visible } from "../../parts/text.js";
+
+export const PERMISSIONS = { c: "create", d: "delete", r: "read", w: "write", a: "admin" };
+const FIXED_IDS = { world: "anyone", auth: "" };
+const EXAMPLES = { auth: "your own login", digest: "user, or user:hash", ip: "10.0.0.0/8", x509: "CN=name,O=Example" };
+const COLUMNS = [
+  { title: "Scheme", cell: ({ scheme }) => html`<${Text} value=${scheme} />` },
+  { title: "ID", kind: "double free", cell: ({ id }) => html`<span class="mono"><${Text} value=${id} /></span>` },
+  {
+    title: "Permissions",
+    kind: "wide",
+    cell: ({ perms }) =>
+      html`<span class="badges">${[...perms].map((letter) => html`<${Badge}>${PERMISSIONS[letter]}<//>`)}</span>`,
+  },
+];
+
+export const AclTable = ({ label, acl }) => html`<${Table} label=${label} columns=${COLUMNS} rows=${acl} />`;
+
+const takesPassword = ({ scheme, id }) => scheme === "digest" && !id.includes(":");
+
+function Entry({ entry, number, schemes, onChange, onRemove }) {
+  const { scheme, id, perms, password = "" } = entry;
+  const toggle = (letter) =>
+    Object.keys(PERMISSIONS)
+      .filter((one) => perms.includes(one) !== (one === letter))
+      .join("");
+  const choose = ({ target: { value } }) =>
+    onChange({ scheme: value, id: FIXED_IDS[value] ?? (Object.hasOwn(FIXED_IDS, scheme) ? "" : id) });
+  const box = ([letter, name]) => html`
+    <label class="inline">
+      <input type="checkbox" checked=${perms.includes(letter)} onChange=${() => onChange({ perms: toggle(letter) })} />${name}
+    </label>
+  `;
+  return html`
+    <div class="acl-entry" role="group" aria-label="Entry ${number}">
+      <span class="note">${number}</span>
+      <select aria-label="Scheme" value=${scheme} onChange=${choose}>
+        ${[...new Set([...schemes, scheme])].map((name) => html`<option value=${name}>${visible(name)}</option>`)}
+      </select>
+      <div class="acl-id">
+        <input class="mono" aria-label="ID" value=${id} placeholder=${EXAMPLES[scheme] ?? "user or group"}
+          readonly=${Object.hasOwn(FIXED_IDS, scheme)} onInput=${({ target }) => onChange({ id: target.value })}
+          autocomplete="off" autocapitalize="off" spellcheck=${false} />
+        ${
+          takesPassword(entry) &&
+          html`<input type="password" aria-label="Password" placeholder="password" value=${password}
+            autocomplete="new-password" onInput=${({ target }) => onChange({ password: target.value })} />`
+        }
+      </div>
+      <button type="button" class="button quiet" aria-label="Remove entry ${number}" title="Remove" onClick=${onRemove}>
+        <${Icon} name="close" />
+      </button>
+      ${visible(id) !== id && html`<p class="note">The ID has invisible characters: <span class="mono"><${Text} value=${id} /></span></p>`}
+      <div class="acl-permissions">${Object.entries(PERMISSIONS).map(box)}</div>
+    </div>
+  `;
+}
+
+function Editor({ path, onDone, onClose }) {
+  const base = useApi("acl", { path });
+  const [edited, setEdited] = useState(null);
+  const [current, setCurrent] = useState(null);
+  const [lockout, setLockout] = useState(null);
+  const add = useRef();
+  const entries = edited ?? base.data?.acl;
+
+  function edit(changed) {
+    setEdited(changed);
+    setLockout(null);
+  }
+
+  async function save() {
+    const acl = entries.map(({ password, ...entry }) => (takesPassword(entry) ? { ...entry, password } : entry));
+    try {
+      await send("PUT", "acl", { path }, { acl, aversion: (current ?? base.data).aversion, force: Boolean(lockout) });
+    } catch (error) {
+      if (error.code === "lockout") setLockout(error.message);
+      else if (error.code === "bad_version") await get("acl", { path }).then(setCurrent);
+      else throw error;
+      return false;
+    }
+    return onDone();
+  }
+
+  function remove(index) {
+    edit(entries.toSpliced(index, 1));
+    add.current.focus();
+  }
+
+  const form = ({ schemes }) => html`
+    ${
+      current &&
+      html`
+      <${Notice} tone="warning" role="alert" title="Not saved: the ACL was changed while you were editing it">
+        The present ACL follows, and your entries are kept below it.
+      <//>
+      <${AclTable} label="The present ACL" acl=${current.acl} />
+    `
+    }
+    <div>
+      ${entries.map(
+        (entry, index) => html`
+        <${Entry} entry=${entry} number=${index + 1} schemes=${schemes} onRemove=${() => remove(index)}
+          onChange=${(change) => edit(entries.with(index, { ...entry, ...change }))} />
+      `,
+      )}
+    </div>
+    <div>
+      <button type="button" class="button" ref=${add}
+        onClick=${() => edit([...entries, { scheme: schemes.includes("digest") ? "digest" : "auth", id: "", perms: "r" }])}>Add entry</button>
+    </div>
+    ${lockout && html`<${Notice} tone="warning" role="alert" title="Not saved: you would lock yourself out">${lockout} Only the superuser or a user with the admin permission could undo that.<//>`}
+  `;
+  const verb = lockout ? "Save anyway" : current ? "Overwrite" : "Save";
+  return html`
+    <${Confirm} title="Edit the ACL" kind="wide" verb=${verb} tone=${verb === "Save" ? "primary" : "danger"}
+      disabled=${!entries?.length} onConfirm=${save} onClose=${onClose}>
+      <p>The ACL of <span class="mono"><${Text} value=${path} /></span> does not apply to its children.</p>
+      <${Loaded} result=${base}>${form}<//>
+    <//>
+  `;
+}
+
+export function EditAcl({ path, onChange }) {
+  const [open, setOpen] = useState(false);
+  return html`
+    <button type="button" class="button" onClick=${() => setOpen(true)}>Edit ACL</button>
+    ${open && html`<${Editor} path=${path} onDone=${onChange} onClose=${() => setOpen(false)} />`}
+  `;
+}
+
+/** The same button for a znode that the user may not read, if the user may change its ACL. */
+export function RepairAcl({ path, onChange }) {
+  return useApi("acl", { path }).data?.may_administer && html`<${EditAcl} path=${path} onChange=${onChange} />`;
+}

@@ -1,0 +1,172 @@
+// The dialogs that export, copy and delete a subtree, and their buttons.
+
+import { get, send } from "../../lib/api.js";
+import { bytes, count, plural } from "../../lib/format.js";
+import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
+import { useApi, useLoad } from "../../lib/load.js";
+import { nameOf, parentOf } from "../../lib/paths.js";
+import { go } from "../../lib/router.js";
+import { Confirm } from "../../parts/dialog.js";
+import { Notice } from "../../parts/layout.js";
+import { Loaded } from "../../parts/states.js";
+import { Text, visible } from "../../parts/text.js";
+import { RepairAcl } from "./acl.js";
+
+const NAMED = 5;
+const KEEP_FILE_MS = 60000;
+const mono = (text) => html`<span class="mono"><${Text} value=${text} /></span>`;
+
+/** A notice about the znodes of a { count, paths }, unless there are none. */
+function Some({ some, tone = "warning", title, children }) {
+  const paths = some.paths.slice(0, NAMED);
+  return (
+    some.count > 0 &&
+    html`
+    <${Notice} tone=${tone} title=${title}>
+      ${children}
+      <ul>
+        ${paths.map((path) => html`<li>${mono(path)}</li>`)}
+        ${some.count > paths.length && html`<li>and ${count(some.count - paths.length)} more</li>`}
+      </ul>
+    <//>
+  `
+  );
+}
+
+/** As Loaded, but a refusal is only a notice, because a new attempt would not change it. */
+function Planned({ result, children }) {
+  const { error } = result;
+  if (!error || error.temporary) return html`<${Loaded} result=${result}>${children}<//>`;
+  return html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`;
+}
+
+function Export({ path, onClose }) {
+  const result = useApi("subtree/export", { path });
+  const file = useMemo(() => result.data && new Blob([result.data.file]), [result.data]);
+
+  function download() {
+    const name = path === "/" ? "root" : nameOf(path).replace(/[^\p{L}\p{N}_.-]+/gu, "_");
+    const href = URL.createObjectURL(file);
+    Object.assign(document.createElement("a"), { href, download: `${name}.jsonl` }).click();
+    setTimeout(URL.revokeObjectURL, KEEP_FILE_MS, href);
+  }
+
+  const summary = ({ znodes, left_out, masked }) => html`
+    <p>The file has ${plural(znodes, "znode")} with data and ACLs (${bytes(file.size)}). <code>zkd subtree import</code> reads it.</p>
+    <${Some} some=${left_out} title="${plural(left_out.count, "znode")} left out">
+      You may not read these znodes. Everything below them is left out too.
+    <//>
+    <${Some} some=${masked} title="${plural(masked.count, "ACL")} without digest hashes">
+      You lack the admin permission there. After an import, these digest entries match nobody.
+    <//>
+  `;
+  return html`
+    <${Confirm} title="Export this subtree" verb="Download" tone="primary" disabled=${!file} onConfirm=${download} onClose=${onClose}>
+      <p>${mono(path)}</p>
+      <${Planned} result=${result}>${summary}<//>
+    <//>
+  `;
+}
+
+function Duplicate({ path, onDone, onClose }) {
+  const field = useRef();
+
+  async function copy() {
+    const to = field.current.value;
+    await send("POST", "subtree/copy", { path }, { to });
+    onDone();
+    go("tree", { path: to });
+  }
+
+  return html`
+    <${Confirm} title="Duplicate this subtree" verb="Duplicate" tone="primary" onConfirm=${copy} onClose=${onClose}>
+      <p>Copies ${mono(path)} and everything below it, with data and ACLs. Ephemeral znodes are skipped.</p>
+      <label>New path<input ref=${field} class="mono" defaultValue="${path}-copy" autofocus autocomplete="off" autocapitalize="off" spellcheck=${false} /></label>
+    <//>
+  `;
+}
+
+function Typed({ wanted, value, onInput }) {
+  const field = useRef();
+  useLayoutEffect(() => field.current.focus(), []);
+  return html`
+    <label>
+      <span>Type ${mono(wanted)} to confirm</span>
+      <input ref=${field} class="mono" value=${value} onInput=${({ target }) => onInput(target.value)}
+        autocomplete="off" autocapitalize="off" spellcheck=${false} />
+    </label>
+  `;
+}
+
+function Delete({ path, onDone, onClose }) {
+  const [round, setRound] = useState(1);
+  const result = useLoad(round, () => get("subtree/deletion", { path }));
+  const [typed, setTyped] = useState("");
+  const [deleted, setDeleted] = useState(0);
+  const closed = useRef(false);
+  useLayoutEffect(
+    () => () => {
+      closed.current = true;
+    },
+    [],
+  );
+  const plan = result.data;
+  const wanted = visible(nameOf(path));
+
+  async function remove() {
+    try {
+      for (let complete = false; !complete; ) {
+        if (closed.current) return;
+        const step = await send("DELETE", "subtree", { path, zxid: plan.zxid });
+        setDeleted((last) => last + step.deleted);
+        complete = step.complete;
+      }
+    } catch (error) {
+      setTyped("");
+      setDeleted(0);
+      setRound(round + 1);
+      throw error;
+    } finally {
+      onDone();
+    }
+    if (!closed.current) go("tree", { path: parentOf(path) });
+  }
+
+  const summary = ({ znodes, bytes: size, ephemerals, sessions, forbidden }) =>
+    forbidden.count
+      ? html`
+        <${Some} some=${forbidden} tone="critical" title="You cannot delete this subtree">
+          The ACLs do not let you read and delete ${plural(forbidden.count, "znode")}:
+        <//>
+      `
+      : html`
+        <p>This deletes <b>${plural(znodes, "znode")}</b> with ${bytes(size)} of data. Clients that watch them are notified.</p>
+        <${Some} some=${ephemerals} title="${plural(ephemerals.count, "ephemeral znode")} of ${plural(sessions, "session")}">
+          Clients lose these locks and registrations, and may not notice it.
+        <//>
+        <${Typed} wanted=${wanted} value=${typed} onInput=${setTyped} />
+        ${deleted > 0 && html`<p class="note" role="status">Deleted ${count(deleted)} of ${count(znodes)}…</p>`}
+      `;
+  return html`
+    <${Confirm} title="Delete this subtree?" verb="Delete subtree" disabled=${!plan || typed !== wanted} onConfirm=${remove} onClose=${onClose}>
+      <p>${mono(path)}</p>
+      <${Planned} result=${result}>${summary}<//>
+    <//>
+  `;
+}
+
+/** The buttons for the subtree at `path`. `result` is the load of its znode. */
+export function SubtreeTools({ path, result: { data: znode, error }, me, onChange }) {
+  const [dialog, setDialog] = useState(null);
+  const open = (view, title, kind = "") => html`
+    <button type="button" class="button ${kind}" onClick=${() => setDialog({ view })}>${title}</button>
+  `;
+  const mayChange = me.may_write && znode && !/^\/(zookeeper(\/|$)|$)/.test(path);
+  return html`
+    ${znode && open(Export, "Export")}
+    ${mayChange && znode.kind !== "ephemeral" && open(Duplicate, "Duplicate")}
+    ${mayChange && znode.stat.num_children > 0 && open(Delete, "Delete subtree", "risky")}
+    ${me.may_write && error?.code === "no_auth" && html`<${RepairAcl} path=${path} onChange=${onChange} />`}
+    ${dialog && html`<${dialog.view} path=${path} onDone=${onChange} onClose=${() => setDialog(null)} />`}
+  `;
+}
