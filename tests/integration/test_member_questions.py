@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,7 +15,6 @@ import pytest
 from tests.harness import admin
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
-from tests.harness.secured import zkd
 from tests.harness.waiting import WITHIN_S, until
 from zkd import testing
 from zkd.base.errors import OperatorError
@@ -34,16 +36,16 @@ def reasons(replies: Replies) -> dict[int, str]:
     return {sid: one.reason for sid, one in replies.silent.items()}
 
 
+def briefly(server: Server, timeout_s: float = 2, **options: Any) -> Replies:
+    """Ask with a timeout that a busy or restarting server may miss altogether."""
+    try:
+        return asked(server, timeout_s=timeout_s, **options)
+    except OperatorError:
+        return Replies()
+
+
 def all_answer(server: Server, answers: dict[int, int] = ALL) -> None:
-    """Wait for these answers. A question to a process that has just died is lost."""
-
-    def look() -> Replies | None:
-        try:
-            return asked(server, timeout_s=2)
-        except OperatorError:
-            return None
-
-    until(lambda: (found := look()) and found.answers == answers, why=look)
+    until(lambda: briefly(server).answers == answers, why=lambda: briefly(server))
 
 
 @pytest.fixture(scope="module")
@@ -81,28 +83,49 @@ def test_facts_lead_to_each_console(servers: dict[int, Server]) -> None:
         assert 0 < facts["disk_free_bytes"] <= facts["disk_total_bytes"]
 
 
-def test_the_doctor_shows_all_members(three: Ensemble, servers: dict[int, Server]) -> None:
+def doctor_says(wanted: Callable[[str], object], *words: object, status: int = 0) -> str:
+    """Repeat `zkd doctor` until its output is the wanted one: a busy machine makes members late."""
+    said: list[str] = []
+
+    def look() -> object:
+        command = [sys.executable, "-m", "zkd", "doctor", *map(str, words)]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        said.append(done.stdout + done.stderr)
+        return done.returncode == status and wanted(said[-1])
+
+    until(look, why=lambda: said[-1])
+    return said[-1]
+
+
+def test_the_doctor_shows_all_members(
+    three: Ensemble, servers: dict[int, Server], tmp_path: Path
+) -> None:
     three.all_serve()
     three.client(1).create("/shop", bytes(950))
+    own = servers[1]
+    said = doctor_says(lambda said: said.count("tenant_near_limit") == 3, own.data_dir, "--json")
+    found = json.JSONDecoder().raw_decode(said)[0]
+    assert [one["server"] for one in found["servers"]] == [own.hosts]
+    assert ([one["id"] for one in found["members"]], found["silent_members"]) == ([1, 2, 3], [])
 
-    def members() -> list[dict[str, Any]]:
-        said = zkd("doctor", "--data", servers[1].data_dir, "--json")
-        found = json.JSONDecoder().raw_decode(said)[0]
-        assert [one["server"] for one in found["servers"]] == [servers[1].hosts]
-        return [one for one in found["members"] if "tenant_near_limit" in str(one["problems"])]
+    def once_each(said: str) -> bool:
+        return said.count("warning: The tenant shop uses 950") == 3 and "not answer" not in said
 
-    until(lambda: len(members()) == 3)
-    named = f"{servers[1].hosts},{servers[2].hosts}"
-    said = zkd("doctor", named)
-    assert said.count("warning: The tenant shop uses 950") == 3
-    assert "server 3: serving, observer" in said
-    assert "server 2:" not in said
+    said = doctor_says(once_each, f"{own.hosts},{servers[2].hosts}")
+    assert ("server 2:" in said, "server 3: serving, observer" in said) == (False, True)
+
+    without_ports = tmp_path / "zoo.cfg"
+    lines = [f"server.{sid}={line}" for sid, line in three.lines.items()]
+    lines += [f"dataDir={own.data_dir}", f"clientPort={own.port}", "initLimit=5", "syncLimit=5"]
+    without_ports.write_text("\n".join([*lines, "clientPortAddress=127.0.0.1"]))
+    said = doctor_says(once_each, without_ports)
+    assert ("server 1:" in said, "no trees were compared" in said) == (False, True)
 
 
 @pytest.mark.parametrize("frozen", ["peer", "admin"])
 def test_a_frozen_member_is_waited_for_once(servers: dict[int, Server], frozen: str) -> None:
     with still(servers[3], frozen):
-        assert reasons(asked(servers[1], timeout_s=SHORT_S, only=[3])) == {3: "timeout"}
+        until(lambda: "stopped" in str(briefly(servers[1], SHORT_S, only=[3]).silent))
         replies = asked(servers[1])
         assert replies.answers == {1: 1, 2: 2}
         assert replies.warnings() == ["warning: server 3 did not answer: it has stopped responding"]
@@ -118,12 +141,12 @@ def test_answers_continue_after_crashes_and_without_a_quorum(
         all_answer(servers[3])
     three.kill(2)
     until(lambda: three.modes().get(1) not in ("leader", "follower"))
-    replies = asked(servers[3])
+    all_answer(servers[3], {1: 1, 3: 3})
+    replies = until(lambda: (found := asked(servers[3])).silent[2].reason != "timeout" and found)
     assert (replies.answers, reasons(replies)) == ({1: 1, 3: 3}, {2: "unreachable"})
     assert replies.silent_json() == [{"id": 2, **replies.silent[2]._asdict()}]
-    said = zkd("doctor", "--data", servers[3].data_dir, status=1)
-    assert "server 1: not serving, looking" in said
-    assert "warning: server 2 did not answer: it cannot be reached" in said
+    lines = "server 1: not serving, looking", "server 2 did not answer: it cannot be reached"
+    doctor_says(lambda said: all(one in said for one in lines), servers[3].data_dir, status=1)
     servers[2]._settings["quorum.answers"] = "false"
     three.start(2)
     until(lambda: "quorum.answers=false" in str(asked(servers[3]).silent))

@@ -15,7 +15,13 @@ from zkd.config import Config
 from zkd.config.exposures import Exposure
 from zkd.diagnosis import checkup
 from zkd.diagnosis.member_reports import problems_in, reports_of
-from zkd.diagnosis.tree_checks import KEPT_EVERY, Comparison, compare_trees, servers_of
+from zkd.diagnosis.tree_checks import (
+    KEPT_EVERY,
+    Comparison,
+    PortsUnknown,
+    compare_trees,
+    servers_of,
+)
 from zkd.local.members import Replies
 
 _ALONE = (
@@ -67,7 +73,12 @@ def all_(target: Target, as_json: bool) -> None:
     Exit status: 0 if there are at most warnings, 1 if there are errors. A member that SERVER does
     not name causes only warnings.
     """
-    names, local = servers_of(target), checkup.local_files(target)
+    try:
+        names, alone = servers_of(target), _ALONE
+    except PortsUnknown as error:
+        names = target.addresses
+        alone = f"warning: no trees were compared: {error.what}; {error.mend}"
+    local = checkup.local_files(target)
     exposed = [] if local is None else checkup.wrong_permissions(local)
     if local is not None and not as_json:
         _print_files(local, exposed)
@@ -94,7 +105,7 @@ def all_(target: Target, as_json: bool) -> None:
     for line in reports.warnings():
         tell(line)
     if trees is None and statuses[0].facts.get("mode") in ("leader", "follower", "observer"):
-        tell(_ALONE)
+        tell(alone)
     differ = trees is not None and trees.equal is False
     raise SystemExit(1 if exposed or differ or any(map(checkup.faults_of, statuses)) else 0)
 

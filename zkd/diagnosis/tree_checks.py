@@ -25,6 +25,10 @@ KEPT_EVERY: Final = 128
 """Every server keeps the digest of the tree at the zxids that are multiples of this."""
 
 
+class PortsUnknown(OperatorError):
+    """A CONFIG does not say at which client ports the other members are."""
+
+
 @dataclass(slots=True)
 class Digests:
     """The digests that one server has of its tree. `at`: the digest by zxid."""
@@ -70,7 +74,7 @@ def servers_of(access: Access) -> list[str]:
         access.expect(found[-1], line)
     if len(set(found)) < len(found):  # several on one machine, none of which says its port
         what = "the server lines do not include the client ports of all members"
-        raise OperatorError(what, access.server, "specify the addresses: HOST:PORT,HOST:PORT")
+        raise PortsUnknown(what, access.server, "specify the addresses: HOST:PORT,HOST:PORT")
     return found
 
 

@@ -222,9 +222,8 @@ class Asking:
     def _lost(self, silence: Silence) -> None:
         """A member to which an attempt fails at once delays nobody, so it is not late."""
         began, self._attempt_at, self._hung_up = self._attempt_at, None, False
-        if self._late is not None:
-            is_quick = began is not None and self._loop.time() - began < PING_EVERY_S
-            self._late = None if is_quick else silence
+        if began is not None and self._loop.time() - began < PING_EVERY_S:
+            self._late = None
         self._fail_all(silence)
 
 
