@@ -72,6 +72,8 @@ class Feed:
         self._role = ""
         self._leader: object = None
         self._reason = "the process started"
+        self._former: dict[str, object] = {}
+        """The role that ended for that reason, and its leader."""
 
     def see(self, time_ms: int, level: int, event: str, fields: Mapping[str, Any]) -> None:
         """Take one event of the log. Events that are not notable are ignored."""
@@ -102,11 +104,12 @@ class Feed:
             took_ms = 0 if self._looking_ms is None else max(0, time_ms - self._looking_ms)
             self._role, self._looking_ms = str(fields.get("role")), None
             result = {**fields, "leader": self._leader, "ms": took_ms, "reason": self._reason}
-            self._add(time_ms, LEVELS["info"], "election.finished", result)
+            self._add(time_ms, LEVELS["info"], "election.finished", result | self._former)
 
     def _end_role(self, time_ms: int, reason: str) -> None:
         if self._role:
             ended = {"role": self._role, "leader": self._leader, "reason": reason}
+            self._former = {"former_role": self._role, "former_leader": self._leader}
             self._role, self._reason, self._looking_ms = "", reason, time_ms
             self._add(time_ms, LEVELS["warning"], "role.ended", ended)
 

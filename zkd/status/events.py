@@ -6,12 +6,16 @@ zkd/logs/event_feed.py chooses the events, and zkd/logs/event_file.py writes the
 from __future__ import annotations
 
 import json
+import os
+import re
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
 from zkd.base.escape import printable
+from zkd.jute.names import op_name
 from zkd.logs.event_feed import COUNTED, KINDS
 from zkd.logs.event_file import FILE_NAME
 
@@ -21,6 +25,8 @@ STORM_MS_MAX: Final = 300_000
 """A storm that lasts longer is shown as several events."""
 TIME_MS_MAX: Final = 253_402_000_000_000
 """Shortly before the year 10000. A later time marks a damaged entry."""
+END_BYTES: Final = 64 << 10
+"""How much of the event file `latest_events` reads."""
 
 _TEXTS: Final = {
     "server.ready": "started{on_ports}",
@@ -96,6 +102,20 @@ _STORM_TEXTS: Final = {
     "log.slow_commit": "{count} slow fsyncs within {span} s, the slowest {ms} ms",
     "request.slow": "{count} slow requests within {span} s, the slowest {ms} ms: {op} {path}",
 }
+_WITHOUT_PATHS: Final = {
+    "request.slow": "a slow request: {op} took {ms} ms",
+    "tree.damaged": "damaged data; the server's log says where",
+}
+"""The events whose text names a znode, each with a text that does not."""
+_STORMS_WITHOUT_PATHS: Final = {
+    "request.slow": "{count} slow requests within {span} s, the slowest {ms} ms: {op}",
+}
+_LOST: Final = (
+    (re.compile(r"\[Errno (32|103|104)\] .*|the (peer|leader) has closed the connection|closed"),
+     "is gone or has closed the connection"),
+    (re.compile(r"\[Errno (101|110|112|113)\] .*"), "is gone or cannot be reached"),
+)  # fmt: skip
+"""The reasons for which a learner's connection ends, and what each says about the other server."""
 _UNCLEAN: Final = (
     "; the previous run did not shut down gracefully (killed, or the machine went down)"
 )
@@ -135,6 +155,29 @@ def read_events(data_dir: Path) -> list[Event]:
     except FileNotFoundError:
         return []
     return parse_events(content)
+
+
+def latest_events(data_dir: Path) -> tuple[list[Event], list[Event]]:
+    """The events at the end of the event file without the slow requests, and the slow requests with
+    up to two events for each second. Both lists are empty if the file cannot be read."""
+    end = b""
+    with suppress(OSError):
+        if (path := data_dir / FILE_NAME).is_file():
+            with path.open("rb") as file:
+                file.seek(max(0, file.seek(0, os.SEEK_END) - END_BYTES))
+                end = file.read()
+    slow = [one for one in parse_events(end, joined=False) if one.kind == "request"]
+    return [one for one in parse_events(end) if one.kind != "request"], slow
+
+
+def text_without_paths(event: Event) -> str:
+    """The text of an event for a reader from whom ACLs may hide znodes."""
+    if event.event not in _WITHOUT_PATHS:
+        return event.text
+    try:
+        return _filled(event, _WITHOUT_PATHS, _STORMS_WITHOUT_PATHS)
+    except KeyError:
+        return event.event
 
 
 def parse_events(
@@ -211,15 +254,41 @@ def _on_ports(fields: Mapping[str, Any]) -> str:
     return named and f" on {named}"
 
 
-def _text(one: Event) -> str:
+def _cause(fields: Mapping[str, Any], prefix: str) -> str:
+    """Why a role ended. The error of a connection becomes a statement about its other end, which
+    for an observer need not be the leader. `prefix` selects the fields of that role."""
+    reason, role = str(fields["reason"]), fields.get(f"{prefix}role")
+    leader = fields.get(f"{prefix}leader")
+    other = (
+        f"server {leader}"
+        if role == "following" and leader is not None
+        else "the server that fed it"
+    )
+    return next((f"{other} {text}" for form, text in _LOST if form.fullmatch(reason)), reason)
+
+
+def _filled(one: Event, texts: Mapping[str, str], storm_texts: Mapping[str, str]) -> str:
+    """The text of an event by these tables. Raises KeyError for an unknown event or field."""
     span = f"{max(0.1, (one.until_ms - one.time_ms) / 1000):.1f}"
     values = {"process": one.process, **one.fields, "count": one.count, "span": span}
     values["on_ports"] = _on_ports(one.fields)
-    is_storm = one.count > 1 and one.event in _STORM_TEXTS
+    if one.event == "request.slow":
+        values["op"] = op_name(str(one.fields["op"]))
+    elif one.event in ("role.ended", "election.finished"):
+        values["reason"] = _cause(one.fields, "" if one.event == "role.ended" else "former_")
+    if one.count > 1 and one.event in storm_texts:
+        return printable(storm_texts[one.event].format_map(values))
+    return printable(texts[one.event].format_map(values)) + _more(one)
+
+
+def _more(one: Event) -> str:
+    return f" (and {one.count - 1} more like this)" if one.count > 1 else ""
+
+
+def _text(one: Event) -> str:
     try:
-        text = (_STORM_TEXTS if is_storm else _TEXTS)[one.event].format_map(values)
+        text = _filled(one, _TEXTS, _STORM_TEXTS)
     except KeyError:  # an event or a field of another release
-        text = " ".join([one.event, *(f"{key}={value}" for key, value in one.fields.items())])
-    if one.count > 1 and not is_storm:
-        text += f" (and {one.count - 1} more like this)"
-    return printable(text + (_UNCLEAN if one.fields.get("unclean") else ""))
+        pairs = (f"{key}={value}" for key, value in one.fields.items())
+        text = printable(" ".join([one.event, *pairs])) + _more(one)
+    return text + (_UNCLEAN if one.fields.get("unclean") else "")

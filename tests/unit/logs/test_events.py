@@ -14,9 +14,10 @@ from zkd.logs import event_file
 from zkd.logs.event_feed import KINDS, Feed
 from zkd.logs.event_file import FILE_NAME, Queue, Writer
 from zkd.status import events as timeline
-from zkd.status.events import parse_events, read_events
+from zkd.status.events import parse_events, read_events, text_without_paths
 
 INFO = 20
+GONE = "is gone or has closed the connection"
 
 
 def lines_of(*events: tuple[int, str, dict[str, object]]) -> list[bytes]:
@@ -48,6 +49,30 @@ def test_an_election_has_its_cause_leader_epoch_and_duration() -> None:
         "stopped leading: no quorum",
         "following in epoch 2, leader is server 3, after 400 ms without service (cause: no quorum)",
     ]
+
+
+@pytest.mark.parametrize(
+    ("role", "reason", "cause"),
+    [
+        ("following", "[Errno 104] Connection reset by peer", f"server 3 {GONE}"),
+        ("following", "the peer has closed the connection", f"server 3 {GONE}"),
+        ("following", "[Errno 110] Connection timed out", "server 3 is gone or cannot be reached"),
+        ("observing", "[Errno 32] Broken pipe", f"the server that fed it {GONE}"),
+        ("following", "server 3 has handed over to 2", "server 3 has handed over to 2"),
+    ],
+)
+def test_a_lost_connection_names_its_other_end(role: str, reason: str, cause: str) -> None:
+    lines = lines_of(
+        (10, "member.role", {"role": role, "leader": 3}),
+        (20, "member.serving", {"role": role, "epoch": 1}),
+        (5000, "member.role_over", {"reason": reason}),
+        (5300, "member.role", {"role": role, "leader": 2}),
+        (5400, "member.serving", {"role": role, "epoch": 2}),
+    )
+    ended, elected = parse_events(b"".join(lines), 1000)
+    assert ended.text == f"stopped {role}: {cause}"
+    assert elected.text.endswith(f"server 2, after 400 ms without service (cause: {cause})")
+    assert ended.fields["reason"] == elected.fields["reason"] == reason
 
 
 def test_a_storm_is_one_counted_event() -> None:
@@ -105,7 +130,8 @@ def test_a_full_queue_loses_entries_and_does_not_wait() -> None:
 def test_names_of_clients_stay_text() -> None:
     fields = {"op": "SETD", "path": "/a|<b>\x1b[2J\n{ms}", "client": "c", "ms": 5, "password": "x"}
     (event,) = parse_events(b"".join(lines_of((1, "request.slow", fields))))
-    assert event.text == r"SETD /a|<b>\x1b[2J\n{ms} from c took 5 ms"
+    assert event.text == r"setData /a|<b>\x1b[2J\n{ms} from c took 5 ms"
+    assert text_without_paths(event) == "a slow request: setData took 5 ms"
     assert event.fields["password"] == "***"
     assert r"/a\|\<b\>" in as_markdown([event])
 
