@@ -11,12 +11,8 @@ from zkd.client.session import Client, ZkError
 from zkd.client.subtree.reading import Found, leave_out, read, subtree
 from zkd.jute.protocol import Err
 from zkd.status.leaders import DATA_MAX, beside, leader_at, may_lead
-from zkd.status.locks import Lock, Znode, lock_of, related_paths
+from zkd.status.locks import Lock, Znode, identity_in, is_named_as_lock, lock_of, related_paths
 
-IDENTITY_MAX: Final = 200
-"""Bytes that are kept of a contender's data."""
-_LOCK_NAME: Final = re.compile(r"lock|leader|master|controller|active|primary|owner", re.IGNORECASE)
-"""Below a path, a single ephemeral znode is a lock only by its name: most are registrations."""
 _PART_NAME: Final = re.compile(r"leases|locks|.*lock__[0-9]{10}")
 """Persistent znodes that can be parts of a lock."""
 
@@ -33,8 +29,8 @@ class Search:
 
     def keep(self, found: Found) -> Znode:
         """Remember the data of a znode, in which recipes name their client."""
-        if found.data:
-            self.identities[found.path] = found.data[:IDENTITY_MAX].decode("utf-8", "replace")
+        if identity := identity_in(found.data):
+            self.identities[found.path] = identity
         return Znode(found.path.rpartition("/")[2], found.stat.ephemeralOwner, found.stat.ctime)
 
 
@@ -123,8 +119,8 @@ def _locks_in(path: str, below: list[Znode], children: dict[str, list[Znode]]) -
     """The lock that the children of `path` make up, or else those children that are locks."""
     if lock := lock_of(path, Znode("", 0, 0), below, children):
         return [lock]
-    single = (one for one in below if one.owner and _LOCK_NAME.search(one.name))
-    return filter(None, (lock_of(f"{path.rstrip('/')}/{one.name}", one, ()) for one in single))
+    single = {f"{path.rstrip('/')}/{one.name}": one for one in below if one.owner}
+    return filter(None, (lock_of(at, single[at], ()) for at in single if is_named_as_lock(at)))
 
 
 def _children(client: Client, path: str, search: Search) -> list[Znode]:

@@ -12,7 +12,8 @@
 | one ephemeral znode | the znode itself |
 
 N is the sequence number that the server appends. Nothing here reads from a server. The leaders of
-applications are in leaders.py.
+applications are in leaders.py. `may_contend` and `is_named_as_lock` decide for `zkd locks -R` and
+for the console which ephemeral znodes of a tree belong to locks.
 """
 
 from __future__ import annotations
@@ -26,6 +27,12 @@ SINGLE: Final = "ephemeral znode"
 QUEUE: Final = "lock or election"
 _SEQUENCE: Final = re.compile(r"(?![^,]+,[0-9]+,[0-9]{13}\Z)(.*)([0-9]{10})", re.DOTALL)
 """A name with a sequence number. HBase's `HOST,PORT,START_TIME` only looks like one."""
+IDENTITY_MAX: Final = 200
+"""Bytes that are shown of a contender's data."""
+_LOCK_NAME: Final = re.compile(r"lock|leader|master|controller|active|primary|owner", re.IGNORECASE)
+_NO_LOCK: Final = re.compile(r"/block_numbers/[^/]+/block-[0-9]{10}\Z|/replicas/[^/]+/is_active\Z")
+"""ClickHouse reserves a block number for each running insert, and marks each running replica. No
+client waits for these znodes. (`EphemeralLockInZooKeeper.cpp`, `activateReplica`)"""
 _KAZOO_LEASE: Final = re.compile(r"[0-9a-f]{32}")
 _KAZOO_QUEUE: Final = "-__lock__"
 _ENDINGS: Final = (
@@ -84,6 +91,21 @@ class Lock:
     """For a queue of candidates, the path of their leader if that is listed, too."""
 
 
+def may_contend(path: str) -> bool:
+    """False for the ephemeral znodes of an application that only look like parts of a lock."""
+    return not _NO_LOCK.search(path)
+
+
+def is_named_as_lock(path: str) -> bool:
+    """Whether a search lists a single ephemeral znode as a lock. Most are registrations."""
+    return bool(_LOCK_NAME.search(path.rpartition("/")[2])) and may_contend(path)
+
+
+def identity_in(data: bytes | None) -> str | None:
+    """The beginning of a contender's data, in which recipes name their host; None if empty."""
+    return data[:IDENTITY_MAX].decode("utf-8", "replace") if data else None
+
+
 def related_paths(path: str, children: Sequence[Znode]) -> list[str]:
     """The other znodes whose children `lock_of` needs for a semaphore; empty for other recipes."""
     if {one.name for one in children} in ({"leases"}, {"leases", "locks"}):
@@ -128,7 +150,7 @@ def lock_of(
 
 def _queue(path: str, children: Iterable[Znode]) -> Lock | None:
     """The lock that is made of the sequential children of a znode."""
-    queue = in_order(children)
+    queue = [one for one in in_order(children) if may_contend(_join(path, one.name))]
     if not queue:
         return None
     stems = [one.name[:-10] for one in queue]
