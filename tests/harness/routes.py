@@ -29,6 +29,7 @@ VALUES: Mapping[str, Sequence[object]] = {
     "acl": [[{"scheme": "world", "id": "anyone", "perms": "cdrwa"}]],
     "aversion": [0],
     "to": ["/copied"],
+    "members": ["all"],
     "name": ["disk-full"],
     "file": ["", "main.js", "../../../../zoo1.cfg"],
     "version": [-1],
@@ -39,7 +40,7 @@ VALUES: Mapping[str, Sequence[object]] = {
     "traceMask": [306],
     "percentage": [0],
 }
-OPTIONAL = {"path"}
+OPTIONAL = {"members", "path"}
 """Parameters that are sent although they are not required. The request is also made without."""
 OF_PAGES = {"after": "0x0"}
 """A plugin's page declares no parameters."""

@@ -111,7 +111,7 @@ def test_a_user_sees_no_name_size_or_owner_that_acls_hide(port, ann):
     ann.create("/lock", b"1")
     ann.create("/lock/closed", b"123", acl=ANN_ONLY)
     ann.create("/lock/closed/open", b"1234567", acl=OPEN_ACL_UNSAFE)
-    held = ann.create("/lock/x__lock__", acl=ANN_ONLY, ephemeral=True, sequence=True)
+    held = ann.create("/lock/x__lock__", b"host", acl=ANN_ONLY, ephemeral=True, sequence=True)
     ann.create("/shown", ephemeral=True)
     ann.get("/shown", watch=lambda event: None)
     session = f"/api/v1/sessions/{hex(ann.client_id[0])}"
@@ -121,13 +121,13 @@ def test_a_user_sees_no_name_size_or_owner_that_acls_hide(port, ann):
         assert ("/shown" in text, "Hidden" in text, held in text) == (True, False, False), path
     owner, other = Api(port).user(ANN), Api(port).user(BOB)
     until(lambda: owner.get("/subtree", path="/lock")["znodes"] == 4)
-    for api, size in ((owner, 11), (other, 1)):
+    for api, size in ((owner, 15), (other, 1)):
         wanted = {"path": "/lock", "znodes": 4, "bytes": size, "complete": True}
         assert api.get("/subtree", path="/lock") == wanted
         until(lambda api=api, wanted=wanted: wanted in api.get("/top")["subtrees"])
     (holder,) = until(lambda: owner.get("/locks", path="/lock")["locks"])[0]["holders"]
     assert (holder["user"], holder["session"]) == ("ann", hex(ann.client_id[0]))
-    unknown = dict.fromkeys(("session", "address", "user", "since_ms"))
+    unknown = dict.fromkeys(("session", "address", "user", "server", "identity", "since_ms"))
     assert other.get("/locks", path="/lock")["locks"][0]["holders"] == [holder | unknown]
     assert "Hidden" in str(owner.get("/slow"))
     ann.delete("/vault", recursive=True)

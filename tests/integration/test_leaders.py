@@ -108,6 +108,24 @@ def test_many_leaders_cost_no_round_trips_and_hide_no_lock(server, owner, run_zk
     owner.delete("/many", recursive=True)
 
 
+def test_the_command_and_the_console_list_the_same_locks(server, owner, run_zkd):
+    table = "/same/clickhouse/tables/01/hits"
+    listed = ["/same/controller", "/same/db/leader", "/same/job", "/same/master"]
+    for path in (*listed[:2], listed[3], f"{table}/replicas/a/is_active", "/same/workers/a"):
+        owner.create(path, b"host-1", ephemeral=True, makepath=True)
+    for path in ("/same/job/lock-", f"{table}/block_numbers/202612/block-") * 2:
+        owner.create(path, b"host-1", ephemeral=True, sequence=True, makepath=True)
+    owner.create("/same/job/owner", ephemeral=True)
+    api = Api(port_of(server))
+    until(lambda: api.get("/subtree", path="/same/job")["znodes"] == 4)
+    shown = [one for one in api.get("/locks")["locks"] if one["path"].startswith("/same")]
+    printed = json.loads(run_zkd("locks", "--json", "-R", "/same", server.hosts)[1])["locks"]
+    for locks in (shown, printed):
+        assert [one["path"] for one in locks] == listed
+        assert {one["holders"][0]["identity"] for one in locks} == {"host-1"}
+    owner.delete("/same", recursive=True)
+
+
 def test_the_name_of_a_leader_stays_text(server, owner, run_zkd):
     owner.create("/odd/overseer_elect/leader", ephemeral=True, makepath=True)
     owner.set("/odd/overseer_elect/leader", rb'{"id": "1-\u001b[2J\ud800-n_0000000000"}')

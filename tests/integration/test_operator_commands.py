@@ -91,7 +91,7 @@ def test_every_member_lists_the_sessions_of_its_clients(run_zkd: RunZkd) -> None
             owner.drop()
         first, *others = servers
         for sid in others:
-            text = sessions(sid, "--session", owners[first])
+            text = sessions(sid, "--session", owners[first], "--members", "this")
             assert "not connected here" in text
             assert text.splitlines()[-1] == f"/e{first}"
 

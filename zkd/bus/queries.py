@@ -81,8 +81,8 @@ class Children(NamedTuple):
 
 
 class SessionPage(NamedTuple):
-    """Ask for the sessions of `limit` connections with numbers above `after`, and for the number
-    of the last of these connections, which is 0 if no more follow."""
+    """Ask for the sessions of up to `limit` connections with numbers above `after`, and for the
+    number of the last of these connections, which is 0 if no more follow."""
 
     after: int
     limit: int

@@ -219,6 +219,10 @@ def together(*decorators: Decorator) -> Decorator:
 
 
 as_json: Final = _flag("--json", name="as_json", text="Print a JSON object.")
+members: Final = Shared(
+    "--members", type=click.Choice(["all", "this"]),
+    help="Include all members, or only this server. [default: all; this with --json]",
+)  # fmt: skip
 plan: Final = _flag("--plan", text="Show what would be done; change nothing.")
 yes: Final = _flag("-y", "--yes", text="Do not ask for confirmation.")
 recursive: Final = _flag("-R", "--recursive", text="Include the znodes below PATH.")
@@ -265,6 +269,18 @@ myid: Final = Shared(
 days: Final = Shared(
     "--days", type=int, metavar="N", help="Validity period of the certificates in days."
 )
+
+
+def wants_all(chosen: str | None, *, for_programs: bool) -> bool:
+    """Whether a command includes all members, by its --members. Programs run a command on each
+    member and add up the results, so their default is one server."""
+    return chosen == "all" if chosen else not for_programs
+
+
+def warn_of(lines: Sequence[str]) -> None:
+    """Print `Replies.warnings` on standard error."""
+    for line in lines:
+        click.echo(f"zkd: {line}", err=True)
 
 
 # -- which server ----------------------------------------------------------------------------------

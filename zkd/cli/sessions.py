@@ -8,36 +8,46 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import options
 from zkd.client.target import Target
+from zkd.local.members import Replies
 from zkd.local.sessions import SessionRow, sessions_at, shed_at
-
-NO_CONNECTION = "not connected here"
 
 
 @click.command()
 @options.session("Only this session (0x...), with the paths of its ephemeral znodes.")
+@options.members()
 @options.server()
 @options.as_json()
-def sessions(session: int | None, target: Target, as_json: bool) -> None:
-    """List the sessions of a running server on this host.
+def sessions(session: int | None, members: str | None, target: Target, as_json: bool) -> None:
+    """List the sessions of a running server on this host, and of the other members.
 
-    A follower or observer lists the sessions of its own clients. The leader also lists the sessions
-    of the other members, as "not connected here".
+    With --members this, a follower or observer lists the sessions of its own clients. The leader
+    also lists the sessions of the other members, as "not connected here".
 
     --session works on every member, even while the client is disconnected. In that case a follower
     or observer reports expires_in_ms as null.
     """
-    found = sessions_at(target.sockets, session)
-    if session is not None and not found:
+    of_all = options.wants_all(members, for_programs=as_json)
+    found = sessions_at(target.sockets, session, of_all=of_all)
+    replies = found.replies or Replies()
+    options.warn_of(replies.warnings())
+    if session is not None and not found.rows:
         raise OperatorError("there is no such session", hex(session), "see `zkd sessions`")
     if as_json:
-        options.print_json({"sessions": found})
+        silent = {"silent_members": replies.silent_json()} if of_all else {}
+        options.print_json({"sessions": found.rows, **silent})
     elif session is not None:
-        _print_one(found[0])
+        _print_one(found.rows[0], found.replies)
     else:
-        _print(found)
+        _print(found.rows, found.replies)
 
 
-def _print_one(row: SessionRow) -> None:
+def _client(row: SessionRow, replies: Replies | None) -> str:
+    if row.client or replies is None:
+        return row.client or "not connected here"
+    return "unknown" if replies.silent else "not connected"
+
+
+def _print_one(row: SessionRow, replies: Replies | None) -> None:
     expiry = (
         ""
         if row.expires_in_ms is None
@@ -45,7 +55,9 @@ def _print_one(row: SessionRow) -> None:
     )
     click.echo(f"session     {row.session}")
     click.echo(f"timeout     {row.timeout_ms} ms{expiry}")
-    click.echo(f"client      {row.client or NO_CONNECTION}")
+    click.echo(f"client      {printable(_client(row, replies))}")
+    if replies is not None and row.server is not None:
+        click.echo(f"server      {row.server}")
     if row.frontend:
         click.echo(f"front-end   {row.frontend.removeprefix('frontend ')}")
     click.echo(f"ephemerals  {len(row.ephemerals)}")
@@ -53,20 +65,23 @@ def _print_one(row: SessionRow) -> None:
         click.echo(printable(path))
 
 
-def _print(found: list[SessionRow]) -> None:
+def _print(found: list[SessionRow], replies: Replies | None) -> None:
     from zkd.cli.tables import show
 
+    titles = ["Session", "Timeout ms", "Client", "Front-end", "Ephemerals"]
+    titles += ["Server"] * (replies is not None)
     cells = (
         (
             row.session,
             row.timeout_ms,
-            row.client or NO_CONNECTION,
+            _client(row, replies),
             row.frontend.removeprefix("frontend "),
             len(row.ephemerals),
-        )
+            "-" if row.server is None else row.server,
+        )[: len(titles)]
         for row in found
     )
-    show(("Session", "Timeout ms", "Client", "Front-end", "Ephemerals"), cells)
+    show(titles, cells)
 
 
 @click.command()

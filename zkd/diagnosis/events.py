@@ -5,12 +5,16 @@ from __future__ import annotations
 import tarfile
 import zlib
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.client.target import Target
+from zkd.local import views
+from zkd.local.members import Replies
+from zkd.local.processes import folder_of_server
 from zkd.local.server_files import is_configuration
 from zkd.logs.event_file import FILE_BYTES_MAX, FILE_NAME
 from zkd.status.events import Event, parse_events
@@ -20,14 +24,39 @@ _MEND: Final = "specify a server's CONFIG, its dataDir, or a bundle from `zkd do
 
 
 def events_of(
-    target: Target, sources: Sequence[str], since_ms: int, until_ms: int | None
-) -> list[Event]:
+    target: Target,
+    sources: Sequence[str],
+    since_ms: int,
+    until_ms: int | None,
+    *,
+    of_all: bool = False,
+) -> tuple[list[Event], Replies]:
     """Return the events of all sources, each a server or a bundle, between two Unix times. The
-    target is a source if it is named, or if there is no other. Raises OperatorError."""
+    target is a source if it is named, or if there is no other. With `of_all`, the first source that
+    is a running member adds the events of the other members. Raises OperatorError."""
     targets = [replace(target, given=source, data=None) for source in sources]
     if target.is_named or not sources:
         targets.append(target)
-    return merged(parse_events(_content(one), since_ms, until_ms) for one in targets)
+    read = [_content(one) for one in targets]
+    timelines = [parse_events(content, since_ms, until_ms) for content, _ in read]
+    members = (one for one, (_, is_member) in zip(targets, read, strict=True) if is_member)
+    sockets = next(filter(None, map(_sockets_of, members)), None) if of_all else None
+    if sockets is None:
+        return merged(timelines), Replies()
+    try:
+        found = views.timeline(views.all_members(sockets, views.LONG_S), since_ms, until_ms)
+    except OperatorError as error:
+        target.warn(f"the other members were not asked: {error.what}")
+        return merged(timelines), Replies()
+    others = [one for sid, one in found.events if sid != found.replies.own_id]
+    return merged([*timelines, others]), views.of_others(found.replies)
+
+
+def _sockets_of(target: Target) -> Path | None:
+    """The directory of the sockets of a source; None unless its server runs."""
+    with suppress(OperatorError, OSError):
+        return folder_of_server(target.files)
+    return None
 
 
 def merged(timelines: Iterable[Sequence[Event]]) -> list[Event]:
@@ -42,16 +71,17 @@ def merged(timelines: Iterable[Sequence[Event]]) -> list[Event]:
     return sorted((one for same in found.values() for one in same), key=lambda one: one.time_ms)
 
 
-def _content(target: Target) -> bytes:
-    """Return the bytes of the timeline of a server, or in a bundle."""
+def _content(target: Target) -> tuple[bytes, bool]:
+    """Return the bytes of the timeline of a server or in a bundle, and whether they are from the
+    data directory of a member."""
     source = target.path
     if source is not None and source.is_file():
         with source.open("rb") as file:
             head = file.read(16)
         if head.startswith(b"\x1f\x8b"):
-            return _of_bundle(source)
+            return _of_bundle(source), False
         if head.startswith(b'{"time_ms":'):
-            return source.read_bytes()
+            return source.read_bytes(), False
         if not is_configuration(source):
             raise OperatorError(
                 "this file is neither a configuration nor a bundle", str(source), _MEND
@@ -59,7 +89,7 @@ def _content(target: Target) -> bytes:
     if source is None or source.is_file():
         source = target.files.data_dir
     try:
-        return (source / FILE_NAME).read_bytes()
+        return (source / FILE_NAME).read_bytes(), (source / "myid").exists()
     except (FileNotFoundError, NotADirectoryError):
         what = (
             (f"this directory has no {FILE_NAME}")

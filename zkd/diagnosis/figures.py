@@ -7,11 +7,12 @@ None.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 
 from zkd.diagnosis.readings import Reading
 from zkd.ensemble.member import Member
+from zkd.local.views import Load
 from zkd.metrics.render import percentile_ms
 from zkd.status.events import Event
 from zkd.status.problems import Problem, problems
@@ -64,6 +65,9 @@ class Figures:
     clients: dict[str, str]
     slow_requests: list[Event]
     events: list[Event]
+    included_members: list[int] = field(default_factory=list)
+    """The members in `top`, `clients`, `slow_requests` and `events`; empty for only this server."""
+    silent_members: list[dict[str, Any]] = field(default_factory=list)
 
     def as_object(self) -> dict[str, Any]:
         """The figures as JSON values."""
@@ -111,6 +115,22 @@ def figures_of(
         clients=now.clients,
         slow_requests=now.slow[::-1][:EVENTS_MAX],
         events=list(now.symptoms.events[::-1][:EVENTS_MAX]),
+    )
+
+
+def with_load(figures: Figures, load: Load) -> Figures:
+    """Replace the top lists and the events of one server by those of all members."""
+    figures = replace(figures, silent_members=load.replies.silent_json())
+    if not load.replies.answers:
+        return figures
+    return replace(
+        figures,
+        members=[one | {"connections": load.connections.get(one["id"])} for one in figures.members],
+        top=load.lists,
+        clients={session: client["address"] for session, client in load.clients.items()},
+        slow_requests=load.slow[::-1][:EVENTS_MAX],
+        events=load.events[::-1][:EVENTS_MAX],
+        included_members=list(load.replies.answers),
     )
 
 

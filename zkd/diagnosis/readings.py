@@ -6,7 +6,6 @@ four-letter commands, which provide no current percentiles, top lists or events.
 
 from __future__ import annotations
 
-import os
 import time
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -20,17 +19,15 @@ from zkd.bus.queries import Statistics
 from zkd.client.server_status import inquire
 from zkd.client.target import Target
 from zkd.local.processes import answers_at
-from zkd.logs.event_file import FILE_NAME
 from zkd.metrics.registry import merge
 from zkd.metrics.render import monitor
 from zkd.status.answers import Gathered
-from zkd.status.events import Event, parse_events
+from zkd.status.events import Event, latest_events
 from zkd.status.problems import Symptoms
 from zkd.status.top import TopLists, top_lists
 from zkd.storage.schema import signed, unsigned
 
 ANSWER_S: Final = 1.0
-TIMELINE_END_BYTES: Final = 64 << 10
 
 
 @dataclass(slots=True)
@@ -72,6 +69,11 @@ class ServerReader:
         self._folder: Path | None = None
         self._sessions: list[int] = []
 
+    @property
+    def sockets(self) -> Path | None:
+        """The directory of the server's sockets, if its processes answered the last reading."""
+        return self._folder
+
     def read(self) -> Reading:
         """Ask the server once. A failure is part of the reading's symptoms."""
         return self.read_locally() or self._of_words()
@@ -90,7 +92,8 @@ class ServerReader:
 
     def _of_processes(self, answers: dict[str, dict[str, Any]], missing: list[str]) -> Reading:
         dumps = [one["metrics"] for one in answers.values() if "metrics" in one]
-        reading = Reading(time.monotonic(), dump=merge(dumps), top=top_lists(dumps))
+        top = top_lists(dumps).marked(answers.get("admin", {}).get("path_depth", 0))
+        reading = Reading(time.monotonic(), dump=merge(dumps), top=top)
         reading.values = dict(monitor(reading.dump))
         reading.processes = frozenset(one.get("pid", 0) for one in answers.values())
         if peer := answers.get("peer"):
@@ -103,13 +106,12 @@ class ServerReader:
         if reading.top is not None:
             self._sessions = [signed(int(row.name, 16)) for row in reading.top.sessions]
         data_dir = answers.get("admin", {}).get("data_dir")
-        end = _end_of_timeline(Path(data_dir)) if data_dir else b""
-        reading.slow = [one for one in parse_events(end, joined=False) if one.kind == "request"]
+        events, reading.slow = latest_events(Path(data_dir)) if data_dir else ([], [])
         frontends = sum(name.startswith("frontend") for name in (*answers, *missing))
         reading.symptoms = Symptoms.of(
             replace(Gathered.of(answers, frontends), missing=missing),
             metrics=reading.dump,
-            events=[one for one in parse_events(end) if one.kind != "request"],
+            events=events,
             time_ms=int(time.time() * 1000),
         )
         return reading
@@ -138,12 +140,3 @@ _OF_SRVR: Final = {
     "packets_received": "packets_received",
     "node_count": "znode_count",
 }
-
-
-def _end_of_timeline(data_dir: Path) -> bytes:
-    with suppress(OSError):
-        if (path := data_dir / FILE_NAME).is_file():
-            with path.open("rb") as file:
-                file.seek(max(0, file.seek(0, os.SEEK_END) - TIMELINE_END_BYTES))
-                return file.read()
-    return b""

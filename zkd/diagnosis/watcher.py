@@ -11,13 +11,16 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.client.access import Access
 from zkd.client.target import Target
-from zkd.diagnosis.figures import Figures, figures_of
+from zkd.diagnosis.figures import Figures, figures_of, with_load
 from zkd.diagnosis.readings import Reading, ServerReader
 from zkd.ensemble.member import Ensemble, Member
 from zkd.ensemble.survey import asked_again, survey
+from zkd.local import views
 
 WINDOW_S: Final = 3.0
 """Rates and percentiles cover about this time, or one interval if that is longer."""
+ROWS_MAX: Final = 20
+LOAD_EVERY_S: Final = 2.0
 ASK_EVERY_S: Final = 3.0
 LIST_EVERY_S: Final = 60.0
 """The list of members is read less often than their state: reading it may open a session."""
@@ -61,13 +64,45 @@ class Members:
                 self._ensemble = asked_again(self._ensemble, self._access)
 
 
+class Loads:
+    """The last known load of all members. A thread asks them, so a dead one delays nothing."""
+
+    def __init__(self, source: ServerReader) -> None:
+        self._source = source
+        self._thread: Thread | None = None
+        self._ask_at = 0.0
+        self.known: views.Load | None = None
+        """None until the members have been asked, and while the server cannot ask them."""
+
+    def refresh(self) -> None:
+        """Begin to ask the members, unless that is under way or was done a moment ago."""
+        if time.monotonic() >= self._ask_at and not (self._thread and self._thread.is_alive()):
+            self._ask_at = time.monotonic() + LOAD_EVERY_S
+            self._thread = Thread(target=self._ask, daemon=True)
+            self._thread.start()
+
+    def wait(self) -> None:
+        """Wait for the answers to the last `refresh`."""
+        if self._thread is not None:
+            self._thread.join()
+
+    def _ask(self) -> None:
+        found = None
+        if (sockets := self._source.sockets) is not None:
+            with suppress(OperatorError):
+                found = views.load(views.all_members(sockets), ROWS_MAX, with_events=True)
+        self.known = found
+
+
 class Watcher:
     """Reads one server repeatedly, and computes the figures of the last seconds."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: Target, *, of_all: bool = False) -> None:
+        """With `of_all`, the top lists and the events are those of all members."""
         self._source = ServerReader(target, target.addresses[0])
         self._readings: deque[Reading] = deque()
         self._members = Members(target)
+        self._loads = Loads(self._source) if of_all else None
         self.figures: Figures | None = None
         """The figures that were computed last."""
 
@@ -81,22 +116,34 @@ class Watcher:
         if now.role != "standalone":
             self._members.refresh()
 
+    def _ask_for_loads(self) -> None:
+        if self._loads is not None and self._readings[-1].symptoms.role != "standalone":
+            self._loads.refresh()
+
     def _compute(self) -> Figures:
         first, last, now_ms = self._readings[0], self._readings[-1], int(time.time() * 1000)
-        self.figures = figures_of(self._source.address, first, last, self._members.known, now_ms)
+        figures = figures_of(self._source.address, first, last, self._members.known, now_ms)
+        load = self._loads and self._loads.known
+        self.figures = with_load(figures, load) if load else figures
         return self.figures
 
     def follow(self, interval_s: float, stop: Event) -> None:
         """Read and compute at each interval until `stop` is set."""
         while not stop.is_set():
             self._read()
+            self._ask_for_loads()
             self._compute()
             stop.wait(interval_s)
+        if self._loads is not None:
+            self._loads.wait()
 
     def once(self, interval_s: float) -> Figures:
         """Return the figures of one interval that begins now."""
         self._read()
         time.sleep(interval_s)
         self._read()
+        self._ask_for_loads()
         self._members.wait()
+        if self._loads is not None:
+            self._loads.wait()
         return self._compute()

@@ -19,8 +19,9 @@ from zkd.client.target import Target
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.config.kinds import show_ms
+from zkd.local import views as member_views
 from zkd.local.histories import history_store
-from zkd.local.processes import ask, recent_callers
+from zkd.local.processes import ask, folder_of_server, recent_callers
 from zkd.sql import history, sessions, znodes
 from zkd.sql.limits import (
     MEMORY_BYTES,
@@ -53,11 +54,14 @@ def executed(
     timeout_s: float,
     warn: Callable[[str], None],
     explain: Callable[[OperatorError], str],
+    *,
+    of_all: bool = False,
 ) -> Iterator[tuple[Sequence[str], Iterator[Row]]]:
     """Run a query, and give its column names and its rows. Raises OperatorError.
 
     The limits hold, and the server's files are open, until the last row is read. A `timeout_s` of 0
-    is no limit. `explain` words the last message of a process that has to end itself.
+    is no limit. `explain` words the last message of a process that has to end itself. With
+    `of_all`, the view `sessions` has the connections of all members.
     """
     timeout_ms = math.ceil(min(timeout_s * 1000, LONGEST_MS))
     too_late = _too_late(timeout_ms)
@@ -71,7 +75,8 @@ def executed(
     try:
         with limits():
             query = Query(text, views, lambda doubt: warn(f"zkd: warning: {printable(doubt)}"))
-        with closing(query), closing(_rows(query, target, limits(), warn)) as rows:
+        sources = _sources(target, query.views, warn, of_all=of_all)
+        with closing(query), closing(_rows(query, target, limits(), sources)) as rows:
             yield query.columns, rows
     except TimeIsUp:
         raise too_late from None
@@ -80,10 +85,13 @@ def executed(
 
 
 def _rows(
-    query: Query, target: Target, limits: AbstractContextManager[None], warn: Callable[[str], None]
+    query: Query,
+    target: Target,
+    limits: AbstractContextManager[None],
+    sources: AbstractContextManager[dict[str, Rows]],
 ) -> Generator[Row, None, None]:
     try:
-        with limits, _sources(target, query.views, warn) as opened, closing(query):
+        with limits, sources as opened, closing(query):
             yield from query.rows(opened)
     except (MemoryError, apsw.NoMemError, apsw.TooBigError) as error:
         raise _too_large() from error
@@ -123,7 +131,7 @@ def _too_large() -> OperatorError:
 
 @contextmanager
 def _sources(
-    target: Target, views: Collection[str], warn: Callable[[str], None]
+    target: Target, views: Collection[str], warn: Callable[[str], None], *, of_all: bool
 ) -> Iterator[dict[str, Rows]]:
     """Open the rows of these views, by name. Raises OperatorError and apsw errors."""
     sources: dict[str, Rows] = {}
@@ -143,16 +151,39 @@ def _sources(
             if sessions.VIEW.name in views:
                 callers = read_journal(history_store(config).path)
                 callers.update(recent_callers(config))
-                known = sessions.Sessions(tree, _connections(config), callers)
+                connections = _connections(config, warn, of_all=of_all)
+                known = sessions.Sessions(tree, connections, callers)
                 sources[sessions.VIEW.name] = known.rows
         yield sources
 
 
-def _connections(config: Config) -> dict[int, dict[str, Any]]:
+def _connections(
+    config: Config, warn: Callable[[str], None], *, of_all: bool
+) -> dict[int, dict[str, Any]]:
     """Return the clients' connections by session; none if the server does not answer."""
+    try:
+        sockets = folder_of_server(config)
+        members = member_views.all_members(sockets, member_views.LONG_S)
+        asked = members if of_all else member_views.this_member(sockets)
+        found = member_views.connections(asked, None, sessions.FIELDS)
+    except (OperatorError, OSError):
+        return _own_connections(config)
+    for line in member_views.of_others(found.replies).warnings():
+        warn(f"zkd: {line}")
+    if found.replies.own_id in found.replies.answers:
+        return found.by_session
+    return found.by_session | _own_connections(config)
+
+
+def _own_connections(config: Config) -> dict[int, dict[str, Any]]:
+    """Ask the front-ends, if the admin process does not answer or runs an earlier release."""
     try:
         answers = ask(config, ("frontend",), Statistics(["connections"]))
     except (OperatorError, OSError, ZMQError):
         return {}
     found = (one for answer in answers.values() for one in answer["connections"])
-    return {one["sid"]: one for one in found if one["sid"]}
+    return {
+        one["sid"]: one | {"address": f"{one['address']}:{one['port']}"}
+        for one in found
+        if one["sid"]
+    }

@@ -12,7 +12,7 @@ from zkd.sql.tree import TreeIndex
 
 
 class Session(NamedTuple):
-    """A row. The last three are None without a connection to this server."""
+    """A row. The fields from `address` on are None without a known connection."""
 
     id: int
     timeout_ms: int
@@ -20,8 +20,14 @@ class Session(NamedTuple):
     address: str | None = None
     connected: str | None = None
     identity: str | None = None
+    server: int | None = None
+    user: str | None = None
+    watches: int | None = None
+    requests: int | None = None
 
 
+FIELDS: Final = ("address", "timeout_ms", "user", "watches", "received")
+"""What the view needs of each connection (zkd/local/views.py)."""
 VIEW: Final = View(
     "sessions",
     "One row for each session of the ensemble.",
@@ -29,9 +35,13 @@ VIEW: Final = View(
         Column("id", HEX, "the session's id", lambda row: row.id, 1),
         Column("timeout_ms", INTEGER, "its timeout", lambda row: row.timeout_ms),
         Column("ephemerals", INTEGER, "number of its ephemerals", lambda row: row.ephemerals),
-        Column("address", TEXT, "HOST:PORT of a client of this server", lambda row: row.address),
+        Column("address", TEXT, "HOST:PORT of its client", lambda row: row.address),
         Column("connected", TIME, "when that client connected", lambda row: row.connected),
         Column("identity", TEXT, "its logins at its last write", lambda row: row.identity),
+        Column("server", INTEGER, "the client's member; 0 if standalone", lambda row: row.server),
+        Column("user", TEXT, "the client's present users", lambda row: row.user),
+        Column("watches", INTEGER, "number of its watches", lambda row: row.watches),
+        Column("requests", INTEGER, "packets on this connection", lambda row: row.requests),
     ],
     "id",
     1e3,
@@ -44,7 +54,7 @@ class Sessions:
     def __init__(
         self, tree: TreeIndex, connections: Mapping[int, Mapping[str, Any]], callers: Callers
     ) -> None:
-        """`connections`: by session, as the front-ends describe them (zkd/status/answers.py)."""
+        """`connections`: by session, each with FIELDS as far as they are known."""
         self._tree = tree
         self._connections = connections
         self._identities = {(one.session, one.address): one.identity for one in sorted(callers)}
@@ -63,6 +73,7 @@ class Sessions:
         connection = self._connections.get(session)
         if connection is None:
             return Session(*known)
-        address = f"{connection['address']}:{connection['port']}"
+        address = connection["address"]
         identity = self._identities.get((session, address)) or None
-        return Session(*known, address, time_of(connection["established_ms"]), identity)
+        more = map(connection.get, ("server", "user", "watches", "received"))
+        return Session(*known, address, time_of(connection["established_ms"]), identity, *more)

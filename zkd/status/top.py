@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 
@@ -21,6 +21,11 @@ class Row:
     """Requests in the period of `pathStats.*` (15 minutes), or the present number of watches."""
     per_second: float
     """Requests a second in the last few seconds; 0 for watches."""
+    servers: tuple[int, ...] = ()
+    """In the lists of an ensemble: the members that have counted it, the busiest first. Writes have
+    none, because every member applies all writes."""
+    subtree: bool = False
+    """Whether the row also counts the paths below its own, which were cut to this depth."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,12 +38,51 @@ class TopLists:
     sessions: list[Row]
     users: list[Row]
 
+    def marked(self, depth: int) -> TopLists:
+        """The lists with `subtree` set, if read and written paths are cut after `depth` names."""
+        reads, writes = (
+            [replace(row, subtree=0 < depth <= row.name.rstrip("/").count("/")) for row in rows]
+            for rows in (self.reads, self.writes)
+        )
+        return replace(self, reads=reads, writes=writes)
+
 
 def top_lists(dumps: Iterable[Mapping[str, Any]], limit: int = 20) -> TopLists:
     """The top lists in the metrics of a server's processes, each of at most `limit` rows."""
     every = list(dumps)
     names = ("path_reads", "path_writes", "path_watches", "session_requests", "user_requests")
     return TopLists(*(_rows(every, f"zkd_top_{name}")[:limit] for name in names))
+
+
+def joined_lists(by_server: Mapping[int, TopLists], own_id: int, limit: int) -> TopLists:
+    """The sums of the members' lists. The writes are the own server's, or else another member's."""
+
+    def added(name: str) -> list[Row]:
+        parts: dict[str, list[tuple[int, Row]]] = {}
+        for sid, lists in by_server.items():
+            for row in getattr(lists, name):
+                parts.setdefault(row.name, []).append((sid, row))
+        return sorted(map(_sum, parts.values()), key=_rank)[:limit]
+
+    source = by_server.get(own_id) or next(iter(by_server.values()), None)
+    writes = source.writes if source else []
+    return TopLists(added("reads"), writes, added("watches"), added("sessions"), added("users"))
+
+
+def _sum(parts: Sequence[tuple[int, Row]]) -> Row:
+    """One row for the rows that several servers have of one name."""
+    rows = [row for _, row in parts]
+    return Row(
+        rows[0].name,
+        sum(row.count for row in rows),
+        round(sum(row.per_second for row in rows), 1),
+        tuple(sid for sid, _ in sorted(parts, key=lambda part: _rank(part[1]))),
+        any(row.subtree for row in rows),
+    )
+
+
+def _rank(row: Row) -> tuple[float, int, str]:
+    return -row.per_second, -row.count, row.name
 
 
 def _rows(dumps: Sequence[Mapping[str, Any]], metric: str) -> list[Row]:
@@ -54,4 +98,4 @@ def _rows(dumps: Sequence[Mapping[str, Any]], metric: str) -> list[Row]:
         Row(name, count, round(rates.get(name, 0.0), 1))
         for name, count in (counts | recent).items()
     ]
-    return sorted(rows, key=lambda row: (-row.per_second, -row.count, row.name))
+    return sorted(rows, key=_rank)

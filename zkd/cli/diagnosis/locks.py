@@ -18,8 +18,8 @@ from zkd.diagnosis.lock_report import held_locks
 SHOWN_MAX: Final = 60
 """Characters of an identity in the table."""
 _UNKNOWN: Final = (
-    "a client shown as unknown is disconnected, or its server is on another host and does not "
-    "allow `cons` in 4lw.commands.whitelist"
+    "a client shown as unknown is disconnected, or its server was not reached; run this on a zkd "
+    "member's host, or allow `cons` in 4lw.commands.whitelist"
 )
 
 
@@ -41,12 +41,16 @@ def locks(path: str, target: Target, recursive: bool, as_json: bool) -> None:
     """
     report = held_locks(target, path, recursive=recursive)
     if as_json:
-        options.print_json({"locks": report.locks, "refused": report.refused})
+        silent = report.replies.silent_json()
+        options.print_json(
+            {"locks": report.locks, "refused": report.refused, "silent_members": silent}
+        )
     else:
         _print([lock for lock in report.locks if not lock["part_of"]])
         if not report.locks and not report.refused:
             absent = "" if report.exists else ": there is no such znode"
             terminal.say(f"no lock is held {'at or below' if recursive else 'at'} {path}{absent}")
+        options.warn_of(report.replies.warnings())
         if report.has_unknown_clients:
             terminal.tell(_UNKNOWN)
     if report.unseen:
@@ -62,6 +66,9 @@ def locks(path: str, target: Target, recursive: bool, as_json: bool) -> None:
 
 def _print(found: list[dict[str, Any]]) -> None:
     now_ms = time.time() * 1000
+    contenders = [one for lock in found for one in (*lock["holders"], *lock["waiters"])]
+    titles = ["State", "Mode", "Requested", "Session", "Client", "User", "Identity"]
+    titles += ["Server"] * any(one["server"] is not None for one in contenders)
     for number, lock in enumerate(found):
         if lock["role"]:
             held = f"{lock['role']}: {lock['holders'][0]['member']}"
@@ -73,7 +80,7 @@ def _print(found: list[dict[str, Any]]) -> None:
         rows = [_cells("holds", one, now_ms) for one in lock["holders"]]
         for place, one in enumerate(lock["waiters"], 1):
             rows.append(_cells(f"waits {place}" if lock["ordered"] else "waits", one, now_ms))
-        show(("State", "Mode", "Requested", "Session", "Client", "User", "Identity"), rows)
+        show(titles, [row[: len(titles)] for row in rows])
 
 
 def _cells(state: str, one: Mapping[str, Any], now_ms: float) -> tuple[str, ...]:
@@ -86,4 +93,5 @@ def _cells(state: str, one: Mapping[str, Any], now_ms: float) -> tuple[str, ...]
         one["client"] or "unknown",
         one["user"] or "-",
         identity[:SHOWN_MAX] + "..." * (len(identity) > SHOWN_MAX),
+        "-" if one["server"] is None else str(one["server"]),
     )

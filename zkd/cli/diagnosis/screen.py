@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from itertools import zip_longest
 from typing import Final
 
@@ -10,10 +11,11 @@ from rich.cells import cell_len
 from rich.text import Text
 
 from zkd.base.escape import printable
-from zkd.base.units import duration, size
+from zkd.base.units import duration, plural, size
 from zkd.cli import terminal
 from zkd.cli.tables import plain
 from zkd.diagnosis.figures import Figures, Timing
+from zkd.jute.names import op_name
 from zkd.logs.format import stamp
 from zkd.status.events import Event
 from zkd.status.top import Row, TopLists
@@ -37,8 +39,9 @@ def screen(figures: Figures, width: int, height: int, *, live: bool = False) -> 
     if figures.role or figures.top is not None:
         lines += [Text(), *_rates(figures), Text()]
     if figures.top is not None:
+        lines += _included(figures)
         lines += _lists(figures, figures.top, width, height - len(lines), live)
-        lines += _events(figures.events, height - len(lines))
+        lines += _events(figures, height - len(lines))
     elif figures.role:
         lines += [Text(line, "dim") for line in NOT_LOCAL]
     for line in lines:
@@ -79,8 +82,21 @@ def _members(figures: Figures) -> list[Text]:
     for one in figures.members:
         lag = f" (lag {one['lag']})" if one["lag"] else ""
         style = "" if one["role"] else "bold red"
-        line.append("  ").append(plain(f"{one['id']} {one['role'] or 'not serving'}{lag}", style))
+        count = one.get("connections")
+        clients = "" if count is None else f", {plural(count, 'client')}"
+        state = f"{one['id']} {one['role'] or 'not serving'}{lag}{clients}"
+        line.append("  ").append(plain(state, style))
     return [line] if figures.members else []
+
+
+def _included(figures: Figures) -> list[Text]:
+    """The members that the lists cover, and the silent ones."""
+    ids = ", ".join(map(str, figures.included_members))
+    text = f"Above: this server. Below: servers {ids}; @ marks the server of a row."
+    return [Text(text, "dim")] * bool(ids) + [
+        Text(f"Server {one['id']} is not included: {one['text']}", "yellow")
+        for one in figures.silent_members
+    ]
 
 
 def _rates(figures: Figures) -> list[Text]:
@@ -128,16 +144,16 @@ def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool)
     With `steady`, short lists are padded, so that the others keep their places between screens.
     """
     sessions = [
-        (f"{name} {figures.clients.get(name, '').rpartition(':')[0]}", rate)
-        for name, rate in _busy(top.sessions)
+        replace(row, name=f"{row.name} {figures.clients.get(row.name, '').rpartition(':')[0]}")
+        for row in top.sessions
     ]
     lists: list[tuple[str, str, Pairs]] = [
         ("Paths read", "per s", _busy(top.reads)),
         ("Paths written", "per s", _busy(top.writes)),
-        ("Sessions", "per s", sessions),
+        ("Sessions", "per s", _busy(sessions)),
         ("Users", "per s", _busy(top.users)),
-        ("Paths watched", "watches", [(row.name, _count(row.count)) for row in top.watches]),
-        ("Slow requests", "ms", list(map(_slow, figures.slow_requests))),
+        ("Paths watched", "watches", [(_name(row), _count(row.count)) for row in top.watches]),
+        ("Slow requests", "ms", [_slow(one, figures) for one in figures.slow_requests]),
     ]
     columns = 3 if width >= THREE_COLUMNS_FROM else 2
     bands = [lists[start : start + columns] for start in range(0, len(lists), columns)]
@@ -155,13 +171,24 @@ def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool)
 
 
 def _busy(rows: Sequence[Row]) -> Pairs:
-    return [(row.name, _count(row.per_second)) for row in rows if row.per_second]
+    return [(_name(row), _count(row.per_second)) for row in rows if row.per_second]
 
 
-def _slow(event: Event) -> tuple[str, str]:
+def _name(row: Row) -> str:
+    servers = f" @{','.join(map(str, row.servers))}" if row.servers else ""
+    return f"{row.name}{' and below' * row.subtree}{servers}"
+
+
+def _server(event: Event, figures: Figures) -> str:
+    is_named = figures.included_members
+    return f" @{printable(event.server.removeprefix('server '))}" if is_named else ""
+
+
+def _slow(event: Event, figures: Figures) -> tuple[str, str]:
     fields = event.fields
     times = f" ({event.count}x)" if event.count > 1 else ""
-    name = f"{_clock(event.time_ms)} {fields.get('op')} {fields.get('path')}{times}"
+    request = f"{op_name(str(fields.get('op')))} {fields.get('path')}{times}"
+    name = f"{_clock(event.time_ms)} {request}{_server(event, figures)}"
     return name, _count(fields.get("ms", 0))
 
 
@@ -182,10 +209,13 @@ def _row(name: str, figure: str, width: int, style: str = "") -> Text:
     return Text.assemble((f"{row.plain} {figure}", style))
 
 
-def _events(events: Sequence[Event], room: int) -> list[Text]:
+def _events(figures: Figures, room: int) -> list[Text]:
     lines = [
-        Text(f"{_clock(one.time_ms)} {one.text}", SEVERITY_STYLES[one.severity])
-        for one in events[: max(0, room - 1)]
+        Text(
+            f"{_clock(one.time_ms)}{_server(one, figures)} {one.text}",
+            SEVERITY_STYLES[one.severity],
+        )
+        for one in figures.events[: max(0, room - 1)]
     ]
     return [Text("Recent events (zkd timeline)", "bold underline"), *lines] if lines else []
 

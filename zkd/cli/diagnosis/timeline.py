@@ -37,6 +37,7 @@ _COLOURS: Final = {"warning": "yellow", "error": "red"}
 @click.option(
     "--markdown", is_flag=True, help="Print a Markdown table, for example for a postmortem."
 )
+@options.members()
 @options.as_json()
 def timeline(
     sources: tuple[str, ...],
@@ -45,13 +46,14 @@ def timeline(
     until: Moment | None,
     kinds: tuple[str, ...],
     markdown: bool,
+    members: str | None,
     as_json: bool,
 ) -> None:
     """Show the event timeline: starts, crashes, elections, expirations and stalls.
 
-    The servers may be running or stopped. To merge the events of an ensemble, specify the dataDir
-    or support bundle of each member. Events are listed oldest first, by each member's own clock.
-    Times are in UTC.
+    A running member adds the events of the other members. For stopped members, specify the dataDir
+    or support bundle of each. Events are listed oldest first, by each member's own clock. Times are
+    in UTC.
     """
     if markdown and as_json:
         raise click.UsageError("specify either --markdown or --json, not both")
@@ -59,11 +61,14 @@ def timeline(
     until_ms = None if until is None or until.time_ms is None else _ms(until)  # now: the newest
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
         raise click.UsageError("--since is later than --until")
-    found = events_of(target, sources, since_ms or 0, until_ms)
+    of_all = options.wants_all(members, for_programs=as_json)
+    found, replies = events_of(target, sources, since_ms or 0, until_ms, of_all=of_all)
+    options.warn_of(replies.warnings())
     events = [one for one in found if not kinds or one.kind in kinds]
     if as_json:
         rows = [{"time": stamp(one.time_ms / 1000), **asdict(one)} for one in events]
-        options.print_json({"events": rows})
+        silent = {"silent_members": replies.silent_json()} if of_all else {}
+        options.print_json({"events": rows, **silent})
     elif markdown:
         click.echo(as_markdown(events))
     elif events:

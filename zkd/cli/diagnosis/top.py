@@ -21,6 +21,7 @@ from zkd.cli.diagnosis.screen import screen
 from zkd.client.target import Target
 from zkd.diagnosis.readings import ANSWER_S
 from zkd.diagnosis.watcher import Watcher
+from zkd.local.members import TIMEOUT_S
 
 KEY_WAIT_S: Final = 0.1
 ONCE_LINES: Final = 60
@@ -33,21 +34,22 @@ ONCE_LINES: Final = 60
     help="Refresh interval, from 200ms to 1h.",
 )  # fmt: skip
 @click.option("--once", is_flag=True, help="Print the statistics of one interval and exit.")
+@options.members()
 @options.as_json("Print one JSON object and exit.")
-def top(target: Target, interval: float, once: bool, as_json: bool) -> None:
+def top(target: Target, interval: float, once: bool, members: str | None, as_json: bool) -> None:
     """Show a live view of a server: problems, rates, latencies, and the busiest paths and clients.
 
     Press q to quit. Percentiles, top lists and events require a zkd server on this host and the
-    permissions of its user. For other servers, including Apache ZooKeeper, the command shows what
-    `mntr` reports. If several addresses are given, the first is shown and the rest are used to
-    reach the other members.
+    permissions of its user. Top lists and events include the other members; rates do not. For other
+    servers, including Apache ZooKeeper, the command shows what `mntr` reports. If several addresses
+    are given, the first is shown and the rest are used to reach the other members.
 
     Without a terminal, the command prints once, and exits with status 1 if the server is not
     serving.
     """
     if not 0.2 <= interval <= 3600:
         raise click.BadParameter("must be between 200ms and 1h", param_hint="--interval")
-    watcher = Watcher(target)
+    watcher = Watcher(target, of_all=options.wants_all(members, for_programs=as_json))
     console = Console(highlight=False)
     if not (once or as_json) and sys.stdout.isatty() and not console.is_dumb_terminal:
         _ = target.logins  # a password cannot be typed once the screen is drawn
@@ -76,7 +78,7 @@ def _show_live(watcher: Watcher, console: Console, interval_s: float) -> None:
                     display.update(screen(figures, size.width, size.height, live=True))
     finally:
         stop.set()
-        reader.join(ANSWER_S + KEY_WAIT_S)  # it removes its socket from the server's directory
+        reader.join(ANSWER_S + TIMEOUT_S + KEY_WAIT_S)  # it removes its sockets
 
 
 @contextmanager

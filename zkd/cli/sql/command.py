@@ -30,6 +30,9 @@ QUERY_BYTES: Final = 1 << 20
     type=options.DURATION_OR_0,
     default="60s",
 )
+@options.members(
+    "The members whose clients `sessions` describes. [default: all; this with --json or --csv]"
+)
 @options.as_json("Print one JSON object per row.")
 @click.option("--csv", "as_csv", is_flag=True, help="Print CSV with a header row.")
 @click.option(
@@ -44,6 +47,7 @@ def sql(
     text: str | None,
     list_views: bool,
     timeout: float,
+    members: str | None,
     as_json: bool,
     as_csv: bool,
     verbatim: bool,
@@ -74,7 +78,8 @@ def sql(
         listed = [(v.name, c.name, c.type.lower(), c.meaning) for v in views for c in v.columns]
         show(("view", "column", "type", "meaning"), listed, ())
         return
-    with executed(text, target, timeout, terminal.tell, explain) as (columns, rows):
+    of_all = options.wants_all(members, for_programs=as_json or as_csv)
+    with executed(text, target, timeout, terminal.tell, explain, of_all=of_all) as (columns, rows):
         show(columns, output.read_ahead(rows), rows)
 
 

@@ -19,4 +19,9 @@ from zkd.server.admin.member_state import MemberState
 TOPICS: Final[dict[str, Callable[[MemberState, Any], Any]]] = {
     "id": lambda state, _: state.config.my_id or 0,
     "facts": facts,
+    "session_page": lambda state, asked: state.views.session_page(asked),
+    "connections": lambda state, asked: state.views.connections(asked),
+    "top": lambda state, asked: state.views.top(asked),
+    "slow_requests": lambda state, asked: state.views.slow_requests(asked),
+    "events": lambda state, asked: state.views.events(asked),
 }

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.server.admin.console.frontends import FrontEnds
     from zkd.server.admin.history import Recorder
+    from zkd.server.admin.own_views import OwnViews
     from zkd.server.admin.questions import ThreadQuestions
 
 
@@ -27,3 +28,4 @@ class MemberState:
     recorder: Recorder
     runtime_dir: Callable[[], Path]
     """Returns the present directory of the server's sockets."""
+    views: OwnViews

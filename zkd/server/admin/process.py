@@ -38,6 +38,7 @@ from zkd.server.admin.member_state import MemberState
 from zkd.server.admin.metrics import AdminMetrics, as_families
 from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import ObserverRunner, pages_of
+from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.traces import TraceRunner
@@ -102,6 +103,7 @@ class Admin:
         )
         self.recorder = Recorder(self.config, self.log, self.metrics.registry)
         ports = (one.getsockname()[1] for one in child.admin_listeners)
+        self.views = OwnViews(self.config, self.questions)
         state = MemberState(
             self.config,
             next(ports, self.config.admin_server_port),
@@ -109,6 +111,7 @@ class Admin:
             FrontEnds(self.config, self.questions),
             self.recorder,
             lambda: child.runtime_dir,
+            self.views,
         )
         self._answering = Answering(state, self.bus, self.log)
         self._event_recorder = EventRecorder(child)
@@ -178,6 +181,7 @@ class Admin:
                 self.metrics.took,
                 partial(self.child.say, restart="a restore was requested"),
                 runtime_dir=lambda: self.child.runtime_dir,
+                views=self.views,
             )
             self.web = WebServer(self.site, self.child.admin_listeners)
             self.web.start()
@@ -344,6 +348,7 @@ class Admin:
         """Return the statistics of this process, which no order concerns."""
         answer: dict[str, Any] = {"name": self.child.name, "pid": os.getpid()}
         answer["data_dir"] = str(self.config.data_dir.absolute())
+        answer["path_depth"] = self.config.path_stats_max_depth
         if isinstance(query, Statistics) and "metrics" in query.parts:
             answer["metrics"] = self.metrics.dump()
         return answer

@@ -6,20 +6,27 @@ The admin process has checked the caller's permissions, and gives each question 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from itertools import dropwhile, islice
+from collections.abc import Callable, Sequence
+from functools import cache, partial
+from itertools import dropwhile
 from typing import Any, Final
 
 from zkd.bus import queries
 from zkd.bus.messages import READ_ONLY, REFUSE
 from zkd.jute.protocol import Op
+from zkd.plugins.api import Identity
 from zkd.server.frontend import replies, states
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.shared import Shared
+from zkd.status.connections import user_in
 from zkd.tree.errors import ClientRefusal
 
 CLOSE_XID: Final = 0x7FFF_FFFF
 """The xid of a closeSession that the console sends in the name of a client."""
+PAGE_WITHIN_S: Final = 0.005
+"""How long a page of sessions may keep the clients waiting."""
+NAME_CHARS_MAX: Final = 1000
+"""Clients choose the names of digest users, and must not make a list too large to send."""
 
 Row = tuple[bytes, bytes | None, bytes | None]
 """Raw stat, ACL and data of a znode."""
@@ -48,11 +55,26 @@ def _children(shared: Shared, path: str, after: str, limit: int) -> tuple[dict[s
     return _znodes(shared, [f"{path.rstrip('/')}/{name}" for name in names], 0), more
 
 
-def _session(shared: Shared, client: Client) -> dict[str, Any]:
+def _names(shared: Shared, identities: Sequence[Identity]) -> list[tuple[str, str]]:
+    """The scheme and the user's name of each identity, without secrets."""
+    auth = shared.auth
+    return [
+        (scheme, (auth.user_name(scheme, id_) or auth.redact(scheme, id_))[:NAME_CHARS_MAX])
+        for scheme, id_ in identities
+    ]
+
+
+def _user(shared: Shared, identities: Sequence[Identity]) -> str | None:
+    user = user_in(_names(shared, shared.auth.without_groups(identities)))
+    return user and user[:NAME_CHARS_MAX]
+
+
+def _session(shared: Shared, client: Client, user: str | None) -> dict[str, Any]:
     return {
         "session": client.session,
+        "frontend": shared.child.name,
         "address": client.peer,
-        "identities": client.identities,
+        "user": user,
         "secure": client.secure,
         "timeout_ms": client.timeout_ms,
         "established_ms": int(client.established * 1000),
@@ -67,16 +89,26 @@ def _session(shared: Shared, client: Client) -> dict[str, Any]:
 
 
 def _session_page(shared: Shared, after: int, limit: int) -> tuple[list[dict[str, Any]], int]:
+    """A page ends early after PAGE_WITHIN_S, because plugins name the users."""
     connections = shared.clients.connections
-    numbers = list(islice(dropwhile(after.__ge__, connections), limit + 1))
-    clients = [connections[number] for number in numbers[:limit]]
-    rows = [_session(shared, one) for one in clients if one.session and not one.trusted]
-    return rows, numbers[limit - 1] if len(numbers) > limit else 0
+    rows: list[dict[str, Any]] = []
+    user, deadline = cache(partial(_user, shared)), time.monotonic() + PAGE_WITHIN_S
+    for count, number in enumerate(dropwhile(after.__ge__, connections)):
+        if count == limit or (count and time.monotonic() > deadline):
+            return rows, after
+        client, after = connections[number], number
+        if client.session and not client.trusted:
+            rows.append(_session(shared, client, user(client.identities)))
+    return rows, 0
 
 
 def _sessions(shared: Shared, sessions: list[int]) -> list[dict[str, Any]]:
     connected = shared.clients.sessions
-    return [_session(shared, connected[one]) for one in sessions if one in connected]
+    user, names = cache(partial(_user, shared)), cache(partial(_names, shared))
+    return [
+        _session(shared, one, user(one.identities)) | {"identities": names(one.identities)}
+        for one in (connected[session] for session in sessions if session in connected)
+    ]
 
 
 def _watch_paths(shared: Shared, session: int, limit: int) -> list[str]:

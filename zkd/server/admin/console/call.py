@@ -15,7 +15,7 @@ from zkd.plugins.api import Identity, Origin
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import Znode
 from zkd.server.admin.console.state import Console
-from zkd.tree.acl import UNDECIDED
+from zkd.status.connections import user_in
 from zkd.tree.paths import ROOT, is_valid, parent_and_name
 
 if TYPE_CHECKING:
@@ -114,8 +114,7 @@ class Call:
         schemes, identities = self.console.site.schemes, tuple(identities)
         names = schemes.names(identities)
         own = schemes.names(schemes.without_groups(identities))
-        users = [name for scheme, name in own if scheme not in ("ip", "super", UNDECIDED)]
         return {
-            "user": ",".join(users) or None,
+            "user": user_in(own),
             "identities": [{"scheme": scheme, "id": name} for scheme, name in names],
         }

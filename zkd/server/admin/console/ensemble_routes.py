@@ -11,13 +11,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.units import hexadecimal
 from zkd.config.servers import PARTICIPANT, WILDCARDS, Endpoint, ServerLine, parse_membership
+from zkd.local import views
 from zkd.server.admin.console import series
+from zkd.server.admin.console.asking import chosen_members, member_fields
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.runbooks import runbooks
 from zkd.server.admin.console.values import Json
 from zkd.status.answers import Gathered
 from zkd.status.environment import full_version
+from zkd.status.events import text_without_paths
 from zkd.status.health import FEED, lag
 from zkd.status.problems import RATE_LIMITS, Symptoms, problems
 
@@ -30,13 +33,7 @@ UNKNOWN: Final = dict.fromkeys(
 )  # fmt: skip
 DAY_MS: Final = 86_400_000
 TIME_MAX: Final = 1 << 62
-EVENTS_EVERY_S: Final = 2.0
 PROBLEM_EVENTS_EVERY_S: Final = 10.0
-WITH_PATHS: Final = {
-    "request.slow": "slow requests",
-    "tree.damaged": "damaged data",
-}
-"""Events whose text names a znode, with the text for callers to whom ACLs apply."""
 
 
 def overview(call: Call) -> Json:
@@ -150,30 +147,28 @@ def _add_what_a_learner_knows(members: list[Json], leader_id: int) -> None:
 
 
 def recent_events(call: Call) -> Json:
-    """The notable events of this server, the oldest first."""
+    """The notable events, the oldest first."""
     since_ms = call.number("since_ms", int(time.time() * 1000) - DAY_MS, 0, TIME_MAX)
     until_ms = call.number("until_ms", TIME_MAX, 0, TIME_MAX)
     limit = call.number("limit", 500, 1, 10_000)
-    events = [
-        one
-        for one in call.console.events.get(EVENTS_EVERY_S)
-        if one.until_ms >= since_ms and one.time_ms <= until_ms
-    ]
-    hidden = {} if call.caller.may_read_everything() else WITH_PATHS
+    found = views.timeline(chosen_members(call), since_ms, until_ms, limit)
+    with_paths = call.caller.may_read_everything()
     return {
         "events": [
             {
+                "server": sid,
                 "time_ms": one.time_ms,
                 "until_ms": one.until_ms,
                 "count": one.count,
                 "kind": one.kind,
                 "event": one.event,
                 "severity": one.severity,
-                "text": hidden.get(one.event, one.text),
+                "text": one.text if with_paths else text_without_paths(one),
             }
-            for one in events[-limit:]
+            for sid, one in found.events
         ],
-        "truncated": len(events) > limit,
+        "truncated": found.more,
+        **member_fields(call, found.replies),
     }
 
 

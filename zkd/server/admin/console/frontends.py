@@ -19,6 +19,8 @@ DEPTH_MAX: Final = 64
 """`visible` leaves out deeper paths."""
 LOOKUPS_MAX: Final = 2000
 """The most znodes in one question to a front-end."""
+SESSIONS_MAX: Final = 250
+"""The most sessions in one question to a front-end."""
 
 
 class Znode(NamedTuple):
@@ -110,5 +112,9 @@ class FrontEnds:
 
     def sessions(self, sessions: Iterable[int]) -> dict[int, dict[str, Any]]:
         """The connections of the given sessions that are connected to this server."""
-        answers = self.ask_all(Sessions(list(sessions)))
-        return {row["session"]: row for rows in answers for row in rows}
+        wanted = list(sessions)
+        found: dict[int, dict[str, Any]] = {}
+        for at in range(0, len(wanted), SESSIONS_MAX):
+            for rows in self.ask_all(Sessions(wanted[at : at + SESSIONS_MAX])):
+                found |= {row["session"]: row for row in rows}
+        return found

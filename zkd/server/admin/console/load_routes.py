@@ -1,16 +1,16 @@
-"""The routes that show the load of this server: charts, top lists, slow requests."""
+"""The routes that show the load: charts, top lists, slow requests."""
 
 from __future__ import annotations
 
 import time
 from typing import Final
 
-from zkd.bus.queries import SlowRequests
-from zkd.jute.codec import wrap_long
 from zkd.jute.names import op_name
+from zkd.local import views
+from zkd.server.admin.console.asking import chosen_members, member_fields
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
-from zkd.status.top import top_lists
+from zkd.status.top import Row
 
 ROWS_MAX: Final = 20
 SLOW_MAX: Final = 100
@@ -30,56 +30,57 @@ def series(call: Call) -> Json:
 
 def top(call: Call) -> Json:
     """The busiest and the most watched paths, the largest subtrees, the busiest clients."""
-    console = call.console
-    metrics = console.monitor.metrics()
-    lists = top_lists([metrics], ROWS_MAX)
+    console, load = call.console, views.load(chosen_members(call), ROWS_MAX)
+    lists = load.lists
     visible = call.visible(row.name for row in (*lists.reads, *lists.writes, *lists.watches))
-    is_small = metrics.get("znode_count", SMALL_TREE) < SMALL_TREE
+    is_small = console.monitor.metrics().get("znode_count", SMALL_TREE) < SMALL_TREE
     sizes = console.subtrees.get(SMALL_EVERY_S if is_small else SUBTREES_EVERY_S)
     subtrees = [
         {"path": path} | sizes[path].fields(call.caller)
         for path in call.visible(sizes, readable=True)
     ]
     subtrees.sort(key=lambda one: (one["znodes"], one["bytes"], one["path"]), reverse=True)
-    sessions = {wrap_long(int(row.name, 16)): row for row in lists.sessions}
-    clients = console.frontends.sessions(sessions)
     return {
         **{
             name: [
-                {"path": row.name, "per_s": row.per_second, "count": row.count}
+                {"path": row.name, "subtree": row.subtree, **_counted(row)}
                 for row in rows
                 if row.name in visible
             ]
             for name, rows in (("read_paths", lists.reads), ("written_paths", lists.writes))
         },
         "watched_paths": [
-            {"path": row.name, "watches": row.count} for row in lists.watches if row.name in visible
+            {"path": row.name, "watches": row.count, "servers": row.servers}
+            for row in lists.watches
+            if row.name in visible
         ],
         "subtrees": subtrees[:ROWS_MAX],
         "clients": [
             {
                 "session": row.name,
-                "address": clients.get(session, {}).get("address"),
-                "user": call.described(clients.get(session, {}).get("identities", ()))["user"],
-                "per_s": row.per_second,
-                "count": row.count,
+                **{name: load.clients.get(row.name, {}).get(name) for name in ("address", "user")},
+                **_counted(row),
             }
-            for session, row in sessions.items()
+            for row in lists.sessions
         ],
+        **member_fields(call, load.replies),
     }
 
 
+def _counted(row: Row) -> Json:
+    return {"per_s": row.per_second, "count": row.count, "servers": row.servers}
+
+
 def slow(call: Call) -> Json:
-    """The recent slow requests of all front-ends, the newest first."""
-    found = [one for part in call.console.frontends.ask_all(SlowRequests()) for one in part]
-    found = sorted(found, key=lambda one: one["time_ms"], reverse=True)[:SLOW_MAX]
+    """The recent slow requests, the newest first."""
+    found, replies = views.slow_requests(chosen_members(call), SLOW_MAX)
     visible = call.visible(one["path"] for one in found)
     threshold = call.config.slow_request
     return {
         "threshold_ms": threshold if threshold >= 0 else None,
         "requests": [
             {
-                **{name: one[name] for name in ("time_ms", "ms", "client", "session")},
+                **{name: one[name] for name in ("time_ms", "ms", "client", "session", "server")},
                 "op": str(one["op"]),
                 "operation": op_name(str(one["op"])),
                 "path": one["path"] if one["path"] in visible else None,
@@ -89,4 +90,5 @@ def slow(call: Call) -> Json:
             }
             for one in found
         ],
+        **member_fields(call, replies),
     }

@@ -10,20 +10,33 @@ from typing import Final
 from zkd.base.units import hexadecimal
 from zkd.jute.codec import long_at
 from zkd.jute.protocol import Perm
+from zkd.local import views
 from zkd.server.admin.console import scans
+from zkd.server.admin.console.asking import all_members, member_fields, this_member
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
 from zkd.status.leaders import DATA_MAX, beside, leader_at, may_lead
-from zkd.status.locks import Contender, Lock, Znode, lock_of, related_paths
+from zkd.status.locks import (
+    IDENTITY_MAX,
+    Contender,
+    Lock,
+    Znode,
+    identity_in,
+    is_named_as_lock,
+    lock_of,
+    may_contend,
+    related_paths,
+)
 from zkd.storage.reader import TreeReader
 from zkd.tree import stat as stats
-from zkd.tree.paths import ROOT
+from zkd.tree.paths import ROOT, parent_and_name
 
 LOCKS_MAX: Final = 200
 SHOWN_MAX: Final = 100
 EPHEMERALS_MAX: Final = 100_000
 CHILDREN_MAX: Final = 20_000
 WITHIN_S: Final = 1.0
+CLIENT_FIELDS: Final = ("address", "user")
 _CONTENDER: Final = re.compile(r"(.*)/(?:[^/]*[0-9]{10}|[0-9a-f]{32})")
 """The path of a sequential znode, or of a lease of kazoo's semaphore."""
 _SEMAPHORE_PART: Final = re.compile(r"(.+)(?:/leases|/locks|-__lock__)")
@@ -43,17 +56,29 @@ def locks(call: Call) -> Json:
     shown = [
         one for lock in found for part in (lock.holders, lock.waiters) for one in part[:SHOWN_MAX]
     ]
-    nodes = call.console.frontends.znodes(one.path for one in shown)
-    readable = {at for at, node in nodes.items() if call.caller.may_read(node.acl, path=at)}
-    clients: dict[int, Json] = {}
-    if found and call.may_on_root(Perm.READ):
-        clients = call.console.frontends.sessions({one.session for one in shown})
-    described = [_lock(call, lock, clients, readable) for lock in found]
-    return {"truncated": finder.is_cut, "locks": described}
+    nodes = call.console.frontends.znodes((one.path for one in shown), IDENTITY_MAX)
+    readable = {at: one.data for at, one in nodes.items() if call.caller.may_read(one.acl, path=at)}
+    sessions = {one.session for one in shown if one.path in readable} - {0}
+    clients = _clients(call, sessions if sessions and call.may_on_root(Perm.READ) else set())
+    return {
+        "truncated": finder.is_cut,
+        "locks": [_lock(lock, clients.by_session, readable) for lock in found],
+        **member_fields(call, clients.replies),
+    }
 
 
-def _lock(call: Call, lock: Lock, clients: dict[int, Json], readable: set[str]) -> Json:
-    """The fields of a lock. Of a contender that is not in `readable`, only the name is known."""
+def _clients(call: Call, sessions: set[int]) -> views.Connections:
+    """The connections of sessions. The other members are asked only if this server lacks one."""
+    own = views.connections(this_member(call), sessions, CLIENT_FIELDS)
+    if not (missing := sessions - own.by_session.keys()):
+        return own
+    others = views.connections(all_members(call), missing, CLIENT_FIELDS)
+    return views.Connections(own.by_session | others.by_session, others.replies)
+
+
+def _lock(lock: Lock, clients: Mapping[int, Json], readable: Mapping[str, bytes | None]) -> Json:
+    """The fields of a lock. `readable` has the data of the contenders that the caller may read. Of
+    the other contenders, only the name is known."""
 
     def contender(one: Contender) -> Json:
         session = one.session if one.path in readable else 0
@@ -62,9 +87,9 @@ def _lock(call: Call, lock: Lock, clients: dict[int, Json], readable: set[str]) 
             "name": one.path.rpartition("/")[2],
             "kind": one.mode,
             "member": one.member or None,
+            "identity": identity_in(readable.get(one.path)),
             "session": hexadecimal(session) if session else None,
-            "address": client.get("address"),
-            "user": call.described(client.get("identities", ()))["user"],
+            **{name: client.get(name) for name in (*CLIENT_FIELDS, "server")},
             "since_ms": one.since_ms if one.path in readable else None,
         }
 
@@ -93,17 +118,29 @@ class _Finder:
         limits of its own. A cluster's leader is looked at before the leaders of its many shards."""
         paths = scans.ephemeral_paths(self._reader, EPHEMERALS_MAX)
         self.is_cut = len(paths) == EPHEMERALS_MAX
-        by_depth = sorted(filter(may_lead, paths), key=lambda path: (path.count("/"), path))
-        leaders = self._search(by_depth, self.leader)
+        leaders = self._search(sorted(filter(may_lead, paths), key=_shallow_first), self.leader)
+        queues: dict[str, Lock | None] = {}
 
-        def other(path: str) -> Lock | None:
-            lock = self.lock(path)
+        def queue(path: str) -> Lock | None:
+            lock = queues[path] = self.lock(path)
             lock = lock and beside(lock, leaders)
             return lock if lock is None or lock.part_of else self.leader(path) or lock
 
-        parents = {match[1] or ROOT for path in paths if (match := _CONTENDER.fullmatch(path))}
-        others = self._search(sorted({self._semaphore_of(one) or one for one in parents}), other)
-        return sorted((leaders | others).values(), key=lambda lock: lock.path)
+        def single(path: str) -> Lock | None:
+            lock = self.lock(path)
+            return lock and beside(lock, leaders)
+
+        def is_alone(path: str) -> bool:
+            parent = parent_and_name(path)[0]
+            return parent not in parents or queues.get(parent, True) is None
+
+        contenders = map(_CONTENDER.fullmatch, filter(may_contend, paths))
+        parents = {match[1] or ROOT for match in contenders if match}
+        found = self._search(sorted({self._semaphore_of(one) or one for one in parents}), queue)
+        named = (one for one in paths if is_named_as_lock(one) and one not in leaders)
+        singles = self._search(sorted(filter(is_alone, named), key=_shallow_first), single)
+        found |= {path: singles[path] for path in self._call.visible(singles, readable=True)}
+        return sorted((leaders | found).values(), key=lambda lock: lock.path)
 
     def _search(self, paths: Iterable[str], find: Callable[[str], Lock | None]) -> dict[str, Lock]:
         """The visible locks that `find` returns within the limits of number and time."""
@@ -168,6 +205,10 @@ class _Present:
 
     def children(self, path: str) -> Sequence[Znode]:
         return self._finder.children(path) if self.read([path]) else []
+
+
+def _shallow_first(path: str) -> tuple[int, str]:
+    return path.count("/"), path
 
 
 def _znode(call: Call, path: str, stat: bytes) -> Znode:

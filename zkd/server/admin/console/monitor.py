@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from zkd.bus.queries import Statistics
-from zkd.metrics.registry import Dump, merge, resident_bytes
+from zkd.metrics.registry import Dump, resident_bytes
 from zkd.server.admin.console import series
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.web.handlers import Site
@@ -21,7 +21,6 @@ KEPT_S: Final = 600
 WATCHED_EVERY_S: Final = 0.8
 """The least time between two samples: a page that polls each second gets a new one each time."""
 UNWATCHED_EVERY_S: Final = 5.0
-METRICS_EVERY_S: Final = 2.5
 
 
 class Monitor:
@@ -33,7 +32,6 @@ class Monitor:
         self._samples: deque[dict[str, Any]] = deque()
         self._before: tuple[float, series.ByProcess] | None = None
         self._series = Cached(self._take_sample)
-        self._metrics = Cached(self._gather_metrics)
         self._ending = threading.Event()
 
     def start(self) -> None:
@@ -49,8 +47,8 @@ class Monitor:
         return self._series.get(WATCHED_EVERY_S)[0]
 
     def metrics(self) -> Dump:
-        """The metrics of the whole server, at most METRICS_EVERY_S old."""
-        return self._metrics.get(METRICS_EVERY_S)
+        """The metrics of the whole server, a few seconds old."""
+        return self._site.views.metrics()
 
     def state(self) -> Gathered:
         """The answers of peer and storage, less than a second old. The front-ends' answers have
@@ -64,10 +62,6 @@ class Monitor:
             if self._site.config.console_enabled:
                 with contextlib.suppress(TimeoutError):
                     self._series.get(UNWATCHED_EVERY_S / 2)
-
-    def _gather_metrics(self) -> Dump:
-        answers = self._site.questions.wait(Statistics(["metrics", "scrape"]))
-        return merge(answer.get("metrics", {}) for answer in answers.by_name.values())
 
     def _take_sample(self) -> tuple[list[dict[str, Any]], Gathered]:
         answers = self._site.questions.wait(Statistics(["sample", "ensemble"])).by_name

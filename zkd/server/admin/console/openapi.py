@@ -12,7 +12,7 @@ from zkd.server.admin.console.values import Json
 FIELDS: Final = {
     "path": ("string", "The path of a znode."),
     "prefix": ("string", "Return only names that start with this prefix."),
-    "sort": ("string", "name, number, time or size; with `-` before it, the largest come first."),
+    "sort": ("string", "The order that docs/api.md names; after `-`, the largest come first."),
     "acl": ("array", "Entries with `scheme`, `id`, `perms` and, for digest, perhaps `password`."),
     "aversion": ("integer", "The expected version of the ACL."),
     "force": ("boolean", "Set the ACL even if the caller loses READ or ADMIN."),
@@ -20,6 +20,7 @@ FIELDS: Final = {
     "q": ("string", "The text to search for (case-insensitive)."),
     "cursor": ("string", "The `next` field of the previous response."),
     "limit": ("integer", "The maximum number of list entries, or of bytes of data."),
+    "members": ("string", "`all` for all members of the ensemble; the default is `this`."),
     "since_ms": ("integer", "The start time, in ms since the Unix epoch."),
     "until_ms": ("integer", "The end time, in ms since the Unix epoch."),
     "zxid": ("string", "A zxid, such as 0x1a2b."),

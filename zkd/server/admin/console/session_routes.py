@@ -2,84 +2,94 @@
 
 from __future__ import annotations
 
-import re
+import base64
+import json
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from zkd.base.units import hexadecimal
-from zkd.bus.queries import CloseSession, Ephemerals, SessionCount, SessionPage, WatchPaths
+from zkd.bus.queries import CloseSession, Ephemerals
 from zkd.jute.names import op_name
+from zkd.local import views
 from zkd.server.admin.console import scans
+from zkd.server.admin.console.asking import all_members, chosen_members, member_fields
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
+from zkd.status.connections import ORDERS, Paging
 
 PAGE_MAX: Final = 1000
 PATHS_MAX: Final = 1000
-FILTER_WITHIN_S: Final = 0.5
 CLOSED_WITHIN_S: Final = 10.0
 LOOK_EVERY_S: Final = 0.02
 CONNECTION_FIELDS: Final = (
-    "address", "secure", "timeout_ms", "established_ms", "idle_ms", "received", "sent", "queued",
-    "last_op", "latency_ms", "watches",
+    "server", "address", "user", "secure", "timeout_ms", "established_ms", "idle_ms", "received",
+    "sent", "queued", "last_op", "latency_ms", "watches", "ephemerals",
 )  # fmt: skip
-_CURSOR: Final = re.compile(r"([0-9]{1,4})-([0-9]{1,18})")
-"""The index of a front-end, and the number of its last connection that was looked at."""
 
 
 def sessions(call: Call) -> Json:
-    """A page of the sessions that are connected to this server."""
-    frontends, wanted = call.console.frontends, call.text("q").casefold()
-    limit = call.number("limit", 100, 1, PAGE_MAX)
-    cursor = _CURSOR.fullmatch(call.text("cursor") or "0-0")
-    if cursor is None:
-        raise ApiError("bad_request", "`cursor` must be the `next` value of an earlier response.")
-    index, after = int(cursor[1]), int(cursor[2])
-    deadline = time.monotonic() + FILTER_WITHIN_S
-    found: dict[int, Json] = {}
-    while index < len(frontends.names) and len(found) < limit and time.monotonic() < deadline:
-        name = frontends.names[index]
-        ((rows, after),) = frontends.ask([name], SessionPage(after, limit - len(found)))
-        index += not after
-        for row in rows:
-            one = _session(call, row["session"], row)
-            if wanted in f"{one['id']} {one['address']} {one['user'] or ''}".casefold():
-                found[row["session"]] = one
-    with scans.tree_file(call.config) as reader:
-        counts = scans.ephemeral_counts(reader, found)
+    """A page of the connected sessions."""
+    paging = _paging(call)
+    page = views.session_page(chosen_members(call), paging)
+    cursor = None
+    if page.more:
+        position = json.dumps(paging.position(page.rows[-1]))
+        cursor = base64.urlsafe_b64encode(position.encode()).decode()
     return {
-        "total": sum(frontends.ask_all(SessionCount())),
-        "next": f"{index}-{after}" if index < len(frontends.names) else None,
-        "sessions": [found[one] | {"ephemerals": counts[one]} for one in sorted(found)],
+        "total": page.total,
+        "matching": page.matching,
+        "next": cursor,
+        "sessions": [_session(row["session"], row) for row in page.rows],
+        **member_fields(call, page.replies),
     }
 
 
-def _session(call: Call, session: int, row: Mapping[str, Any]) -> Json:
-    """The fields of a session. `row` is what its front-end has said, or empty."""
+def _paging(call: Call) -> Paging:
+    """The page that the arguments `limit`, `q`, `sort` and `cursor` choose."""
+    sort = call.text("sort") or "id"
+    order, limit = sort.removeprefix("-"), call.number("limit", 100, 1, PAGE_MAX)
+    if order not in ORDERS:
+        text = f"`sort` must be one of {', '.join(ORDERS)}, optionally after a minus sign."
+        raise ApiError("bad_request", text)
+    paging = Paging(limit, call.text("q"), order, sort != order)
+    if not call.text("cursor"):
+        return paging
+    with suppress(ValueError, RecursionError):
+        if paging.is_position(after := json.loads(base64.urlsafe_b64decode(call.text("cursor")))):
+            return paging._replace(after=after)
+    raise ApiError("bad_request", "`cursor` must be the `next` value of an earlier response.")
+
+
+def _session(session: int, row: Mapping[str, Any]) -> Json:
+    """The fields of a session. `row` is its connection, or empty."""
     return {
         "id": hexadecimal(session),
         "connected": bool(row),
-        **call.described(row.get("identities", ())),
         **{name: row.get(name) for name in CONNECTION_FIELDS},
+        "identities": [{"scheme": scheme, "id": id_} for scheme, id_ in row.get("identities", ())],
         "operation": op_name(row["last_op"]) if row else None,
     }
 
 
 def session(call: Call) -> Json:
     """One session with the paths of its ephemeral znodes and of its watches."""
-    frontends, wanted = call.console.frontends, call.hexadecimal("id")
-    row = frontends.sessions([wanted]).get(wanted, {})
-    count, owned = frontends.ask_one(Ephemerals(wanted, PATHS_MAX))
-    found = _session(call, wanted, row)
+    wanted = call.hexadecimal("id")
+    connections = views.connections(chosen_members(call), [wanted], watch_paths=PATHS_MAX)
+    row = connections.by_session.get(wanted, {})
+    count, owned = call.console.frontends.ask_one(Ephemerals(wanted, PATHS_MAX))
+    found = _session(wanted, row)
     if not row:
         found["timeout_ms"] = _stored_timeout(call, wanted, must_exist=not count)
-    watched = [one for part in frontends.ask_all(WatchPaths(wanted, PATHS_MAX)) for one in part]
+    watched = row.get("watch_paths", [])
     readable, visible = call.visible(owned, readable=True), call.visible(watched)
     return found | {
         "ephemerals": count,
         "ephemeral_paths": [path for path in owned if path in readable],
         "watch_paths": [path for path in watched if path in visible],
+        **member_fields(call, connections.replies),
     }
 
 
@@ -97,12 +107,7 @@ def close(call: Call) -> Json:
     frontends, wanted = call.console.frontends, call.hexadecimal("id")
     reasons = [one for one in frontends.ask_all(CloseSession(wanted)) if one is not None]
     if not reasons:
-        _stored_timeout(call, wanted, must_exist=not frontends.ask_one(Ephemerals(wanted, 0))[0])
-        text = (
-            "This session is not connected to this server. Close it in the console of the server "
-            "that its client is connected to, or wait until it expires."
-        )
-        raise ApiError("refused", text)
+        raise _not_here(call, wanted)
     if all(reasons):
         raise ApiError("refused", f"The session cannot be closed now: {reasons[0]}.")
     deadline = time.monotonic() + CLOSED_WITHIN_S
@@ -111,3 +116,19 @@ def close(call: Call) -> Json:
             raise ApiError("timeout", "The session has not ended yet. Check it again.")
         time.sleep(LOOK_EVERY_S)
     return {"id": hexadecimal(wanted)}
+
+
+def _not_here(call: Call, session: int) -> ApiError:
+    """The refusal to close a session of another member. Members only answer each other's questions,
+    so `console.write` and the audit log of each member govern its own clients."""
+    row = views.connections(all_members(call), [session], ["address"]).by_session.get(session)
+    if row is not None:
+        text = "This session is connected to server {}. Close it in that server's console."
+        return ApiError("refused", text.format(row["server"]))
+    has_ephemerals = call.console.frontends.ask_one(Ephemerals(session, 0))[0]
+    _stored_timeout(call, session, must_exist=not has_ephemerals)
+    text = (
+        "This session is not connected to this server. Close it in the console of the server "
+        "that its client is connected to, or wait until it expires."
+    )
+    return ApiError("refused", text)

@@ -18,8 +18,9 @@ from zkd.status.events import Event, read_events
 from zkd.storage.schema import join
 from zkd.tree.paths import ROOT
 
-THREADS: Final = {"quick": 8, "long": 3, "write": 2}
-"""The threads for each kind of route, so that long reads and writes delay no chart."""
+THREADS: Final = {"quick": 8, "long": 3, "write": 2, "members": 8}
+"""The threads for each kind of route, so that long reads, writes and silent members delay no
+chart."""
 SUBTREES_MAX: Final = 1000
 SUBTREES_WITHIN_S: Final = 0.5
 

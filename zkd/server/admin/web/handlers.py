@@ -25,6 +25,7 @@ from zkd.http.guard import Refusal
 from zkd.plugins.api import Origin, Page
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
+from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import SLACK_S, ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.web.commands import NOT_SERVING
@@ -80,6 +81,7 @@ class Site:
     """Requests that pages are answering."""
     runtime_dir: Callable[[], Path] = Path
     """Returns the present directory of the server's sockets."""
+    views: OwnViews = field(kw_only=True)
     logins: Logins = field(init=False)
     frontends: FrontEnds = field(init=False)
     gate_threads: ThreadPoolExecutor = field(init=False)

@@ -7,12 +7,14 @@ import { amend, link } from "../lib/router.js";
 import { Search } from "../parts/controls.js";
 import { Badge, Card, Notice, Page } from "../parts/layout.js";
 import { Client, PathLink, SessionLink } from "../parts/links.js";
+import { serverColumn } from "../parts/scope.js";
+import { Silent } from "../parts/silent.js";
 import { Empty, Loaded } from "../parts/states.js";
 import { Table } from "../parts/table.js";
 import { Text, visible } from "../parts/text.js";
 
 const FEW_WAITERS = 4;
-const COLUMNS = [
+const WHO = [
   {
     title: "State",
     cell: ({ waits }) => (waits ? html`<${Badge}>${waits}<//>` : html`<${Badge} tone="good">Holding<//>`),
@@ -23,23 +25,22 @@ const COLUMNS = [
   {
     title: "Client",
     kind: "double free",
-    cell: (row) =>
-      row.address ? html`<${Client} ...${row} />` : html`<span class="muted">not on this server</span>`,
-  },
-  {
-    title: "Znode",
-    kind: "minor cut",
-    cell: ({ name }) =>
-      html`<span class="mono muted" title=${visible(name)}><${Text} value=${name} /></span>`,
+    cell: (row) => (row.address ? html`<${Client} ...${row} />` : html`<span class="muted">unknown</span>`),
   },
 ];
+// Recipes write their host into the znode. Without such a text, the znode is shown by its name.
+const DATA = {
+  title: "Data or znode",
+  kind: "double cut",
+  cell: ({ identity, name }) =>
+    identity && !identity.includes("\ufffd")
+      ? html`<span title="${visible(name)}: ${visible(identity)}"><${Text} value=${identity} /></span>`
+      : html`<span class="mono muted" title=${visible(name)}><${Text} value=${name} /></span>`,
+};
 // The leader of an application and its candidates are shown by their names in that application.
-const MEMBER_COLUMNS = [
-  ...COLUMNS.slice(0, -1),
-  { title: "Member", kind: "double free", cell: ({ member, name }) => html`<${Text} value=${member ?? name} />` },
-];
+const MEMBER = { title: "Member", kind: "double free", cell: ({ member, name }) => html`<${Text} value=${member ?? name} />` };
 
-function Lock({ lock: { path, recipe, role, ordered, holders, waiters, waiting }, whole }) {
+function Lock({ lock: { path, recipe, role, ordered, holders, waiters, waiting }, whole, servers }) {
   const queue = waiters
     .slice(0, whole ? undefined : FEW_WAITERS)
     .map((waiter, index) => ({ ...waiter, waits: ordered ? `Waiting, no. ${index + 1}` : "Waiting" }));
@@ -49,7 +50,7 @@ function Lock({ lock: { path, recipe, role, ordered, holders, waiters, waiting }
     <${Card} kind="lock" title=${html`<${PathLink} path=${path} />`} actions=${html`<span class="note">${what} · ${waiting || "none"} waiting</span>`}>
       ${
         holders.length || queue.length
-          ? html`<${Table} label="Lock ${visible(path)}" columns=${role ? MEMBER_COLUMNS : COLUMNS} rows=${[...holders, ...queue]} rowKey=${({ name, waits }) => `${waits}/${name}`} />`
+          ? html`<${Table} label="Lock ${visible(path)}" columns=${[...WHO, ...servers, role ? MEMBER : DATA]} rows=${[...holders, ...queue]} rowKey=${({ name, waits }) => `${waits}/${name}`} />`
           : html`<p class="muted padded">This lock is free.</p>`
       }
       ${waiting > queue.length && html`<div class="card-foot">${whole ? rest : html`<a href=${link("locks", { path })}>${rest}</a>`}</div>`}
@@ -60,15 +61,17 @@ function Lock({ lock: { path, recipe, role, ordered, holders, waiters, waiting }
 export function Locks({ parameters: { path } }) {
   const result = useApi("locks", { path }, { every: path ? 2000 : 5000 });
   const search = html`<${Search} label="Path of a lock" value=${path} live=${false} onSearch=${(text) => amend({ path: text })} />`;
-  const list = ({ locks, truncated }) => html`
+  const list = ({ locks, truncated, standalone, silent_members }) => html`
+    <${Silent} members=${silent_members} />
     ${truncated && html`<${Notice}>There may be more locks than these. Enter the path of a lock to see it.<//>`}
-    ${locks.filter((lock) => !lock.part_of).map((lock) => html`<${Lock} key=${lock.path} lock=${lock} whole=${Boolean(path)} />`)}
+    ${locks.filter((lock) => !lock.part_of).map((lock) => html`<${Lock} key=${lock.path} lock=${lock} whole=${Boolean(path)} servers=${serverColumn({ standalone }, { kind: "server" })} />`)}
     ${
       !locks.length &&
       html`
       <${Card}>
         <${Empty} icon="locks" title="No lock is held">
-          A lock or an election is a znode with ephemeral sequential children, as created by Curator and kazoo.
+          A lock or an election is a znode with ephemeral sequential children, as created by Curator and kazoo,
+          or one ephemeral znode with a name such as <code>leader</code>.
           The leaders of Kafka, Solr, HBase, BookKeeper, Helix, Hadoop and Patroni are also shown here.
         <//>
       <//>

@@ -8,6 +8,7 @@ import { link } from "../lib/router.js";
 import { Confirm } from "../parts/dialog.js";
 import { Card, Facts, Notice, Page } from "../parts/layout.js";
 import { Client, PathLink } from "../parts/links.js";
+import { Silent } from "../parts/silent.js";
 import { Empty, Loaded } from "../parts/states.js";
 import { Text, visible } from "../parts/text.js";
 
@@ -20,7 +21,7 @@ function Paths({ title, paths, total, none }) {
       ${
         paths?.length
           ? html`<ul class="paths">${paths.map((path) => html`<li key=${path}><${PathLink} path=${path} /></li>`)}</ul>`
-          : html`<p class="muted padded">${paths ? none : "Available only on the member that the session is connected to."}</p>`
+          : html`<p class="muted padded">${none}</p>`
       }
     <//>
   `;
@@ -31,6 +32,7 @@ function Details({ session }) {
     html`<div><span class="muted"><${Text} value=${scheme} /></span> <${Text} value=${id} /></div>`;
   const facts = [
     ["Address", html`<${Text} value=${session.address} />${session.secure && ", over TLS"}`],
+    !session.standalone && ["Server", session.server],
     ["Identities", session.identities?.length ? session.identities.map(identity) : "anonymous"],
     ["Connected", dateAndClock(session.established_ms)],
     ["Timeout", milliseconds(session.timeout_ms)],
@@ -40,29 +42,41 @@ function Details({ session }) {
     ["Waiting requests", count(session.queued)],
   ];
   return html`
+    ${!session.connected && html`<${Silent} members=${session.silent_members} />`}
     ${
       session.connected
         ? html`<${Card} title="Connection"><${Facts} facts=${facts} /><//>`
         : html`
-          <${Notice} title="This session is not connected to this server">
-            To see details or close the session, open the console of the member that it is connected to.
+          <${Notice} title=${session.silent_members.length ? "No server that has answered has this client" : "The client is not connected"}>
+            The session expires unless its client is heard from within ${milliseconds(session.timeout_ms)}.
           <//>
         `
     }
     <div class="halves">
       <${Paths} title="Ephemeral znodes" paths=${session.ephemeral_paths} total=${session.ephemerals} none="None." />
-      <${Paths} title="Watches" paths=${session.watch_paths} total=${session.watches} none="None." />
+      <${Paths} title="Watches" paths=${session.watch_paths} total=${session.watches} none=${session.connected ? "None." : "Unknown without a connection."} />
     </div>
   `;
 }
 
-function Open({ id, me }) {
+function Elsewhere({ id, server, overview }) {
+  const url = overview?.data?.members.find((member) => member.id === server)?.console_url;
+  const open = url && html`<a class="button" href=${url + link("sessions", { id })}>Open server ${server}</a>`;
+  return html`
+    <${Notice} title="To close this session, open the console of server ${server}" action=${open}>
+      A member closes only the sessions of its own clients.
+    <//>
+  `;
+}
+
+function Open({ id, me, overview }) {
   const [step, setStep] = useState("open");
   const route = `sessions/${id}`;
-  const result = useLoad(id, () => send("GET", route), { every: step === "closed" ? null : 3000 });
+  const result = useLoad(id, () => send("GET", route, { members: "all" }), { every: step === "closed" ? null : 3000 });
   const session = result.data;
   const close = () => send("DELETE", route).then(() => setStep("closed"));
-  const closable = me.may_close_sessions && session?.connected && step !== "closed";
+  const mayClose = me.may_close_sessions && session?.connected && step !== "closed";
+  const closable = mayClose && session.server === me.server_id;
   const actions = html`
     <a class="button" href=${link("sessions")}>All sessions</a>
     ${closable && html`<button type="button" class="button risky" onClick=${() => setStep("asking")}>Close session</button>`}
@@ -74,6 +88,7 @@ function Open({ id, me }) {
           ? html`<${Notice} tone="good" role="status" title="The session is closed">Its ephemeral znodes were deleted.<//>`
           : html`<${Loaded} result=${result}>${(data) => html`<${Details} session=${data} />`}<//>`
       }
+      ${mayClose && !closable && html`<${Elsewhere} id=${id} server=${session.server} overview=${overview} />`}
       ${
         step === "asking" &&
         session &&
@@ -92,8 +107,8 @@ function Open({ id, me }) {
   `;
 }
 
-export function Session({ id, me }) {
-  if (SESSION_ID.test(id)) return html`<${Open} id=${id} me=${me} />`;
+export function Session({ id, me, overview }) {
+  if (SESSION_ID.test(id)) return html`<${Open} id=${id} me=${me} overview=${overview} />`;
   return html`
     <${Page} title="Session">
       <${Card}><${Empty} icon="search" title="Not found">${visible(id)} is not a session ID such as 0x100000a.<//><//>

@@ -1,4 +1,4 @@
-// The sessions that are connected to this member.
+// The sessions that are connected to the members.
 
 import { count, milliseconds, moment } from "../lib/format.js";
 import { html } from "../lib/libraries.js";
@@ -7,47 +7,69 @@ import { amend } from "../lib/router.js";
 import { Search } from "../parts/controls.js";
 import { Badge, Card, Page } from "../parts/layout.js";
 import { SessionLink } from "../parts/links.js";
+import { Scope, scopeOf, serverColumn } from "../parts/scope.js";
+import { Silent } from "../parts/silent.js";
 import { Empty, Loaded, Pager } from "../parts/states.js";
 import { Table } from "../parts/table.js";
 import { Text } from "../parts/text.js";
 import { Session } from "./session.js";
 
-const COLUMNS = [
-  { title: "Session", kind: "wide", cell: ({ id }) => html`<${SessionLink} id=${id} />` },
+const largestFirst = (field) => ({ field, first: `-${field}`, kind: "number" });
+const WHO = [
+  { title: "Session", field: "id", kind: "wide", cell: ({ id }) => html`<${SessionLink} id=${id} />` },
   {
     title: "Address",
+    field: "address",
     kind: "double",
     cell: ({ address, secure }) => html`<${Text} value=${address} /> ${secure && html`<${Badge}>TLS<//>`}`,
   },
   {
     title: "Identity",
-    kind: "double free",
+    field: "user",
+    kind: "free",
     cell: ({ user }) => (user ? html`<${Text} value=${user} />` : html`<span class="muted">anonymous</span>`),
   },
-  { title: "Ephemerals", kind: "number", cell: (session) => count(session.ephemerals) },
-  { title: "Watches", kind: "number", cell: (session) => count(session.watches) },
-  { title: "Requests", kind: "number", cell: (session) => count(session.received) },
-  { title: "Latency", kind: "number", cell: (session) => milliseconds(session.latency_ms) },
-  { title: "Connected", kind: "number minor", cell: (session) => moment(session.established_ms) },
+];
+const FIGURES = [
+  { title: "Ephemerals", ...largestFirst("ephemerals"), cell: (session) => count(session.ephemerals) },
+  { title: "Watches", ...largestFirst("watches"), cell: (session) => count(session.watches) },
+  { title: "Requests", ...largestFirst("received"), cell: (session) => count(session.received) },
+  { title: "Latency", ...largestFirst("latency_ms"), cell: (session) => milliseconds(session.latency_ms) },
+  {
+    title: "Connected",
+    ...largestFirst("established_ms"),
+    kind: "number minor",
+    cell: (session) => moment(session.established_ms),
+  },
 ];
 
-function List({ q }) {
-  const pages = usePages("sessions", { q, limit: 50 }, { every: 3000 });
-  const search = html`<${Search} label="Filter by ID, address or user" value=${q} onSearch=${(text) => amend({ q: text })} />`;
-  const table = ({ sessions, total }) =>
-    sessions.length || pages.previous
+function columnsOf(data) {
+  const who = data.standalone ? WHO.with(-1, { ...WHO.at(-1), kind: "double free" }) : WHO;
+  return [...who, ...serverColumn(data, { field: "server" }), ...FIGURES];
+}
+
+function List({ q, sort = "id", members }) {
+  const pages = usePages("sessions", { q, sort, members: scopeOf(members), limit: 50 }, { every: 3000 });
+  const actions = html`
+    <${Scope} data=${pages.data} members=${members} />
+    <${Search} label="Filter by ID, address or user" value=${q} onSearch=${(text) => amend({ q: text })} />
+  `;
+  const table = (data) =>
+    data.sessions.length || pages.previous
       ? html`
-          <${Table} label="Sessions" columns=${COLUMNS} rows=${sessions} rowKey=${({ id }) => id} />
-          <${Pager} pages=${pages} shown=${sessions.length} total=${q ? null : total} />
+          <${Table} label="Sessions" columns=${columnsOf(data)} rows=${data.sessions} rowKey=${({ id, server }) => `${server}/${id}`}
+            sort=${sort} onSort=${(next) => amend({ sort: next })} />
+          <${Pager} pages=${pages} shown=${data.sessions.length} total=${data.matching} />
         `
-      : html`<${Empty} icon="sessions" title=${q ? "No session matches" : "No client is connected to this server"} />`;
+      : html`<${Empty} icon="sessions" title=${q ? "No session matches" : "No client is connected"} />`;
   return html`
-    <${Page} title="Sessions" about="The clients that are connected to this server." actions=${search}>
+    <${Page} title="Sessions" about="The clients that are connected." actions=${actions}>
+      <${Silent} members=${pages.data?.silent_members} />
       <${Card}><${Loaded} result=${pages}>${table}<//><//>
     <//>
   `;
 }
 
-export function Sessions({ me, parameters: { id, q } }) {
-  return id ? html`<${Session} id=${id} me=${me} />` : html`<${List} q=${q} />`;
+export function Sessions({ me, overview, parameters: { id, q, sort, members } }) {
+  return id ? html`<${Session} id=${id} me=${me} overview=${overview} />` : html`<${List} q=${q} sort=${sort} members=${members} />`;
 }

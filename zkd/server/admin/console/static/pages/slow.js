@@ -6,6 +6,8 @@ import { useApi } from "../lib/load.js";
 import { link } from "../lib/router.js";
 import { Card, Page } from "../parts/layout.js";
 import { PathLink, SessionLink } from "../parts/links.js";
+import { Scope, scopeOf, serverColumn } from "../parts/scope.js";
+import { Silent } from "../parts/silent.js";
 import { Empty, Loaded } from "../parts/states.js";
 import { Table } from "../parts/table.js";
 import { Text } from "../parts/text.js";
@@ -30,7 +32,7 @@ function Hops({ hops, names }) {
   `;
 }
 
-function Requests({ requests, threshold_ms }) {
+function Requests({ requests, threshold_ms, standalone }) {
   if (!requests.length && threshold_ms === null) {
     return html`<${Empty} icon="slow" title="Slow requests are not recorded">Set <code>slow.request.ms</code> to record them.<//>`;
   }
@@ -56,6 +58,7 @@ function Requests({ requests, threshold_ms }) {
       cell: ({ session, client }) =>
         html`<${SessionLink} id=${session} /><div class="note"><${Text} value=${client} /></div>`,
     },
+    ...serverColumn({ standalone }),
     { title: "Total", kind: "number", cell: ({ ms }) => html`<b>${milliseconds(ms)}</b>` },
     {
       title: "Time in each hop",
@@ -66,12 +69,16 @@ function Requests({ requests, threshold_ms }) {
   return html`<${Table} label="Slow requests" columns=${columns} rows=${requests} />`;
 }
 
-export function Slow() {
-  const result = useApi("slow", {}, { every: 3000 });
+export function Slow({ parameters: { members } }) {
+  const result = useApi("slow", { members: scopeOf(members) }, { every: 3000, keep: true });
   const limit = result.data?.threshold_ms != null ? milliseconds(result.data.threshold_ms) : "the limit";
-  const runbook = html`<a class="button" href=${link("runbooks", { name: "slow-writes" })}>Runbook: slow writes</a>`;
+  const actions = html`
+    <${Scope} data=${result.data} members=${members} />
+    <a class="button" href=${link("runbooks", { name: "slow-writes" })}>Runbook: slow writes</a>
+  `;
   return html`
-    <${Page} title="Slow requests" about="Recent requests that took longer than ${limit}." actions=${runbook}>
+    <${Page} title="Slow requests" about="Recent requests that took longer than ${limit}." actions=${actions}>
+      <${Silent} members=${result.data?.silent_members} />
       <${Card}><${Loaded} result=${result}>${(data) => html`<${Requests} ...${data} />`}<//><//>
     <//>
   `;

@@ -5,10 +5,16 @@ import { html, useState } from "../lib/libraries.js";
 import { useApi } from "../lib/load.js";
 import { Bar, Card, Page } from "../parts/layout.js";
 import { Client, PathLink, SessionLink } from "../parts/links.js";
+import { Scope, scopeOf } from "../parts/scope.js";
+import { Silent } from "../parts/silent.js";
 import { Loaded } from "../parts/states.js";
 
 const FEW = 5;
-const path = (entry) => html`<${PathLink} path=${entry.path} />`;
+const BELOW = "Longer paths are counted under this path: see pathStats.maxDepth.";
+const path = (entry) =>
+  html`<${PathLink} path=${entry.path} />${entry.subtree && html` <span class="muted" title=${BELOW}>and below</span>`}`;
+const servers = (ids) =>
+  ids?.length > 0 && html` <span class="servers note">${ids.length > 1 ? "servers" : "server"} ${ids.join(", ")}</span>`;
 const client = (entry) => html`<${SessionLink} id=${entry.session} /> <${Client} ...${entry} />`;
 const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(entry.per_s) };
 const size = (entry) =>
@@ -44,11 +50,11 @@ const LISTS = [
   },
 ];
 
-function Ranking({ list: { field, title, about, name, value, by, none }, entries }) {
+function Ranking({ list: { field, title, about, name, value, by, none }, entries, standalone }) {
   const [all, setAll] = useState(false);
   const most = Math.max(...entries.map((entry) => entry[by]));
   const line = (entry) => html`
-    <li key=${entry.path ?? entry.session}><span>${name(entry)}</span><b>${value(entry)}</b><${Bar} share=${entry[by] / most} /></li>
+    <li key=${entry.path ?? entry.session}><span>${name(entry)}${!standalone && servers(entry.servers)}</span><b>${value(entry)}</b><${Bar} share=${entry[by] / most} /></li>
   `;
   const more =
     entries.length > FEW &&
@@ -66,14 +72,16 @@ function Ranking({ list: { field, title, about, name, value, by, none }, entries
   `;
 }
 
-export function Top() {
-  const result = useApi("top", {}, { every: 3000 });
+export function Top({ parameters: { members } }) {
+  const result = useApi("top", { members: scopeOf(members) }, { every: 3000, keep: true });
   const lists = (data) =>
     LISTS.map(
-      (list) => html`<${Ranking} key=${list.field} list=${list} entries=${data[list.field] ?? []} />`,
+      (list) => html`<${Ranking} key=${list.field} list=${list} entries=${data[list.field] ?? []} standalone=${data.standalone} />`,
     );
   return html`
-    <${Page} title="Top lists" about="Where the load on this server comes from. Rates are estimated from sampled requests.">
+    <${Page} title="Top lists" about="Where the load comes from. Rates are estimated from sampled requests."
+      actions=${html`<${Scope} data=${result.data} members=${members} />`}>
+      <${Silent} members=${result.data?.silent_members} />
       <${Loaded} result=${result}>${(data) => html`<div class="halves">${lists(data)}</div>`}<//>
     <//>
   `;

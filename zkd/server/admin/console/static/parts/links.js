@@ -5,8 +5,15 @@ import { html } from "../lib/libraries.js";
 import { link } from "../lib/router.js";
 import { Text } from "./text.js";
 
+const MAX_BREAKS = 16;
+
+/** A long path breaks after a slash. Only a name that is longer than a line breaks within itself. */
 export function PathLink({ path }) {
-  return path ? html`<a class="mono" href=${link("tree", { path })}><${Text} value=${path} /></a>` : MISSING;
+  if (!path) return MISSING;
+  const names = path.split(/(?<=.\/)/su, MAX_BREAKS);
+  names.push(path.slice(names.join("").length));
+  const name = (text) => text && html`<${Text} value=${text} /><wbr />`;
+  return html`<a class="mono" dir="ltr" href=${link("tree", { path })}>${names.map(name)}</a>`;
 }
 
 export function SessionLink({ id }) {

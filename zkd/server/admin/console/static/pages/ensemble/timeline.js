@@ -7,6 +7,7 @@ import { useLoad } from "../../lib/load.js";
 import { amend } from "../../lib/router.js";
 import { Choice } from "../../parts/controls.js";
 import { Card } from "../../parts/layout.js";
+import { Silent } from "../../parts/silent.js";
 import { Loaded } from "../../parts/states.js";
 import { Text, visible } from "../../parts/text.js";
 
@@ -47,10 +48,12 @@ function Lanes({ events, from, span }) {
   `;
 }
 
-function Events({ events, truncated }) {
+function Events({ events, truncated, standalone }) {
   const [all, setAll] = useState(false);
   const line = (event) => html`
-    <li><time>${moment(event.time_ms)}</time><span class="mark lane-${laneOf(event)}"></span><${Text} value=${capital(event.text)} /></li>
+    <li><time>${moment(event.time_ms)}</time><span class="mark lane-${laneOf(event)}"></span>
+      <span>${!standalone && html`<span class="server">Server ${event.server}: </span>`}<${Text} value=${standalone ? capital(event.text) : event.text} /></span>
+    </li>
   `;
   if (!events.length) return html`<p class="card-foot">No events in this time range.</p>`;
   return html`
@@ -71,18 +74,20 @@ function Events({ events, truncated }) {
   `;
 }
 
+const Missing = ({ members }) => members.length > 0 && html`<div class="padded"><${Silent} members=${members} /></div>`;
+
 export function Timeline({ range, now }) {
   const chosen = MINUTES.has(range) ? range : "1h";
   const span = MINUTES.get(chosen) * 60000;
   // The server's clock decides what is in the range, and the browser's only how much time has passed.
   const [skew] = useState(now - Date.now());
-  const load = () => get("timeline", { since_ms: Math.round(Date.now() + skew - span) });
+  const load = () => get("timeline", { members: "all", since_ms: Math.round(Date.now() + skew - span) });
   const timeline = useLoad(chosen, load, { every: 10000, keep: true });
   const ranges = html`<${Choice} label="Time range" options=${RANGES} value=${chosen} onChange=${(value) => amend({ range: value })} />`;
   return html`
     <${Card} title="Timeline" actions=${ranges}>
       <${Loaded} result=${timeline}>
-        ${(data) => html`<${Lanes} events=${data.events} from=${now - span} span=${span} /><${Events} ...${data} />`}
+        ${(data) => html`<${Lanes} events=${data.events} from=${now - span} span=${span} /><${Events} ...${data} /><${Missing} members=${data.silent_members} />`}
       <//>
     <//>
   `;

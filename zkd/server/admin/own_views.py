@@ -1,0 +1,163 @@
+"""This server's answers about its connections, its load and its events.
+
+zkd/local/views.py asks all members and joins their answers. Nothing here applies an ACL. All
+methods block, and raise ApiError or TimeoutError.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.bus.queries import SessionCount, SessionPage, SlowRequests, Statistics, WatchPaths
+from zkd.jute.codec import wrap_long
+from zkd.metrics.registry import Dump, merge
+from zkd.server.admin.console import scans
+from zkd.server.admin.console.cached import Cached
+from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.frontends import FrontEnds
+from zkd.status.connections import Connection, Paging
+from zkd.status.events import Event, latest_events, read_events
+from zkd.status.top import top_lists
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.server.admin.questions import ThreadQuestions
+
+Json = dict[str, Any]
+
+SLICE_ROWS: Final = 1000
+MANY_CONNECTIONS: Final = 1000
+"""A shorter list of connections is read anew for each question."""
+PAUSE_FACTOR: Final = 30
+PAUSE_S_MAX: Final = 30.0
+"""A longer list is kept for PAUSE_FACTOR times the time that it took to read, but at most this."""
+METRICS_EVERY_S: Final = 2.5
+EVENTS_EVERY_S: Final = 2.0
+LATEST_MAX: Final = 20
+
+
+class OwnViews:
+    """The answers, and the recent readings that all who ask share. Each topic is the method of the
+    same name."""
+
+    def __init__(self, config: Config, questions: ThreadQuestions) -> None:
+        self._config = config
+        self._questions = questions
+        self._frontends = FrontEnds(config, questions)
+        self._connections = Cached(self._read_connections)
+        self._connections_last_s = 0.0
+        self._metrics = Cached(self._read_metrics)
+        self._events = Cached(self._read_events)
+
+    # -- connections ---------------------------------------------------------------------------
+
+    def session_page(self, asked: Mapping[str, Any]) -> Json:
+        """A page of connections. `asked` has the fields of `Paging`."""
+        paging = Paging(**{name: asked[name] for name in Paging._fields})
+        matching = paging.matching(self._connections.get(self._connections_last_s))
+        rows, more = paging.cut(matching)
+        named = self._frontends.sessions(row["session"] for row in rows)
+        return {
+            "total": sum(self._frontends.ask_all(SessionCount())),
+            "matching": len(matching),
+            "more": more,
+            "rows": [
+                row | {"identities": named.get(row["session"], {}).get("identities", [])}
+                for row in rows
+            ],
+        }
+
+    def connections(self, asked: Mapping[str, Any]) -> Json:
+        """The connections of `sessions`, or all connections if that is null. Each has only
+        `fields`, if these are given, and up to `watch_paths` of the paths that it watches."""
+        if asked["sessions"] is None:
+            rows = self._connections.get(self._connections_last_s)
+        else:
+            rows = list(self._frontends.sessions(asked["sessions"]).values())
+        if fields := asked["fields"]:
+            rows = [{name: row.get(name) for name in fields} for row in rows]
+        if most := asked["watch_paths"]:
+            rows = [row | {"watch_paths": self._watched(row["session"], most)} for row in rows]
+        return {"rows": rows}
+
+    def _watched(self, session: int, most: int) -> list[str]:
+        parts = self._frontends.ask_all(WatchPaths(session, most))
+        return [path for part in parts for path in part]
+
+    def _read_connections(self) -> list[Connection]:
+        """All connections. The front-ends serve their clients between the slices."""
+        began = time.monotonic()
+        found: dict[int, Connection] = {}
+        for name in self._frontends.names:
+            after = 0
+            while True:
+                ((rows, after),) = self._frontends.ask([name], SessionPage(after, SLICE_ROWS))
+                found |= {row["session"]: row for row in rows}
+                if not after:
+                    break
+        with scans.tree_file(self._config) as reader:
+            for session, count in scans.ephemeral_counts(reader, found).items():
+                found[session] |= {"ephemerals": count, "server": self._config.my_id or 0}
+        pause_s = min(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_S_MAX)
+        self._connections_last_s = pause_s if len(found) >= MANY_CONNECTIONS else 0.0
+        return list(found.values())
+
+    # -- load ----------------------------------------------------------------------------------
+
+    def metrics(self) -> Dump:
+        """The metrics of the whole server, at most METRICS_EVERY_S old."""
+        return self._metrics.get(METRICS_EVERY_S)
+
+    def top(self, asked: Mapping[str, Any]) -> Json:
+        """The top lists with `limit` rows each, and the clients of their sessions. With `events`,
+        also the latest events and slow requests."""
+        metrics = self.metrics()
+        lists = top_lists([metrics], asked["limit"])
+        try:
+            clients = self._frontends.sessions(wrap_long(int(r.name, 16)) for r in lists.sessions)
+        except ApiError:
+            clients = {}
+        events, slow = latest_events(self._config.data_dir) if asked["events"] else ([], [])
+        return {
+            "lists": asdict(lists),
+            "path_depth": self._config.path_stats_max_depth,
+            "connections": metrics.get("num_alive_connections"),
+            "clients": [
+                {name: row[name] for name in ("session", "address", "user")}
+                for row in clients.values()
+            ],
+            "events": [asdict(one) for one in events[-LATEST_MAX:]],
+            "slow": [asdict(one) for one in slow[-LATEST_MAX:]],
+        }
+
+    def slow_requests(self, _: Mapping[str, Any]) -> Json:
+        """The recent slow requests of all front-ends."""
+        parts = self._frontends.ask_all(SlowRequests())
+        return {"requests": [one for part in parts for one in part]}
+
+    def _read_metrics(self) -> Dump:
+        answers = self._questions.wait(Statistics(["metrics", "scrape"]))
+        return merge(answer.get("metrics", {}) for answer in answers.by_name.values())
+
+    # -- events --------------------------------------------------------------------------------
+
+    def events(self, asked: Mapping[str, Any]) -> Json:
+        """The last `limit` events between `since_ms` and `until_ms`. `until_ms` and `limit` may be
+        null."""
+        until_ms, limit = asked["until_ms"], asked["limit"]
+        events = [
+            one
+            for one in self._events.get(EVENTS_EVERY_S)
+            if one.until_ms >= asked["since_ms"] and (until_ms is None or one.time_ms <= until_ms)
+        ]
+        last = events[-limit:] if limit else events
+        return {"events": [asdict(one) for one in last], "more": len(last) < len(events)}
+
+    def _read_events(self) -> list[Event]:
+        try:
+            return read_events(self._config.data_dir)
+        except OSError:
+            return []
