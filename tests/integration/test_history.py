@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,7 +11,6 @@ import pytest
 
 import zkd.testing
 from tests.harness import wire
-from tests.harness.ensemble import Ensemble
 from tests.harness.ports import free_port
 from tests.harness.process_tree import still
 from tests.harness.scrape import Scraped, exporting
@@ -250,41 +247,6 @@ def test_a_history_that_begins_later_has_a_tree_and_stays_within_its_size(run_zk
             status, printed = run_zkd("show", "/old", first.data_dir, "--before", deleted)
             assert (status, "is not available" in printed) == (2, True)
             until(lambda: run_zkd("show", "/", first.data_dir)[0] == 0)
-
-
-def test_in_an_ensemble_the_member_that_took_the_write_knows_its_client(
-    tmp_path: Path, run_zkd
-) -> None:
-    with Ensemble(3) as ensemble:
-        taker, asked = [sid for sid in ensemble.servers if sid != ensemble.leader()]
-        for sid, server in ensemble.servers.items():
-            lines = [f"server.{other}={line}" for other, line in ensemble.lines.items()]
-            text = [f"dataDir={server.data_dir}", "clientPort=2181", "initLimit=5", "syncLimit=2"]
-            (tmp_path / f"{sid}.cfg").write_text("\n".join(text + lines))
-        client = ensemble.client(taker, auth_data=[("digest", "ops:secret")])
-        client.create("/shop/a", b"1", makepath=True)
-        client.delete("/shop", recursive=True)
-        reader = ensemble.client(asked)
-        reader.sync("/")
-        found = with_callers(run_zkd, ensemble.servers[taker], "/shop", 4, "-R")
-        assert {(one["identity"], one["server"]) for one in found} == {("digest:ops", taker)}
-
-        config = tmp_path / f"{asked}.cfg"
-        assert "a member records only its own clients" in run_zkd("history", "/shop", config)[1]
-        ask = f"{shlex.quote(sys.executable)} -m zkd history callers {tmp_path}/{{id}}.cfg"
-        printed = run_zkd("history", "/shop", config, "-R", "--json", "--ask", ask)[1]
-        assert list(map(json.loads, printed.splitlines())) == found
-        assert (
-            f"server {taker} did not respond"
-            in run_zkd("history", "/shop", config, "--ask", "false")[1]
-        )
-
-        status, printed = run_zkd(
-            "restore", config, "--before", found[2]["zxid"], "--path", "/shop"
-        )
-        assert status == 0, printed
-        client.sync("/")
-        assert client.get("/shop/a")[0] == b"1"
 
 
 @pytest.mark.zookeeper({"log.retain": 2})

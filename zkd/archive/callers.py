@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -11,6 +11,8 @@ OPEN: Final = (1 << 63) - 1
 """`Caller.last` of a connection that has not ended."""
 JOURNAL: Final = "callers.jsonl"
 """In a server's history: the callers of transactions that are in no segment yet, one a line."""
+_REACHED: Final = b'\n["reached", '
+"""Begins a line of the journal that earlier releases skip (`reached_line`)."""
 
 
 class Caller(NamedTuple):
@@ -33,6 +35,10 @@ class Caller(NamedTuple):
         session, first, last, address, identity, server = fields
         return cls(int(session), int(first), int(last), str(address), str(identity), int(server))
 
+    def upto(self, zxid: int) -> Caller:
+        """This caller as far as it is certain for a source that knows nothing above a zxid."""
+        return self if self.last <= zxid else self._replace(last=zxid)
+
 
 class Callers:
     """Callers by session. One replaces an earlier one that has the same session and beginning."""
@@ -50,6 +56,17 @@ class Callers:
     def update(self, callers: Iterable[Caller]) -> None:
         for caller in callers:
             self.add(caller)
+
+    def widen(self, callers: Iterable[Caller]) -> None:
+        """Add callers from another source. Of two versions of a caller, the longer one stays."""
+        for caller in callers:
+            if not self.covers(caller):
+                self.add(caller)
+
+    def covers(self, caller: Caller) -> bool:
+        """Whether this caller is known up to its last zxid."""
+        known = self._sessions.get(caller.session, {}).get(caller.first)
+        return known is not None and known.last >= caller.last
 
     def sessions(self) -> Collection[int]:
         """The sessions that have a caller."""
@@ -70,21 +87,46 @@ class Callers:
         ]
 
 
+def certain_callers(callers: Iterable[Caller], zxid: int) -> list[Caller]:
+    """Return one source's callers for use elsewhere: the last version of each, cut at the zxid
+    above which the source knows nothing. A session may have moved to another member after it."""
+    return [caller.upto(zxid) for caller in Callers(callers) if caller.first <= zxid]
+
+
 def journal_lines(callers: Iterable[Caller]) -> bytes:
     """Callers as lines of the journal. Each begins a new line, also behind one that was cut."""
     return b"".join(b"\n" + json.dumps(caller).encode() for caller in callers)
 
 
+def reached_line(reached: Mapping[int, int]) -> bytes:
+    """The line of the journal that says up to which zxid each server's callers were collected."""
+    return _REACHED + json.dumps(reached).encode() + b"]" if reached else b""
+
+
 def read_journal(folder: Path) -> Callers:
     """The callers in the journal of a history, without lines that were cut. Raises OSError."""
     found = Callers()
-    try:
-        lines = (folder / JOURNAL).read_bytes().splitlines()
-    except FileNotFoundError:
-        return found
-    for line in lines:
+    for line in _journal(folder).splitlines():
         try:
             found.add(Caller.of(json.loads(line)))
         except (ValueError, TypeError):
             continue
     return found
+
+
+def read_reached(folder: Path) -> dict[int, int]:
+    """The values of the journal's last `reached_line` that is whole. Raises OSError."""
+    for rest in reversed(_journal(folder).split(_REACHED)[1:]):
+        try:
+            reached = json.loads(rest.partition(b"\n")[0].removesuffix(b"]"))
+            return {int(server): int(zxid) for server, zxid in reached.items()}
+        except (ValueError, TypeError, AttributeError):
+            continue
+    return {}
+
+
+def _journal(folder: Path) -> bytes:
+    try:
+        return (folder / JOURNAL).read_bytes()
+    except FileNotFoundError:
+        return b""

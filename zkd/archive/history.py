@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from zkd.archive import lineage, times
-from zkd.archive.callers import Caller
+from zkd.archive.callers import Caller, Callers, certain_callers
 from zkd.archive.changes import ChangeFinder, HistoryEntry
 from zkd.archive.omitting import is_same_transaction
 from zkd.archive.packing import Damaged
@@ -160,12 +160,14 @@ class History:
     def callers(self, zxids: Iterable[int]) -> Iterator[Caller]:
         """The callers that may have sent the transactions with these zxids."""
         wanted = sorted(set(zxids))
+        found = Callers()
         for timeline in self.timelines:
             done = -1
             for zxid in wanted:
                 if zxid > done and (segment := next(timeline.segments(zxid - 1, wanted[-1]), None)):
                     done = segment.last
-                    yield from segment.callers
+                    found.widen(certain_callers(segment.callers, done))
+        return iter(found)
 
     # -- moments -------------------------------------------------------------------------------
 
@@ -319,7 +321,9 @@ def _add_callers(segment: Segment, other: Timeline) -> None:
     for same in other.segments(segment.after, segment.last):
         own = segment.part(same.last - 1, same.last)
         if own is not None and is_same_transaction(own[0], same[-1]):
-            segment.callers = [*segment.callers, *same.callers]
+            known = Callers(segment.callers)
+            known.widen(certain_callers(same.callers, same.last))
+            segment.callers = list(known)
 
 
 def time_text(time_ms: float) -> str:

@@ -40,15 +40,15 @@ def packed(chunks: Iterable[bytes]) -> Iterator[bytes]:
     yield compressor.flush()
 
 
-def unpacked(stream: BinaryIO, where: str) -> Iterator[bytes]:
-    """The content of the frame in a stream, in pieces of at most PIECE_BYTES. Raises Damaged, at
+def unpacked(stream: BinaryIO, where: str, size: int = PIECE_BYTES) -> Iterator[bytes]:
+    """The content of the frame in a stream, in pieces of at most `size` bytes. Raises Damaged, at
     the latest behind the last piece."""
     decompressor = zstd.ZstdDecompressor()
     while not decompressor.eof:
         data = b""
-        if decompressor.needs_input and not (data := stream.read(PIECE_BYTES)):
+        if decompressor.needs_input and not (data := stream.read(size)):
             raise Damaged("this file is incomplete", where)
         try:
-            yield decompressor.decompress(data, PIECE_BYTES)
+            yield decompressor.decompress(data, size)
         except zstd.ZstdError as error:
             raise Damaged(f"this file is damaged: {error}", where) from error

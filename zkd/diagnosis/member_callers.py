@@ -1,4 +1,5 @@
-"""Asks other members who sent transactions, because each member records only its own clients.
+"""Asks other members who sent transactions, by the shell command in `history.ask`. That also
+reaches members of earlier releases, and stopped ones.
 
 The request is one zxid per line on the standard input of `zkd history callers`. The response is one
 caller per line, as in zkd/archive/callers.py.
@@ -48,6 +49,7 @@ def with_callers(
         for one in some:
             if one.zxid in zxids:
                 one.caller = known.find(one.header.session, one.zxid)
+                one.author_unknown = None if one.caller else one.author_unknown
             yield one
 
 
@@ -58,8 +60,7 @@ def _ask_all(commands: dict[int, str], zxids: set[int], warn: Callable[[str], No
     asked = {number: _start_asking(text, question) for number, text in commands.items()}
     for number, answer in asked.items():
         try:
-            for caller in answer.result():
-                known.add(caller)
+            known.widen(answer.result())
         except OperatorError as error:
             del commands[number]
             warn(f"server {number} did not respond: {printable(str(error))}")

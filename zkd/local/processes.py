@@ -48,11 +48,15 @@ def ask(config: Config, kinds: tuple[str, ...], query: Query) -> dict[str, Reply
     return ask_at(folder_of_server(config), kinds, query)
 
 
+def may_be_member(config: Config) -> bool:
+    """Whether a server may be a member of an ensemble. Without a CONFIG, only myid suggests it."""
+    return config.distributed or (config.source is None and (config.data_dir / "myid").exists())
+
+
 def committed_of(config: Config) -> int | None:
     """Up to where a member's log is committed; None unless it serves and answers. A server that is
     known to run alone is not asked."""
-    may_be_member = config.source is None and (config.data_dir / "myid").exists()  # by --data
-    if config.standalone and not may_be_member:
+    if not may_be_member(config):
         return None
     try:
         answers = ask(config, ("frontend",), Statistics()).values()

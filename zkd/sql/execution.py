@@ -140,7 +140,8 @@ def _sources(
         # drop the lock of a read transaction that this process has begun.
         if history.VIEW.name in views:
             found = stack.enter_context(target.history())
-            sources[history.VIEW.name] = partial(history.rows, found)
+            server = None if target.stored else target.files
+            sources[history.VIEW.name] = partial(history.rows, found, server)
         if znodes.NAME in views or sessions.VIEW.name in views:
             if target.stored:
                 mend = "specify a server's CONFIG or dataDir; a backup has only the history view"

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from zkd.archive.changes import HistoryEntry
 from zkd.archive.history import History, Moment
+from zkd.config import Config
 from zkd.jute.changes import CLOSED, EXPIRED, MULTI, REAPED
+from zkd.local.authors import with_authors
 from zkd.sql.conditions import Condition, bounds, equal_text, in_ms, prefix
 from zkd.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View, text_of, time_of
 from zkd.storage.schema import signed
@@ -57,8 +59,8 @@ VIEW: Final = View(
             choices=(MULTI, CLOSED, EXPIRED, REAPED),
         ),
         Column("session", HEX, "the session; NULL for the server itself", _session),
-        Column("address", TEXT, "HOST:PORT of the client, if this server recorded it", _address),
-        Column("identity", TEXT, "the client's logins, if this server recorded any", _identity),
+        Column("address", TEXT, "HOST:PORT of the client, if it is known", _address),
+        Column("identity", TEXT, "the client's logins, if any are known", _identity),
         Column("version", INTEGER, "the new version of data or ACL", lambda row: row[0].version),
         Column("size", INTEGER, "bytes of the new data", lambda row: row[0].size),
         Column("data", BLOB, "the new data", _data),
@@ -76,8 +78,11 @@ VIEW: Final = View(
 """The costs are high because every search reads whole files: in a join it should come first."""
 
 
-def rows(history: History, conditions: Sequence[Condition], _: frozenset[str]) -> Iterator[Row]:
-    """At least the changes that meet the conditions, the oldest first."""
+def rows(
+    history: History, server: Config | None, conditions: Sequence[Condition], used: frozenset[str]
+) -> Iterator[Row]:
+    """At least the changes that meet the conditions, the oldest first. `server` is asked for
+    missing authors; it is None for a backup."""
     zxids = bounds(conditions, "zxid")
     times = bounds([*conditions, *in_ms(conditions, "time", "time_ms")], "time_ms")
     since, until = map(Moment, zxids, times)
@@ -85,7 +90,11 @@ def rows(history: History, conditions: Sequence[Condition], _: frozenset[str]) -
     top = prefix(conditions, "path").rpartition("/")[0] or "/"
     steps: Counter[str] = Counter()
     zxid = None
-    for change in history.changes(path or top, recursive=not path, since=since, until=until):
+    changes: Iterable[HistoryEntry]
+    changes = history.changes(path or top, recursive=not path, since=since, until=until)
+    if server is not None and used & {"address", "identity"}:
+        changes = with_authors(changes, server)
+    for change in changes:
         if change.zxid != zxid:
             zxid = change.zxid
             steps.clear()

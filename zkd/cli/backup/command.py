@@ -18,7 +18,8 @@ from zkd.base.units import plural, size
 from zkd.cli import explain, options, tables
 from zkd.cli.backup.destination import with_backup, with_job
 from zkd.cli.progress import bar
-from zkd.local.processes import committed_of, recent_callers
+from zkd.local.authors import newest_callers
+from zkd.local.processes import committed_of
 from zkd.snapshots.taking import NICENESS
 
 _TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots", "files", "size")
@@ -66,7 +67,7 @@ def backup(
             _print(job, done, as_json)
 
     with bar(as_json or follow) as progress:
-        asked = partial(committed_of, config), partial(recent_callers, config)
+        asked = partial(committed_of, config), partial(newest_callers, config)
         sender = Sender(config, job.destination, *asked, progress)
         rounds = Rounds(job, sender, warn, snapshot, start_over, take_over)
         if follow:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
@@ -18,14 +18,15 @@ from zkd.cli import options, terminal
 from zkd.cli.rows import RowPrinter
 from zkd.cli.znodes import data_fields, data_text
 from zkd.client.target import Target
-from zkd.config import Config
 from zkd.diagnosis.member_callers import with_callers
 from zkd.jute.names import OP_NAMES, ZNODE_WRITES, op_name
+from zkd.local.authors import with_authors
 
 _LINE: Final = "{:<24}  {:<11}  {:<7}  {:>7}  {:>7}  {:<17}  {:<21}  {:<16}  {}"
 _TITLES: Final = ("Time", "Zxid", "Op", "Version", "Bytes", "Session", "Client", "Identity", "Path")
 _TABLE_COLUMNS: Final = 140
 """A narrower terminal gets each change in several lines."""
+_NOT_IN_BACKUP: Final = "The client is not recorded in this backup."
 
 
 class _Operation(click.Choice):  # type: ignore[type-arg]
@@ -90,22 +91,27 @@ def history(
             found = (change for change in found if change.session == session)
         if last is not None:
             found = deque(found, last)
+        if config is not None and not from_backup:
+            found = with_authors(found, config)
         if config is not None and (command := ask or config.history_ask):
             found = with_callers(found, config, command, terminal.tell)
-        count = unknown = 0
+        count = 0
+        unknown: Counter[str] = Counter()
         table = RowPrinter(_LINE, _TITLES, _TABLE_COLUMNS)
         for change in found:
             if not count and not as_json:
                 table.print_titles()
             count += 1
-            unknown += change.caller is None and not change.by_server
+            if change.caller is None and not change.by_server:
+                change.author_unknown = change.author_unknown or _NOT_IN_BACKUP
+                unknown[change.author_unknown] += 1
             if as_json:
                 options.print_json(as_object(change, with_data), flush=False)
             else:
                 _print(table, change, with_data)
         remarks = _limits(source.spans(), since or Moment(), found_any=count > 0)
-    if unknown:
-        remarks.append(_why_unknown(unknown, config, asked=bool(ask)))
+    for why, number in unknown.items():
+        remarks.append(f"the client of {number} change{'s' * (number > 1)} is unknown. {why}")
     if config is not None and not config.history_retain and not from_backup:
         remarks.append("history.retain is off: only the server's transaction log is read")
     for remark in remarks:
@@ -115,7 +121,7 @@ def history(
 @click.command()
 @options.server()
 def callers(target: Target) -> None:
-    """Print which of this member's clients sent the zxids on standard input, one per line.
+    """Print which clients sent the zxids on standard input, one per line.
 
     `zkd history` runs this command on other members through history.ask.
     """
@@ -147,6 +153,7 @@ def as_object(change: HistoryEntry, with_data: bool) -> dict[str, Any]:
         "address": caller and caller.address,
         "identity": caller and caller.identity,
         "server": caller and caller.server,
+        "author_unknown": change.author_unknown,
     }
     has_data = with_data and change.size is not None
     return {**shown, **data_fields(change.data)} if has_data else shown
@@ -183,15 +190,3 @@ def _limits(spans: Sequence[Span], since: Moment, *, found_any: bool) -> list[st
             remarks.append(f"changes between {times} are not in this history")
         reached = max(reached, span, key=lambda one: one.last_ms)
     return remarks
-
-
-def _why_unknown(count: int, config: Config | None, *, asked: bool) -> str:
-    what = f"the client of {count} change{'s' * (count > 1)} is not recorded"
-    if config is not None and (
-        asked or config.history_ask or (config.source and config.standalone)
-    ):
-        return what
-    return (
-        f"{what} here: a member records only its own clients. Run this on the other members, or "
-        "add --ask 'ssh {host} zkd history callers'"
-    )

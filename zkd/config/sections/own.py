@@ -176,8 +176,8 @@ class OwnSettings:
         "history.ask",
         TEXT,
         "",
-        "Shell command that `zkd history` runs to look up the clients of member {id} on {host}, "
-        "for example: ssh {host} zkd history callers.",
+        "Shell command that `zkd history` runs to look up clients that are still unknown on member "
+        "{id} on {host}, for example: ssh {host} zkd history callers.",
         default_text="none",
         reloadable=True,
     )

@@ -1,29 +1,41 @@
-"""The callers that front-ends report, kept in memory and in a journal until they are in a
-segment.
+"""The callers that front-ends and other members report, kept in memory and in a journal until they
+are in a segment.
 """
 
 from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from zkd.archive.callers import JOURNAL, OPEN, Caller, journal_lines, read_journal
+from zkd.archive.callers import (
+    JOURNAL,
+    OPEN,
+    Caller,
+    Callers,
+    journal_lines,
+    reached_line,
+    read_journal,
+    read_reached,
+)
 from zkd.archive.store import FolderStore
 
 CALLERS_MAX: Final = 500_000
 """The oldest callers are forgotten beyond this number, which is reached only while no segment can
 be written."""
 NO_LIFE: Final = 0
-"""Stands for the front-end of a caller that was read from the journal."""
+"""Stands for the front-end of a caller that was read from the journal, or that another member has
+reported."""
+SPARE_LINES: Final = 10_000
+"""The outdated lines that `compact` always tolerates."""
 
 
 class CallerJournal:
     """The callers of transactions that are in no segment yet.
 
-    Any thread may add callers. Only one thread may call `forget` and `repair`.
+    Any thread may add callers. Only one thread may call `forget`, `compact` and `repair`.
     """
 
     def __init__(self, store: FolderStore) -> None:
@@ -33,11 +45,14 @@ class CallerJournal:
         """By session and first zxid: each with the life of the front-end that has reported it."""
         self._meanwhile: list[tuple[Caller, int]] | None = None
         """While the file is being replaced: the callers that were added since."""
+        self.reached: Mapping[int, int] = {}
+        """By server ID: the zxid up to which its callers were collected from other members."""
         self._lines = 0
         self._bytes = 0
         """The size of the file while it has all of `_callers`."""
         with suppress(OSError):  # the recorder reports what is wrong with the directory
             self._bytes = self._size()
+            self.reached = read_reached(store.path)
             for caller in read_journal(store.path):
                 self._callers[caller[:2]] = caller, NO_LIFE
                 self._lines += 1
@@ -47,18 +62,36 @@ class CallerJournal:
         with self._lock:
             self._add([(caller, life) for caller in callers])
 
-    def _add(self, callers: list[tuple[Caller, int]]) -> None:
+    def learn(self, callers: Iterable[Caller], reached: Mapping[int, int]) -> None:
+        """Take what other members report. It never shortens a caller."""
+        with self._lock:
+            longer = [
+                (caller, NO_LIFE)
+                for caller in callers
+                if (known := self._callers.get(caller[:2])) is None or known[0].last < caller.last
+            ]
+            if longer or reached != self.reached:
+                self.reached = reached
+                self._add(longer, reached_line(reached))
+
+    def known(self, after: int = -1) -> Callers:
+        """A copy of the callers that reach above a zxid."""
+        with self._lock:
+            known = list(self._callers.values())
+        return Callers(caller for caller, _ in known if caller.last > after)
+
+    def _add(self, callers: list[tuple[Caller, int]], ending: bytes = b"") -> None:
         for caller, life in callers:
             self._callers[caller[:2]] = caller, life
         if len(self._callers) > CALLERS_MAX:
             self._callers = dict(list(self._callers.items())[-CALLERS_MAX // 2 :])
         if (meanwhile := self._meanwhile) is not None:
             meanwhile.extend(callers)
-        self._append(callers)
+        self._append(callers, ending)
 
-    def _append(self, callers: list[tuple[Caller, int]]) -> None:
-        self._lines += len(callers)
-        lines = journal_lines(caller for caller, _ in callers)
+    def _append(self, callers: list[tuple[Caller, int]], ending: bytes) -> None:
+        self._lines += len(callers) + bool(ending)
+        lines = journal_lines(caller for caller, _ in callers) + ending
         self._bytes += len(lines)
         with suppress(OSError):  # `repair` writes the file again, or reports why it cannot
             self._store.path.mkdir(mode=0o700, exist_ok=True)
@@ -89,6 +122,12 @@ class CallerJournal:
         if is_outdated:
             self._write()
 
+    def compact(self) -> None:
+        """Write the file again if it has grown far beyond its content. Another member's connection
+        adds a line for each second in which it writes. Raises OperatorError."""
+        if self._lines > 4 * len(self._callers) + SPARE_LINES:
+            self._write()
+
     def repair(self) -> None:
         """Write the file again if it was removed, or if a write to it has failed. Raises
         OperatorError, OSError."""
@@ -113,6 +152,6 @@ class CallerJournal:
             self._store.put(JOURNAL, [journal_lines(caller for caller, _ in known)])
             with self._lock:
                 self._lines, self._bytes = len(known), self._size()
-                self._append(meanwhile)
+                self._append(meanwhile, reached_line(self.reached))
         finally:
             self._meanwhile = None

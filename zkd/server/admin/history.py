@@ -10,13 +10,14 @@ import math
 import sys
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import apsw
 
-from zkd.archive import recording
+from zkd.archive import filed_callers, recording
+from zkd.archive.callers import Callers
 from zkd.archive.names import SegmentFile, parse
 from zkd.archive.omitted_files import store_paths
 from zkd.archive.reach import first_restorable, shortfall_ms
@@ -68,6 +69,10 @@ class Recorder:
         self._errors = metrics.counter("zkd_history_errors_total")
         self._store = FolderStore(config.data_dir / HISTORY_NAME)
         self.callers = CallerJournal(self._store)
+        self.collect: Callable[[int], None] = lambda _: None
+        """Fetches the other members' callers up to a zxid, so that the next segment has them."""
+        self._files = threading.Lock()
+        """Held while segments are written or removed."""
         self.committed = -1
         """What storage has said last; -1 before that."""
         self.lives: Iterable[int] = ()
@@ -102,6 +107,16 @@ class Recorder:
         """End the thread after the segment at hand; the log keeps the rest."""
         self._ending.set()
 
+    def learn(
+        self, callers: Callers, ranges: Iterable[tuple[int, int]], reached: Mapping[int, int]
+    ) -> None:
+        """Store the callers that other members report for some ranges of zxids, each as `after` and
+        `upto`. For any thread. Raises OperatorError."""
+        with self._files:
+            for file in filed_callers.segment_files(self._store, ranges):
+                filed_callers.amend(self._store, file, callers)
+            self.callers.learn((one for one in callers if one.last > self._recorded), reached)
+
     def run(self) -> None:
         """Record until `stop`."""
         settled, pause_s, reported = -1, LOOK_EVERY_S, ""
@@ -114,6 +129,7 @@ class Recorder:
                 if before >= 0 and self._is_due(before):
                     self._work(before)
                     reported = ""
+                self.callers.compact()
             except Exception as error:  # noqa: BLE001  the thread's main loop
                 self.needed_above, self._log_identity, pause_s = MAX_ZXID, None, RETRY_S
                 self._errors.add()
@@ -166,7 +182,10 @@ class Recorder:
                 self._upkeep_at = 0.0
             try:
                 if time.monotonic() >= self._segment_at or self._is_much(timeline.log, settled):
-                    self._record(timeline, settled)
+                    if self._segment_at:  # the first segment waits for no member
+                        self.collect(settled)
+                    with self._files:
+                        self._record(timeline, settled)
             finally:  # on a full disk the upkeep makes room
                 if time.monotonic() >= self._upkeep_at or self._allowance <= 0:
                     self._upkeep(timeline)
@@ -176,6 +195,7 @@ class Recorder:
 
     def _record(self, timeline: ServerTimeline, settled: int) -> None:
         self._segment_at = math.inf
+        timeline.callers = self.callers.known()
         for file in recording.record(timeline, origin_of(self._config), settled):
             if 0 < self._recorded < file.after:
                 fields = {"after": hex(self._recorded), "upto": hex(file.after)}
@@ -204,7 +224,8 @@ class Recorder:
             first = first_restorable(timeline) if base is None else base.zxid
             with suppress(OperatorError, OSError):  # on a full disk `trim` makes room
                 recording.begin(timeline, origin_of(self._config), first)
-        recording.trim(self._store, timeline.name, limits)
+        with self._files:
+            recording.trim(self._store, timeline.name, limits)
         self._measure(timeline)
         self._measure_shortfall(timeline, limits)
 

@@ -13,10 +13,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from zkd.server.admin import author_answers
 from zkd.server.admin.member_facts import facts
 from zkd.server.admin.member_state import MemberState
 
 TOPICS: Final[dict[str, Callable[[MemberState, Any], Any]]] = {
+    "authors": author_answers.authors,
+    "callers": author_answers.callers,
     "id": lambda state, _: state.config.my_id or 0,
     "facts": facts,
     "session_page": lambda state, asked: state.views.session_page(asked),

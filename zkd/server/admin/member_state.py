@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from zkd.config import Config
+    from zkd.server.admin.author_collector import AuthorCollector
     from zkd.server.admin.console.frontends import FrontEnds
     from zkd.server.admin.history import Recorder
     from zkd.server.admin.own_views import OwnViews
@@ -29,3 +30,4 @@ class MemberState:
     runtime_dir: Callable[[], Path]
     """Returns the present directory of the server's sockets."""
     views: OwnViews
+    authors: AuthorCollector | None = None

@@ -28,6 +28,7 @@ from zkd.bus.queries import AskMembers, Query, Reply, Statistics, unpack
 from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
 from zkd.server.admin.answering import Answering
+from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.certificates import Certificates
 from zkd.server.admin.console.frontends import FrontEnds
 from zkd.server.admin.counter_totals import CounterTotals
@@ -104,6 +105,10 @@ class Admin:
         self.recorder = Recorder(self.config, self.log, self.metrics.registry)
         ports = (one.getsockname()[1] for one in child.admin_listeners)
         self.views = OwnViews(self.config, self.questions)
+        self._authors = AuthorCollector(
+            self.config, self.log, self.recorder, lambda: child.runtime_dir
+        )
+        self.recorder.collect = self._authors.collect
         state = MemberState(
             self.config,
             next(ports, self.config.admin_server_port),
@@ -112,6 +117,7 @@ class Admin:
             self.recorder,
             lambda: child.runtime_dir,
             self.views,
+            authors=self._authors,
         )
         self._answering = Answering(state, self.bus, self.log)
         self._event_recorder = EventRecorder(child)
@@ -138,6 +144,8 @@ class Admin:
         self._start_web()
         threading.Thread(target=self.snapshots.run, name="snapshots", daemon=True).start()
         threading.Thread(target=self.recorder.run, name="history", daemon=True).start()
+        if self.config.distributed:
+            threading.Thread(target=self._authors.run, name="authors", daemon=True).start()
         self._join(child.lives)
         threading.Thread(target=self._load, name="plugins", daemon=True).start()
         while not child.stopping:
@@ -242,6 +250,7 @@ class Admin:
             self.exporters,
             self.snapshots,
             self.recorder,
+            self._authors,
             self.traces,
             self.web,
         )

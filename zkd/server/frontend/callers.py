@@ -83,6 +83,7 @@ class CallerReports:
     def wrote(self, client: Client, txn: tuple[Any, ...]) -> None:
         """A transaction is applied of a client that is not reported with its present identities."""
         if not self._config.history_retain:
+            self._end(client.number, txn[ZXID] - 1)
             client.reported = client.identities  # until `configure`
         elif _changes_znodes(txn):
             self._end(client.number, txn[ZXID] - 1)

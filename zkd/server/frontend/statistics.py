@@ -102,6 +102,10 @@ def _sample(shared: Shared) -> dict[str, Any]:
     }
 
 
+def _callers(shared: Shared) -> Reply:
+    return {"callers": list(shared.callers.recent), "applied": shared.replica.applied}
+
+
 def _connection(client: Client) -> dict[str, Any]:
     now_mono, now = time.monotonic(), time.time()
     return {
@@ -135,7 +139,7 @@ PARTS: Final[dict[Part, Callable[[Shared], Reply]]] = {
 }
 INSTEAD: Final[dict[Part, Callable[[Shared], Reply]]] = {
     "sample": _sample,
-    "callers": lambda shared: {"callers": list(shared.callers.recent)},
+    "callers": _callers,
     "scrape": _scrape,
 }
 """Parts that replace the whole answer, because the basic figures cost time for each connection."""

@@ -1,0 +1,70 @@
+"""The authors of changes as a member shows them, and as it has stored them."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from pathlib import Path
+
+from click.testing import CliRunner
+
+from tests.harness import wire
+from tests.harness.waiting import until
+from zkd.archive.history import History
+from zkd.archive.server import ServerTimeline
+from zkd.archive.timeline import timelines
+from zkd.cli.history.changes import history
+from zkd.storage.log import MAX_ZXID
+
+Author = tuple[str, str, int]
+"""The host, the identity and the server."""
+
+
+def create(client: wire.Client, path: str) -> None:
+    client.ask(wire.CREATE, wire.create(path, b"", wire.OPEN, 0))
+
+
+def log_in(client: wire.Client, user: str) -> None:
+    client.begin(wire.AUTH, wire.auth("digest", f"{user}:secret".encode()))
+    assert client.next().err == 0
+
+
+def moved(client: wire.Client, port: int, source: str) -> wire.Client:
+    """The client's session on another connection."""
+    client.drop()
+    session = client.session
+    return wire.Client(port, source=source, session=session.session, password=session.password)
+
+
+def shown(server: object, *options: str) -> dict[str, Author | str]:
+    """By path: the author that `zkd history` prints, or the reason why there is none."""
+    arguments = ["/", str(server), "-R", "--op", "create", "--json", *options]
+    done = CliRunner().invoke(history, arguments, catch_exceptions=False)
+    return {
+        one["path"]: one["author_unknown"]
+        or (one["address"].partition(":")[0], one["identity"], one["server"])
+        for one in map(json.loads, done.stdout.splitlines())
+    }
+
+
+def stored(data_dir: Path) -> dict[str, Author | None]:
+    """By path: the author that a member's own files name."""
+    with closing(ServerTimeline(data_dir, data_dir, MAX_ZXID)) as present:
+        earlier = [one for one in timelines(present.store) if one.name != present.name]
+        return {
+            one.path: (who := one.caller)
+            and (who.address.partition(":")[0], who.identity, who.server)
+            for one in History([*earlier, present], "").changes("/", recursive=True)
+            if one.op == "create"
+        }
+
+
+def wait_until_stored(data_dir: Path, authors: dict[str, Author]) -> None:
+    until(lambda: authors.items() <= stored(data_dir).items(), why=lambda: stored(data_dir))
+
+
+def wait_until_shown(server: object, authors: dict[str, Author | str], *options: str) -> None:
+    until(
+        lambda: authors.items() <= shown(server, *options).items(),
+        why=lambda: shown(server, *options),
+    )

@@ -1,0 +1,127 @@
+"""Answers other members' questions about who has sent transactions (zkd/local/authors.py).
+
+No caller in an answer reaches above a zxid that this server has applied, so an answer stays true
+when the session moves on.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Collection
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final
+
+from zkd.archive.callers import Caller, Callers, certain_callers
+from zkd.archive.filed_callers import callers_in, segment_files
+from zkd.archive.server import FEW_CALLERS
+from zkd.archive.store import FolderStore
+from zkd.bus.queries import Reply, Statistics
+from zkd.local.processes import living
+from zkd.server.admin.member_state import MemberState
+from zkd.storage.files import HISTORY_NAME, find_log
+from zkd.storage.log import MAX_ZXID, LogReader, count_between
+
+PAGE_FILES: Final = 16
+PAGE_CALLERS: Final = 5000
+"""The limits of one server's callers in one answer. The member that asks may have to write as many
+segments again."""
+SESSIONS: Final = "SELECT DISTINCT substr(body, 1, 8) FROM txn WHERE zxid > ? AND zxid <= ?"
+
+
+def callers(state: MemberState, question: Any) -> dict[str, Any]:
+    """Answer a `range_question` with a page for each server whose callers are known further."""
+    config = state.config
+    reports, is_complete = _reports(state)
+    reached = dict(state.recorder.callers.reached)
+    if is_complete:
+        reached[config.my_id or 0] = min(one["applied"] for one in reports)
+    ranges = {
+        server: (after, upto)
+        for server, zxid in reached.items()
+        if (after := int(question["after"].get(str(server), question["others"])))
+        < (upto := min(zxid, int(question["upto"])))
+    }
+    known = _unfiled(state, reports, min((after for after, _ in ranges.values()), default=MAX_ZXID))
+    store = FolderStore(config.data_dir / HISTORY_NAME)
+    pages = []
+    for server, (after, upto) in ranges.items():
+        unfiled = [one for one in known if one.server == server and one.last > after]
+        unfiled = _of_writers(certain_callers(unfiled, upto), after, upto, config.data_log_dir)
+        pages.append(page(store, unfiled, server, after, upto))
+    return {"pages": pages}
+
+
+def page(
+    store: FolderStore, unfiled: Collection[Caller], server: int, after: int, upto: int
+) -> dict[str, Any]:
+    """One server's callers above `after` up to `upto`, or up to a lower zxid if there are many.
+    `unfiled` has its callers from the journal. Raises OperatorError."""
+    found, end = Callers(unfiled), upto
+    count = 0
+    for number, file in enumerate(segment_files(store, [(after, upto)])):
+        if (number >= PAGE_FILES or count >= PAGE_CALLERS) and file.after > after:
+            end = file.after
+            break
+        own = [one for one in callers_in(store, file) if one.server == server and one.last > after]
+        found.widen(own)
+        count += len(own)
+    beginnings = sorted(one.first for one in found if one.first > after)
+    if len(beginnings) > PAGE_CALLERS:
+        end = min(end, beginnings[PAGE_CALLERS - 1])
+    return {
+        "server": server,
+        "upto": end,
+        "cut": end < upto,
+        "callers": certain_callers(found, end),
+    }
+
+
+def authors(state: MemberState, question: Any) -> dict[str, Any]:
+    """Answer with the callers of some transactions, each given as zxid and session."""
+    if state.authors is not None:
+        state.authors.wake()  # what is shown once should also be stored
+    wanted = sorted((int(zxid), int(session)) for zxid, session in question["transactions"])
+    zxids, sessions = [zxid for zxid, _ in wanted], {session for _, session in wanted}
+    reports, _ = _reports(state)
+    unfiled = _unfiled(state, reports, min(zxids, default=MAX_ZXID) - 1)
+    last = max((one["applied"] for one in reports), default=state.recorder.committed)
+    known = Callers(certain_callers(unfiled.within(sessions, 0, last), last))
+    store = FolderStore(state.config.data_dir / HISTORY_NAME)
+    for file in segment_files(store, [(zxids[0] - 1, zxids[-1])] if zxids else []):
+        if bisect_right(zxids, file.after) < bisect_right(zxids, file.last):
+            known.widen(one for one in callers_in(store, file) if one.session in sessions)
+    found = {known.find(session, zxid) for zxid, session in wanted}
+    return {
+        "callers": [one for one in found if one is not None],
+        "applied": last,
+        "records": bool(state.config.history_retain),
+    }
+
+
+def _reports(state: MemberState) -> tuple[list[Reply], bool]:
+    """The front-ends' last callers and applied zxids, and whether all front-ends have answered."""
+    names = [name for name in living(state.runtime_dir()) if name.startswith("frontend")]
+    answers = state.questions.wait(Statistics(["callers"]), names)
+    reports = [one for name, one in answers.by_name.items() if name in names]
+    return reports, bool(reports) and not answers.missing
+
+
+def _unfiled(state: MemberState, reports: list[Reply], after: int) -> Callers:
+    """The callers above a zxid that may be in no segment yet. Read them before the segments."""
+    known = state.recorder.callers.known(after)
+    for report in reports:
+        known.update(map(Caller._make, report["callers"]))
+    return known
+
+
+def _of_writers(callers: list[Caller], after: int, upto: int, log_dir: Path) -> list[Caller]:
+    """Leave out the idle connections among callers, unless it is cheaper to send them all."""
+    if len(callers) * FEW_CALLERS <= count_between(after, upto):
+        return callers
+    with closing(LogReader(find_log(log_dir), cache_bytes=0)) as log, log.db:
+        if log.meta().purged_to > after:
+            return callers
+        rows: Any = log.db.execute(SESSIONS, (after, upto))
+        sessions = {int.from_bytes(raw, "big", signed=True) for (raw,) in rows}
+    return [one for one in callers if one.session in sessions]

@@ -1,0 +1,115 @@
+"""The thread that copies the other members' callers into this member's history.
+
+It asks about once a second, and only while this member has transactions whose callers may be
+missing. docs/development/storage-formats.md, "Callers of other members", has the rules.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import apsw
+
+from zkd.archive.filed_callers import segment_files
+from zkd.archive.store import FolderStore
+from zkd.base.errors import OperatorError
+from zkd.local import members
+from zkd.local.authors import CALLERS, range_question, read_ranges
+from zkd.logs.format import trace
+from zkd.storage.files import HISTORY_NAME, find_log
+from zkd.storage.log import LogReader
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.logs import Log
+    from zkd.server.admin.history import Recorder
+
+EVERY_S: Final = 1.0
+RETRY_S: Final = 5.0
+"""Without new transactions, silent members are asked again after this time."""
+
+
+class AuthorCollector:
+    """Collects on a member whose history is on. `run` is the thread; any thread may call the other
+    methods."""
+
+    def __init__(
+        self, config: Config, log: Log, recorder: Recorder, sockets: Callable[[], Path]
+    ) -> None:
+        self._config, self._log, self._recorder = config, log, recorder
+        self._sockets = sockets
+        self._silent: set[int] = set()
+        self._asked = (-1, 0.0)
+        """The zxid up to which the last round has asked, and its monotonic time."""
+        self._round = threading.Lock()
+        self._woken = threading.Event()
+        self.wake = self._woken.set
+        self._ending = False
+        self._reported = ""
+
+    def stop(self, timeout_s: float) -> None:
+        """End the thread after the round at hand."""
+        self._ending = True
+        self.wake()
+
+    def run(self) -> None:
+        """Collect until `stop`."""
+        while not self._ending:
+            self.collect(self._recorder.committed)
+            self._woken.wait(EVERY_S)
+            self._woken.clear()
+
+    def collect(self, needed: int) -> None:
+        """Do one round, unless the callers up to this zxid are here. Errors are logged."""
+        try:
+            with self._round:
+                self._collect(needed)
+            self._reported = ""
+        except Exception as error:  # noqa: BLE001  the thread's main loop
+            what = getattr(error, "what", repr(error))
+            if what != self._reported and not self._ending:
+                self._reported = what
+                expected = isinstance(error, OperatorError | OSError | apsw.Error)
+                more: dict[str, Any] = {} if expected else {"trace": trace(error)}
+                self._log.warning("history.no_authors", reason=str(error), **more)
+
+    def _collect(self, needed: int) -> None:
+        config, recorder = self._config, self._recorder
+        upto = recorder.committed
+        if config.standalone or not config.history_retain or upto < 0:
+            return
+        reached = {sid: min(zxid, upto) for sid, zxid in recorder.callers.reached.items()}
+        if reached != recorder.callers.reached:  # an older copy may have replaced the log
+            recorder.callers.learn((), reached)
+        asked = config.membership.servers.keys() - {config.my_id}
+        behind = {sid for sid in asked if reached.get(sid, 0) < needed}
+        is_repeat = self._asked[0] >= needed and time.monotonic() < self._asked[1] + RETRY_S
+        if not behind or (is_repeat and behind <= self._silent):
+            return
+        stored = self._stored(upto)
+        others = next_stored(stored, 0, upto)
+        after = {sid: next_stored(stored, zxid, upto) for sid, zxid in reached.items()}
+        question = range_question(after, others, upto)
+        replies = members.ask(self._sockets(), CALLERS, question, only=asked)
+        self._silent, self._asked = set(replies.silent), (upto, time.monotonic())
+        callers, ends = read_ranges(replies)
+        ranges = [(after.get(sid, others), end) for sid, end in ends.items()]
+        recorder.learn(callers, ranges, dict.fromkeys(replies.answers, others) | after | ends)
+
+    def _stored(self, upto: int) -> list[tuple[int, int]]:
+        """The ranges of the transactions that this member has, each as `after` and `upto`."""
+        with closing(LogReader(find_log(self._config.data_log_dir), cache_bytes=0)) as log:
+            logged = log.meta().purged_to, upto
+        store = FolderStore(self._config.data_dir / HISTORY_NAME)
+        return [logged, *((one.after, one.last) for one in segment_files(store, [(0, upto)]))]
+
+
+def next_stored(stored: list[tuple[int, int]], zxid: int, upto: int) -> int:
+    """Skip from a zxid to the next of some ranges, or to `upto`. A member needs no callers for the
+    time before its history, or for a gap."""
+    return min([upto, *(max(zxid, after) for after, last in stored if last > zxid)])
