@@ -251,6 +251,7 @@ def test_a_copy_has_data_and_acls_and_obeys_the_tenant(api: Api, alice: KazooCli
 def test_too_much_data_is_refused_by_name(api: Api, alice: KazooClient) -> None:
     for number in range(BYTES_MAX // 10**6):
         alice.create(f"/zz/large/{number}", bytes(10**6), makepath=True)
+    until(lambda: api.get("/subtree", path="/zz")["bytes"] == BYTES_MAX)
     answer = api.send("GET", "/subtree/export", path="/zz")
     assert (answer.status, "16 MB" in answer.json["error"]) == (413, True)
     plan = api.get("/subtree/deletion", path="/zz")
