@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -293,3 +294,15 @@ def test_a_client_lives_through_outage_renewal_and_withdrawal(idp):
         assert client.client_id == session
         with pytest.raises(AuthFailedError):
             server.client().add_auth("oidc", idp.token(aud="other"))
+
+
+def test_an_address_that_drops_packets_does_not_hide_the_next(idp, plugin, monkeypatch):
+    web, resolve = importlib.import_module("zkd_auth_oidc.web"), socket.getaddrinfo
+    with (
+        socket.create_server(("127.0.0.1", 0), backlog=0) as full,
+        socket.create_connection(full.getsockname()),
+    ):
+        first = resolve(*full.getsockname(), type=socket.SOCK_STREAM)
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *a, **k: first + resolve(*a, **k))
+        url = f"{idp.issuer}/.well-known/openid-configuration"
+        assert web.get(url, None, time.monotonic() + 4)["issuer"] == idp.issuer

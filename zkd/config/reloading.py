@@ -19,7 +19,9 @@ from zkd.config.model import Config
 PLUGIN: Final = "plugin."
 RELOADED: Final = "reloaded"
 RESTART: Final = "restart"
-"""The two outcomes of offering settings to a plugin that finds no error in them."""
+OUTDATED: Final = "outdated"
+"""The outcomes of offering settings to a plugin that finds no error in them. A plugin is outdated
+if it has not reloaded although one of its files has changed."""
 
 
 @dataclass(frozen=True, slots=True)

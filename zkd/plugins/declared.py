@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import difflib
+import hashlib
 import os
 import shlex
 import stat
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -117,6 +119,15 @@ def files(
         text = given.get(name, setting.default if name == setting.name else None)
         if text and "\0" not in text and names_file(name, setting):
             yield name, setting, Path(text.strip()).absolute()
+
+
+def files_digest(given: Mapping[str, str], declared: Sequence[Setting]) -> bytes:
+    """Return a hash of the first SECRET_FILE_MAX bytes of each file that a setting specifies."""
+    digest = hashlib.sha256()
+    for name, _, path in files(given, declared):
+        with suppress(SettingError):
+            digest.update(hashlib.sha256(_content(name, path, SECRET_FILE_MAX)).digest())
+    return digest.digest()
 
 
 def names_file(name: str, setting: Setting) -> bool:

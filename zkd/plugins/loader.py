@@ -345,9 +345,13 @@ def load(
     plugins = gather(config, kinds, points, limit_s=limit_s, permissions=permissions)
     if "auth" in kinds:
         auth = (one for one in plugins.refused if one.source.plugin.startswith("auth."))
-        if wrong := [finding for refusal in auth for finding in refusal.findings]:
-            raise first_of(wrong)
-        demand(config, plugins, points)
+        try:
+            if wrong := [finding for refusal in auth for finding in refusal.findings]:
+                raise first_of(wrong)
+            demand(config, plugins, points)
+        except OperatorError:
+            plugins.close()  # the admin process loads again at the next login
+            raise
     return plugins
 
 

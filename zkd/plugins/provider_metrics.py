@@ -35,8 +35,16 @@ class _Source:
         self._faults = faults
         self._helper = Limited(f"{loaded.item.scheme} metrics")
         self._paused_until = 0.0
+        self._counts: dict[str, Number] = {}
 
     def samples(self, kind: MetricKind) -> dict[str, Number]:
+        """Without an answer, gauges are omitted, and counters keep their last values."""
+        found = self._ask(kind)
+        if kind == "counter":
+            found = self._counts = found or self._counts
+        return found
+
+    def _ask(self, kind: MetricKind) -> dict[str, Number]:
         if time.monotonic() < self._paused_until or self._helper.left:
             return {}
         source = self._loaded.source

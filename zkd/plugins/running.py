@@ -8,6 +8,7 @@ again, which undoes a reload that has failed elsewhere.
 
 from __future__ import annotations
 
+import inspect
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -17,7 +18,7 @@ from typing import Any, Final
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.concealed import CONCEALED
-from zkd.config.reloading import RELOADED, RESTART, take_plugin_keys, with_keys_of
+from zkd.config.reloading import OUTDATED, RELOADED, RESTART, take_plugin_keys, with_keys_of
 from zkd.plugins import declared, loader
 from zkd.plugins.api import AuthProvider, SettingError, settings
 from zkd.plugins.guard import Late, described, run_limited
@@ -27,6 +28,15 @@ from zkd.plugins.provider_metrics import ProviderMetrics
 RELOAD_LIMIT_S: Final = 10.0
 TEXT_MAX: Final = 1000
 """The characters of an error that are sent to the supervisor."""
+
+
+def _can_reload(provider: AuthProvider) -> bool:
+    """A provider that was written before `reload` existed may use that name for its own method."""
+    try:
+        inspect.signature(provider.reload).bind({})
+    except (TypeError, ValueError):
+        return False
+    return overrides(provider, "reload")
 
 
 class RunningPlugins:
@@ -50,6 +60,8 @@ class RunningPlugins:
         self._sets: list[PluginSet] = []
         self._used: dict[str, dict[str, str]] = {}
         """The settings that the providers of each plugin work with."""
+        self._files: dict[str, bytes] = {}
+        """A digest of the files that each plugin with declared settings has read."""
         self._reloads = ThreadPoolExecutor(1, "plugin reloads")
         self._closed = threading.Event()
 
@@ -60,7 +72,9 @@ class RunningPlugins:
         """
         config = self._config.raw if config is None else config
         plugins = loader.load(config, role, permissions=not self._is_restart and role != "web")
-        reloading = {one.source.plugin for one in plugins.auth if overrides(one.item, "reload")}
+        reloading = {one.source.plugin for one in plugins.auth if _can_reload(one.item)}
+        for name, declarations in plugins.declared.items():
+            self._files[name] = declared.files_digest(settings(config, name), declarations)
         self._used.update({name: settings(config, name) for name in reloading})
         self._sets.append(plugins)
         self.metrics.add(plugins)
@@ -132,12 +146,16 @@ class RunningPlugins:
                 answers.append(self._ask(plugins, one, config))
                 if answers[-1]:
                     self._used[name] = given
-        return RELOADED if answers and all(answers) else RESTART
+        files = declared.files_digest(given, declarations or ())
+        if answers and all(answers):
+            self._files[name] = files
+            return RELOADED
+        return RESTART if files == self._files.get(name, files) else OUTDATED
 
     def _ask(
         self, plugins: PluginSet, one: Loaded[AuthProvider], config: Mapping[str, str]
     ) -> bool:
-        if not overrides(one.item, "reload"):
+        if not _can_reload(one.item):
             return False
         source = one.source
         try:

@@ -17,6 +17,8 @@ from urllib.parse import urlencode, urlsplit
 from zkd.plugins.api import Unavailable
 
 ANSWER_BYTES_MAX: Final = 1 << 20
+ADDRESSES_MAX: Final = 4
+"""The number of a host's addresses among which the time for connecting is divided."""
 
 
 def is_safe_url(url: str) -> bool:
@@ -52,13 +54,17 @@ def request(
     try:
         with contextlib.ExitStack() as stack:
             left_s = max(deadline - time.monotonic(), 0.001)
+            # Each address gets its share, so that one that drops packets does not hide the others.
+            addresses = socket.getaddrinfo(parts.hostname, parts.port, type=socket.SOCK_STREAM)
+            share_s = left_s / min(len(addresses), ADDRESSES_MAX)
             connection = (
-                http.client.HTTPSConnection(parts.netloc, timeout=left_s, context=tls)
+                http.client.HTTPSConnection(parts.netloc, timeout=share_s, context=tls)
                 if parts.scheme == "https"
-                else http.client.HTTPConnection(parts.netloc, timeout=left_s)
+                else http.client.HTTPConnection(parts.netloc, timeout=share_s)
             )
             stack.callback(connection.close)
             connection.connect()
+            connection.sock.settimeout(left_s)
             # A socket's timeout applies to each read, so it does not end an answer that trickles.
             timer = threading.Timer(deadline - time.monotonic(), _cut, [connection.sock])
             timer.daemon = True

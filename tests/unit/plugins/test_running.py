@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.waiting import until
 from zkd.base.errors import OperatorError
 from zkd.config import load
 from zkd.plugins import loader
@@ -18,6 +19,8 @@ from zkd.plugins.api import AuthProvider, Identity, MetricFamily, Origin
 from zkd.plugins.checking import check_plugins
 from zkd.plugins.provider_metrics import SETS, ProviderMetrics, families_in
 from zkd.plugins.running import RunningPlugins
+from zkd.server.supervisor.reload_round import ReloadRound
+from zkd.server.supervisor.workers import Worker
 
 MakePlugin = Callable[..., Any]
 OLD = """
@@ -105,8 +108,11 @@ def test_a_secret_file_that_all_can_read_stops_a_start_but_not_a_restart(
         assert check_plugins(config.raw).files == [("plugin.auth.old.k.file", Path(file.name))]
 
 
-def test_a_process_with_old_plugins_is_not_asked_in_a_reload(make_plugin: MakePlugin) -> None:
-    make_plugin("auth.old", OLD)
+@pytest.mark.parametrize("own", ["", "Old.reload = lambda self: None"])
+def test_a_process_with_old_plugins_is_not_asked_in_a_reload(
+    make_plugin: MakePlugin, own: str
+) -> None:
+    make_plugin("auth.old", OLD + own)
     told: list[object] = []
     config = load(None, {"plugin.auth.old.url": "u"})
     RunningPlugins(config, lambda **message: told.append(message)).load("peer")
@@ -123,6 +129,35 @@ def test_new_settings_need_a_restart(make_plugin: MakePlugin, first: dict[str, s
     assert told.get(timeout=30) == {"reloads_plugins": True}
     assert told.get(timeout=30)["outcomes"]["auth.old"] == "restart"
     running.close()
+
+
+def test_a_changed_secret_file_needs_a_restart(make_plugin: MakePlugin, tmp_path: Path) -> None:
+    make_plugin("auth.old", DECLARING)
+    (file := tmp_path / "key").touch(0o600)
+    file.write_text("the-first-secret")
+    keys = {"plugin.auth.old.url": "u", "plugin.auth.old.k.file": str(file)}
+    config, worker = load(None, keys), Worker("peer", pid=1)
+    told: SimpleQueue[dict[str, Any]] = SimpleQueue()
+    running = RunningPlugins(config, lambda **message: told.put(message))
+    running.load("peer")
+    worker.reloads_plugins = told.get(timeout=30)["reloads_plugins"]
+    for secret, needs_restart in (("the-first-secret", ()), ("another-secret", ("plugin.*",))):
+        file.write_text(secret)
+        reload = ReloadRound(1, config, config, [worker], 0)
+        running.offer(1, keys)
+        reload.hear(worker, told.get(timeout=30))
+        assert reload.needs_restart == needs_restart
+    running.close()
+
+
+def test_a_load_that_fails_closes_the_other_providers(
+    make_plugin: MakePlugin, tmp_path: Path
+) -> None:
+    closed = tmp_path / "closed"
+    make_plugin("auth.old", f"{OLD}Old.close = lambda self: open({str(closed)!r}, 'w').close()")
+    with pytest.raises(OperatorError):
+        loader.load({"plugin.auth.old.url": "u", "authProvider.1": "plugin:absent"}, "web")
+    until(closed.exists)
 
 
 class Counting(AuthProvider):
@@ -166,3 +201,12 @@ def test_faulty_metrics_are_omitted_and_counted(
     metrics.add(plugins)
     assert families_in({SETS["gauge"]: metrics.samples("gauge")}) == [gauge({"x": 4})]
     assert [plugin for plugin, _ in plugins.faults.counts] == ["auth.p0"]
+
+
+def test_a_counter_does_not_fall_when_its_provider_fails(
+    third_party: Callable[..., loader.PluginSet],
+) -> None:
+    answers = [[MetricFamily("zkd_a_total", "counter", "help", "", {"": 5})]]
+    metrics = ProviderMetrics()
+    metrics.add(third_party(Counting(answers.pop)))
+    assert [list(metrics.samples("counter").values()) for _ in range(2)] == [[5], [5]]

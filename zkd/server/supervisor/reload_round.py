@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config, differences
-from zkd.config.reloading import RELOADED, plugin_keys, with_keys_of
+from zkd.config.reloading import OUTDATED, RELOADED, plugin_keys, with_keys_of
 from zkd.server.supervisor.workers import Worker
 
 ANSWERS_WITHIN_S: Final = 25.0
@@ -78,5 +78,7 @@ class ReloadRound:
     @property
     def needs_restart(self) -> tuple[str, ...]:
         """The keys whose new values are not in force."""
-        is_whole = self.in_force == self.offered
-        return tuple(key for key in self._fixed if not (key == "plugin.*" and is_whole))
+        is_outdated = any(OUTDATED in outcomes for outcomes in self._outcomes.values())
+        is_whole = self.in_force == self.offered and not is_outdated
+        keys = dict.fromkeys((*self._fixed, *["plugin.*"] * is_outdated))
+        return tuple(key for key in keys if not (key == "plugin.*" and is_whole))
