@@ -16,7 +16,10 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-NAMES = ("stranger", "either", "client", "learner", "voter", "asker", "heartbeats", "login", "web")
+NAMES = (
+    "stranger", "either", "client", "learner", "voter", "asker", "remote", "heartbeats", "login",
+    "web",
+)  # fmt: skip
 """Of targets.py, which is not imported here."""
 FOLDER = Path(__file__).parent
 RUNS = 1_000_000

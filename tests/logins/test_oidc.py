@@ -113,14 +113,16 @@ def test_wrong_claims_are_refused_by_name(idp, load):
         "iss": [None, f"{idp.issuer}/", [idp.issuer]],
         "aud": [None, "zkd2", [], {"zkd": 1}],
         "exp": [None, "9999999999", True, float("nan"), float("inf"), time.time() * 1000],
-        "nbf": [time.time() + 600, "0"],
+        "nbf": ["0"],
     }
     for name, values in wrong.items():
         for value in values:
-            with pytest.raises(AuthFailed, match=f"claim {name}|not valid yet") as caught:
+            with pytest.raises(AuthFailed, match=f"claim {name}") as caught:
                 log_in(provider, idp.token(**{name: value}))
             assert caught.type is AuthFailed
     assert outcome(log_in, provider, idp.token(groups={"ops": 1})) is AuthFailed
+    with pytest.raises(Unavailable, match="not valid yet"):
+        log_in(provider, idp.token(nbf=time.time() + 600))
 
 
 def test_an_email_address_must_be_verified(idp, load):

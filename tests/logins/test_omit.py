@@ -199,8 +199,8 @@ def test_a_live_restore_skips_what_it_lacks(server: testing.Server, run_zkd: Run
     status, printed = run_zkd("restore", "--data", data, "--at", then, "--live", "--plan")
     assert (status, f"skip {top}/gone: the history omits" in printed) == (0, True), printed
     status, printed = run_zkd("restore", "--data", data, "--at", then, "--live", "--json")
-    (report,) = objects((status, printed))
-    assert (status, report["omitted"]) == (1, [f"{top}/changed", f"{top}/gone"])
+    (report,), skipped = objects((status, printed)), ("changed", "gone", "gone/child")
+    assert (status, report["omitted"]) == (1, [f"{top}/{one}" for one in skipped])
     assert "snapshot." in report["undo"]
     assert client.get("/app/setting")[0] == b"old"
     assert {

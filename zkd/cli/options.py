@@ -313,7 +313,8 @@ _tls_and_login: Final = together(
     ),
     option(
         "-a", "--auth", multiple=True, metavar="SCHEME:CREDENTIAL",
-        help="Authenticate; may be repeated. digest:USER and sasl:USER prompt for the password.",
+        help="Authenticate; may be repeated. digest:USER, sasl:USER and ldap:USER prompt for the "
+        "password, and oidc: for the token.",
     ),
     option(
         "--password-file", type=click.Path(exists=True, dir_okay=False, path_type=Path),

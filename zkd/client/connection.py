@@ -42,7 +42,8 @@ CONNECTING, CONNECTED, READ_ONLY = "CONNECTING", "CONNECTED", "CONNECTEDREADONLY
 AUTH_FAILED, CLOSED = "AUTH_FAILED", "CLOSED"
 """The states, named as in Apache ZooKeeper's `ZooKeeper.States`."""
 _ENDED: Final = (
-    "the server closed the connection: it has too many clients, is not serving, or requires TLS"
+    "the server closed the connection: it has too many clients, is not serving, or requires TLS, "
+    "or its login service does not answer"
 )
 
 Answer = Future[tuple[int, Reader]]

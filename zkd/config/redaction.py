@@ -191,7 +191,7 @@ class Redactor:
     def learn_settings(self, settings: Iterable[tuple[str, str]]) -> None:
         """Learn the secrets in pairs of key and value."""
         for name, value in settings:
-            if is_harmless(name):
+            if is_harmless(name) or _names_file(name, value):
                 comment = "".join(_COMMENT.split(value, maxsplit=1)[1:])
                 self._learn(*_in_urls(value), *self._suspects(comment))
                 continue
@@ -265,6 +265,11 @@ def is_stray(name: str, value: str) -> bool:
     """Whether a line is no property, and so can be a password that has slipped to its own line."""
     is_property = value.strip() and _NAME.fullmatch(name)
     return not (is_property or keys.find(name) or is_dynamic(name) or keys.nearest(name))
+
+
+def _names_file(name: str, value: str) -> bool:
+    """Whether a setting is the path of a plugin's secret file. Errors must be able to name it."""
+    return name.endswith(".file") and value.startswith("/") and not re.search(r"[\s@?]", value)
 
 
 def _in_urls(value: str) -> Iterator[str]:

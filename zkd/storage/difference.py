@@ -128,7 +128,9 @@ class Difference:
                 continue
             parts: list[bytes] = []
             pair = mine if here <= there else None, other if there <= here else None
-            if not self._goes(min(here, there)[0]) and not (self._leaves and self._leaves(*pair)):
+            if there < here and there[0] in self._absent:
+                self._without_value(None, other)
+            elif not self._goes(min(here, there)[0]) and not (self._leaves and self._leaves(*pair)):
                 if there <= here and is_omitted(other[2]):
                     parts = self._without_value(pair[0], other)
                 elif here == there:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import jwt
 
-from zkd.plugins.api import AuthFailed, Expired, Identity
+from zkd.plugins.api import AuthFailed, Expired, Identity, Unavailable
 
 SCHEME: Final = "oidc"
 GROUP: Final = "@"
@@ -81,7 +81,8 @@ class Token:
 def read_token(
     data: bytes, issuer: str, audiences: Collection[str], now: float, leeway_s: float
 ) -> Token:
-    """Check everything in a token except for its signature. Raises AuthFailed or Expired.
+    """Check everything in a token except for its signature. Raises AuthFailed, Expired or
+    Unavailable.
 
     The end is checked first: clients send old tokens again, whose keys may be gone. Expired grants
     nothing, so it needs no signature.
@@ -110,7 +111,8 @@ def read_token(
     ):
         raise AuthFailed(f"the token's claim aud does not contain {' or '.join(audiences)}")
     if _time(claims.get("nbf", 0), "nbf") > now + leeway_s:
-        raise AuthFailed("the token is not valid yet: compare the clocks of server and provider")
+        # This server's clock may be wrong, so the client should try another server, or try later.
+        raise Unavailable("the token is not valid yet: compare the clocks of server and provider")
     return Token(data, key_id, claims, expires_at)
 
 

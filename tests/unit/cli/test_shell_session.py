@@ -146,6 +146,8 @@ def test_a_password_comes_from_a_file_the_environment_or_the_terminal(
     monkeypatch.setattr("sys.stdin.isatty", lambda: True, raising=False)
     monkeypatch.setattr("getpass.getpass", lambda *_: "typed")
     assert credential_of("digest:ann", None) == ("digest", "ann:typed")
+    assert credential_of("ldap:ann", None) == ("ldap", "ann:typed")
+    assert credential_of("oidc:", None) == ("oidc", "typed")
     monkeypatch.setenv(PASSWORD, "set")
     assert credential_of("digest:ann", None) == ("digest", "ann:set")
     assert credential_of("sasl:ann", file) == ("sasl", "ann:from the file")

@@ -67,3 +67,8 @@ def test_many_beginnings_of_urls_take_linear_time(piece):
     """Quadratic time would exceed the time limit of the test."""
     text = "://" + piece * 200_000
     assert hide(text) == text
+
+
+def test_an_error_can_name_the_file_of_a_secret() -> None:
+    redactor = Redactor({"plugin.auth.a.password.file": "/etc/zkd/a-password"})
+    assert redactor.text("chown zkd: /etc/zkd/a-password") == "chown zkd: /etc/zkd/a-password"
