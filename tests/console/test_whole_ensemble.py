@@ -113,11 +113,26 @@ def check_locks(tab: Tab, scene: Scene, sids: list[int]) -> None:
     expect(cells(tab, "Data or znode")).to_have_text([f"host-{sid}" for sid in rows])
 
 
+def check_authors(tab: Tab, port: int) -> None:
+    """Each change has its user and address. The page reads the history only once."""
+    wanted = [USERS[sid] for sid in (3, 2, 1, 1)]
+
+    def users() -> list[str]:
+        return [one["user"] for one in Api(port).get("/history", path="/config")["changes"]]
+
+    until(lambda: users() == [f"digest:{user}" for user in wanted], why=users)
+    tab.open("tree", path="/config", tab="history")
+    expect(tab.page.locator(".change .author")).to_have_text(
+        [re.compile(rf"{user} 127\.0\.0\.1:\d+") for user in wanted]
+    )
+
+
 def test_each_member_shows_every_client_and_every_author(
     scene: Scene, tabs: dict[int, Tab]
 ) -> None:
-    for tab in tabs.values():
+    for sid, tab in tabs.items():
         check_locks(tab, scene, [1, 2, 3])
+        check_authors(tab, scene.apis[sid].port)
 
 
 def test_sessions_are_sorted_and_lead_to_their_server(scene: Scene, tabs: dict[int, Tab]) -> None:
@@ -146,7 +161,7 @@ def test_the_load_and_the_events_of_all_members_are_shown(tabs: dict[int, Tab]) 
     tab.open("slow")
     for sid in USERS:
         row = tab.page.get_by_role("row").filter(has_text=f"/locks/own-{sid}/lock-").first
-        expect(row.locator("td[data-title='Server']")).to_have_text(str(sid))
+        expect(row).to_contain_text(f"server {sid}")
     tab.open("ensemble")
     tab.press(tab.page.get_by_role("button", name=re.compile(r"Show all \d+ events")))
     tab.shows(*(f"Server {sid}: started on port" for sid in USERS))
@@ -193,8 +208,8 @@ def test_the_commands_show_all_members(scene: Scene, zkd: Callable[..., tuple[st
     shows(r"{session} +127\S+ +{user} +host-{sid} +{sid} *$", "locks", "/locks/shared")
     shows(r"server {sid} .* started on port", "timeline")
     shows(r"/config @\S*{sid}", "top", "--once", "-i", "200ms")
-    select = "SELECT id, server, user, identity FROM sessions"
-    shows(r"^{session} +{sid} +{user}", "sql", select)
+    select = "SELECT id, server, user FROM sessions"
+    shows(r"^{session} +{sid} +{user} *$", "sql", select)
 
 
 def test_a_removed_member_leaves_its_authors(
@@ -217,3 +232,4 @@ def test_a_removed_member_leaves_its_authors(
         until(lambda api=api: api.get("/sessions", members="all")["silent_members"] == [])
         tabs[sid].page.reload()
         check_locks(tabs[sid], scene, [1, 2])
+        check_authors(tabs[sid], api.port)

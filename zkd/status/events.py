@@ -47,7 +47,7 @@ _TEXTS: Final = {
     "leader.silent": "has not heard leader {leader} for {ms} ms",
     "leader.move_refused": "kept the leadership: {reason}",
     "member.joined": "server {sid} joined this leader",
-    "member.left": "server {sid} left this leader",
+    "member.left": "server {sid} is gone or has left this leader",
     "member.cannot_follow": "cannot follow the leader: {reason}",
     "member.other_ensemble": "server {sid} belongs to ensemble {theirs}, this server to {ours}",
     "member.waits": "waits: {reason}",

@@ -31,11 +31,11 @@ const WHO = [
 // Recipes write their host into the znode. Without such a text, the znode is shown by its name.
 const DATA = {
   title: "Data or znode",
-  kind: "double cut",
+  kind: "double free",
   cell: ({ identity, name }) =>
     identity && !identity.includes("\ufffd")
-      ? html`<span title="${visible(name)}: ${visible(identity)}"><${Text} value=${identity} /></span>`
-      : html`<span class="mono muted" title=${visible(name)}><${Text} value=${name} /></span>`,
+      ? html`<span title=${visible(name)}><${Text} value=${identity} /></span>`
+      : html`<div class="cut mono muted" title=${visible(name)}><${Text} value=${name} /></div>`,
 };
 // The leader of an application and its candidates are shown by their names in that application.
 const MEMBER = { title: "Member", kind: "double free", cell: ({ member, name }) => html`<${Text} value=${member ?? name} />` };
@@ -64,7 +64,7 @@ export function Locks({ parameters: { path } }) {
   const list = ({ locks, truncated, standalone, silent_members }) => html`
     <${Silent} members=${silent_members} />
     ${truncated && html`<${Notice}>There may be more locks than these. Enter the path of a lock to see it.<//>`}
-    ${locks.filter((lock) => !lock.part_of).map((lock) => html`<${Lock} key=${lock.path} lock=${lock} whole=${Boolean(path)} servers=${serverColumn({ standalone }, { kind: "server" })} />`)}
+    ${locks.filter((lock) => !lock.part_of).map((lock) => html`<${Lock} key=${lock.path} lock=${lock} whole=${Boolean(path)} servers=${serverColumn({ standalone }, { kind: "narrow" })} />`)}
     ${
       !locks.length &&
       html`

@@ -6,7 +6,7 @@ import { useApi } from "../lib/load.js";
 import { link } from "../lib/router.js";
 import { Card, Page } from "../parts/layout.js";
 import { PathLink, SessionLink } from "../parts/links.js";
-import { Scope, scopeOf, serverColumn } from "../parts/scope.js";
+import { Scope, scopeOf } from "../parts/scope.js";
 import { Silent } from "../parts/silent.js";
 import { Empty, Loaded } from "../parts/states.js";
 import { Table } from "../parts/table.js";
@@ -51,14 +51,17 @@ function Requests({ requests, threshold_ms, standalone }) {
       cell: ({ operation, path }) =>
         html`${path && html`<${PathLink} path=${path} />`}<div class="note">${operation}</div>`,
     },
-    { title: "Time", cell: ({ time_ms }) => moment(time_ms) },
+    {
+      title: "Time",
+      cell: ({ time_ms, server }) =>
+        html`${moment(time_ms)}${!standalone && html`<div class="note">server ${server}</div>`}`,
+    },
     {
       title: "Client",
       kind: "double",
       cell: ({ session, client }) =>
         html`<${SessionLink} id=${session} /><div class="note"><${Text} value=${client} /></div>`,
     },
-    ...serverColumn({ standalone }),
     { title: "Total", kind: "number", cell: ({ ms }) => html`<b>${milliseconds(ms)}</b>` },
     {
       title: "Time in each hop",

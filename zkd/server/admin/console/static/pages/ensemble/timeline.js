@@ -52,7 +52,7 @@ function Events({ events, truncated, standalone }) {
   const [all, setAll] = useState(false);
   const line = (event) => html`
     <li><time>${moment(event.time_ms)}</time><span class="mark lane-${laneOf(event)}"></span>
-      <span>${!standalone && html`<span class="server">Server ${event.server}: </span>`}<${Text} value=${standalone ? capital(event.text) : event.text} /></span>
+      <span>${!standalone && html`<span class="muted">Server ${event.server}: </span>`}<${Text} value=${standalone ? capital(event.text) : event.text} /></span>
     </li>
   `;
   if (!events.length) return html`<p class="card-foot">No events in this time range.</p>`;
