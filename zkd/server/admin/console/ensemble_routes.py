@@ -42,7 +42,7 @@ def overview(call: Call) -> Json:
     state, metrics = console.monitor.state(), console.monitor.metrics()
     peer: Mapping[str, Any] = state.peer or {}
     members = _members(call, state, metrics)
-    samples = [one for one in console.monitor.samples() if one["time_ms"] > now_ms - 60_000]
+    samples = console.monitor.samples(minutes=1)
     rates = {name: series.typical(samples, name) for name, *_ in RATE_LIMITS}
     events = console.events.get(PROBLEM_EVENTS_EVERY_S)
     symptoms = Symptoms.of(

@@ -9,6 +9,7 @@ from zkd.jute.names import op_name
 from zkd.local import views
 from zkd.server.admin.console.asking import chosen_members, member_fields
 from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.sample_store import DAY_MINUTES, RECENT_MINUTES
 from zkd.server.admin.console.values import Json
 from zkd.status.top import Row
 
@@ -22,9 +23,10 @@ SMALL_EVERY_S: Final = 3.0
 
 
 def series(call: Call) -> Json:
-    """The chart samples of the last minutes."""
+    """The chart samples of the last minutes, or the peaks of each minute for up to a day."""
     since_ms = call.number("since_ms", 0, 0, TIME_MAX)
-    samples = [one for one in call.console.monitor.samples() if one["time_ms"] > since_ms]
+    minutes = call.number("minutes", RECENT_MINUTES, 1, DAY_MINUTES)
+    samples = call.console.monitor.samples(minutes, since_ms)
     return {"time_ms": int(time.time() * 1000), "samples": samples}
 
 

@@ -14,10 +14,11 @@ from zkd.bus.queries import Statistics
 from zkd.metrics.registry import Dump, resident_bytes
 from zkd.server.admin.console import series
 from zkd.server.admin.console.cached import Cached
+from zkd.server.admin.console.sample_file import SampleFile
+from zkd.server.admin.console.sample_store import RECENT_MAX, Sample, SampleStore
 from zkd.server.admin.web.handlers import Site
 from zkd.status.answers import Gathered
 
-KEPT_S: Final = 600
 WATCHED_EVERY_S: Final = 0.8
 """The least time between two samples: a page that polls each second gets a new one each time."""
 UNWATCHED_EVERY_S: Final = 5.0
@@ -29,7 +30,10 @@ class Monitor:
 
     def __init__(self, site: Site) -> None:
         self._site = site
-        self._samples: deque[dict[str, Any]] = deque()
+        self._file = SampleFile(site.config.data_dir, site.config.my_id or 0)
+        self._store = SampleStore()
+        self._store_lock = threading.Lock()
+        self._unsaved: deque[Sample] = deque(maxlen=RECENT_MAX)
         self._before: tuple[float, series.ByProcess] | None = None
         self._series = Cached(self._take_sample)
         self._ending = threading.Event()
@@ -42,9 +46,12 @@ class Monitor:
         """End the thread."""
         self._ending.set()
 
-    def samples(self) -> list[dict[str, Any]]:
-        """The samples of the last KEPT_S seconds, the oldest first."""
-        return self._series.get(WATCHED_EVERY_S)[0]
+    def samples(self, minutes: int, since_ms: int = 0) -> list[dict[str, Any]]:
+        """The samples of the last minutes that are later than `since_ms`, the oldest first."""
+        self._series.get(WATCHED_EVERY_S)
+        with self._store_lock:
+            found = self._store.last(minutes, int(time.time() * 1000))
+        return [one.as_object() for one in found if one.time_ms > since_ms]
 
     def metrics(self) -> Dump:
         """The metrics of the whole server, a few seconds old."""
@@ -53,7 +60,7 @@ class Monitor:
     def state(self) -> Gathered:
         """The answers of peer and storage, less than a second old. The front-ends' answers have
         only the part "sample"."""
-        return self._series.get(WATCHED_EVERY_S)[1]
+        return self._series.get(WATCHED_EVERY_S)
 
     def _run(self) -> None:
         pause_s = 1.0
@@ -62,18 +69,30 @@ class Monitor:
             if self._site.config.console_enabled:
                 with contextlib.suppress(TimeoutError):
                     self._series.get(UNWATCHED_EVERY_S / 2)
+                self._save()
 
-    def _take_sample(self) -> tuple[list[dict[str, Any]], Gathered]:
+    def _save(self) -> None:
+        """Write the new samples to the file. No request waits for that."""
+        if new := [self._unsaved.popleft() for _ in range(len(self._unsaved))]:
+            self._file.write(new, self._peaks)
+
+    def _peaks(self) -> list[Sample]:
+        with self._store_lock:
+            self._unsaved.clear()  # the peaks include them
+            return self._store.peaks()
+
+    def _take_sample(self) -> Gathered:
         answers = self._site.questions.wait(Statistics(["sample", "ensemble"])).by_name
         now, time_ms = time.monotonic(), int(time.time() * 1000)
-        if self._before is not None:
+        if self._before is None:
+            self._store = SampleStore(self._file.read())
+        else:
             sample = series.sample(self._before[1], answers, now - self._before[0])
             memory = _resident_bytes([os.getppid(), *(one["pid"] for one in answers.values())])
-            self._samples.append({"time_ms": time_ms, **sample, "memory_bytes": memory})
+            with self._store_lock:
+                self._unsaved.append(self._store.record(time_ms, sample | {"memory_bytes": memory}))
         self._before = now, answers
-        while self._samples and self._samples[0]["time_ms"] < time_ms - KEPT_S * 1000:
-            self._samples.popleft()
-        return list(self._samples), Gathered.of(answers, self._site.config.frontends)
+        return Gathered.of(answers, self._site.config.frontends)
 
 
 def _resident_bytes(pids: Iterable[int]) -> int:

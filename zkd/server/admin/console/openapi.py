@@ -23,6 +23,7 @@ FIELDS: Final = {
     "members": ("string", "`all` for all members of the ensemble; the default is `this`."),
     "since_ms": ("integer", "The start time, in ms since the Unix epoch."),
     "until_ms": ("integer", "The end time, in ms since the Unix epoch."),
+    "minutes": ("integer", "How far the samples reach back: 1 to 1440, by default 10."),
     "zxid": ("string", "A zxid, such as 0x1a2b."),
     "version": ("integer", "The expected version of the znode."),
     "data": (["string", "null"], "The data, base64-encoded."),

@@ -63,7 +63,7 @@ ROUTES: Final = (
     Route("GET", "/overview", "overview", ensemble_routes.overview, Need.STATUS),
     Route("GET", "/runbooks", "runbooks", ensemble_routes.runbook_list, Need.STATUS),
     Route("GET", "/runbooks/{name}", "runbook", ensemble_routes.runbook, Need.STATUS),
-    Route("GET", "/series", "series", load_routes.series, Need.STATUS, "since_ms"),
+    Route("GET", "/series", "series", load_routes.series, Need.STATUS, "since_ms minutes"),
     Route("GET", "/timeline", "timeline", ensemble_routes.recent_events, Need.STATUS,
           "since_ms until_ms limit members", threads="members"),
     Route("GET", "/children", "children", tree_routes.children, Need.ACLS,

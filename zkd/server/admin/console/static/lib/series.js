@@ -1,29 +1,29 @@
-// The samples of the last minutes. They stay between pages, and only new ones are asked for.
+// The samples for charts. Recent ones stay between pages, and only new ones are asked for.
 
 import { get } from "./api.js";
 import { useLoad } from "./load.js";
 
-const KEEP_MS = 10 * 60 * 1000;
-const GAP_MS = 15000;
-let samples = [];
+export const RECENT_MINUTES = 10;
+let recent = [];
 
-async function load() {
-  const answer = await get("series", { since_ms: samples.at(-1)?.time_ms });
-  const all = samples.filter(
-    ({ time_ms }) => time_ms > answer.time_ms - KEEP_MS && time_ms <= answer.time_ms,
-  );
-  for (const sample of answer.samples) {
-    const last = all.at(-1)?.time_ms;
-    // An empty sample breaks the lines where the server was away.
-    if (sample.time_ms - last > GAP_MS) all.push({ time_ms: last + 1 });
-    if (!(sample.time_ms <= last)) all.push(sample);
-  }
-  samples = all;
-  return samples;
+/** Puts an empty sample into each gap, which breaks the lines there. */
+const withGaps = (samples) =>
+  samples.flatMap((sample) => (sample.after_gap ? [{ time_ms: sample.time_ms - 1 }, sample] : [sample]));
+
+async function loadRecent() {
+  const { time_ms: now, samples } = await get("series", { since_ms: recent.at(-1)?.time_ms });
+  const until = samples[0]?.time_ms ?? now + 1;
+  const kept = recent.filter(({ time_ms }) => time_ms >= now - RECENT_MINUTES * 60000 && time_ms < until);
+  recent = [...kept, ...samples];
+  return { time_ms: now, samples: recent };
 }
 
-export const useSamples = (every) => useLoad("series", load, { every });
-
-export function lastMinutes(all, minutes) {
-  return all.filter(({ time_ms }) => time_ms >= all.at(-1).time_ms - minutes * 60000);
+/** Loads { now, samples }. Beyond RECENT_MINUTES, a sample has the peaks of one minute. */
+export function useSamples(minutes, every) {
+  async function load() {
+    const answer = await (minutes > RECENT_MINUTES ? get("series", { minutes }) : loadRecent());
+    const shown = answer.samples.filter(({ time_ms }) => time_ms >= answer.time_ms - minutes * 60000);
+    return { now: answer.time_ms, samples: withGaps(shown) };
+  }
+  return useLoad(`series ${minutes}`, load, { every });
 }

@@ -1,19 +1,21 @@
-// Live charts of this member.
+// Charts of this member, from the last minutes to the last day.
 
 import { bytes, compact, milliseconds } from "../lib/format.js";
 import { html, useState } from "../lib/libraries.js";
 import { amend } from "../lib/router.js";
-import { lastMinutes, useSamples } from "../lib/series.js";
+import { RECENT_MINUTES, useSamples } from "../lib/series.js";
 import { Chart } from "../parts/chart.js";
 import { Choice } from "../parts/controls.js";
 import { Card, Page } from "../parts/layout.js";
 import { Empty, Loaded } from "../parts/states.js";
 
 const RANGES = [
-  ["1", "1 min"],
-  ["5", "5 min"],
   ["10", "10 min"],
+  ["60", "1 h"],
+  ["360", "6 h"],
+  ["1440", "24 h"],
 ];
+const COUNTS = { format: compact, whole: true };
 const percentiles = (name, ...ranks) =>
   Object.fromEntries(ranks.map((rank) => [`p${rank}`, `${name}_p${rank}_ms`]));
 const CHARTS = [
@@ -26,21 +28,23 @@ const CHARTS = [
   { title: "Read latency", format: milliseconds, fields: percentiles("read", 50, 95, 99) },
   { title: "Write latency", format: milliseconds, fields: percentiles("write", 50, 95, 99) },
   { title: "Fsync", about: "of the log", format: milliseconds, fields: percentiles("fsync", 50, 99) },
-  { title: "Watches", format: compact, fields: { Set: "watches", "Events/s": "watch_events_per_s" } },
-  { title: "Sessions", format: compact, fields: { Sessions: "sessions", Connections: "connections" } },
-  { title: "Backlog", about: "waiting requests", format: compact, fields: { Outstanding: "outstanding" } },
-  { title: "Znodes", format: compact, fields: { Znodes: "znodes" } },
+  { title: "Watches", ...COUNTS, fields: { Set: "watches", "Events/s": "watch_events_per_s" } },
+  { title: "Sessions", ...COUNTS, fields: { Sessions: "sessions", Connections: "connections" } },
+  { title: "Backlog", about: "waiting requests", ...COUNTS, fields: { Outstanding: "outstanding" } },
+  { title: "Znodes", ...COUNTS, fields: { Znodes: "znodes" } },
   { title: "Memory", about: "of all processes", format: bytes, fields: { Memory: "memory_bytes" } },
 ];
 
-function Grid({ samples }) {
+function Grid({ now, samples, minutes }) {
   if (samples.length < 2)
     return html`<${Card}><${Empty} icon="charts" title="Waiting for the first samples" /><//>`;
   const times = samples.map((sample) => sample.time_ms / 1000);
+  const span = [now / 1000 - minutes * 60, now / 1000];
   const line = ([title, field]) => ({ title, values: samples.map((sample) => sample[field] ?? null) });
-  const chart = ({ title, about, format, fields }) => html`
+  const chart = ({ title, about, format, whole, fields }) => html`
     <${Card} key=${title} title=${title} about=${about}>
-      <${Chart} label=${title} times=${times} series=${Object.entries(fields).map(line)} format=${format} />
+      <${Chart} label=${title} span=${span} times=${times} series=${Object.entries(fields).map(line)}
+        format=${format} whole=${whole} />
     <//>
   `;
   return html`<div class="charts">${CHARTS.map(chart)}</div>`;
@@ -48,15 +52,24 @@ function Grid({ samples }) {
 
 export function Charts({ parameters }) {
   const [frozen, setFrozen] = useState(null);
-  const samples = useSamples(frozen ? null : 1000);
-  const minutes = RANGES.some(([value]) => value === parameters.minutes) ? parameters.minutes : "5";
+  const [range] = RANGES.find(([value]) => value === parameters.minutes) ?? RANGES[0];
+  const minutes = +range;
+  const live = minutes <= RECENT_MINUTES;
+  const paused = frozen?.minutes === minutes;
+  const result = useSamples(minutes, paused ? null : live ? 1000 : 30000);
+  const pause = () => setFrozen(paused ? null : { minutes, data: result.data });
+  const choose = (value) => {
+    setFrozen(null);
+    amend({ minutes: value });
+  };
+  const about = live ? "This server, second by second." : "This server: the highest value of each minute.";
   const actions = html`
-    <${Choice} label="Time range" options=${RANGES} value=${minutes} onChange=${(value) => amend({ minutes: value })} />
-    <button type="button" class="button" onClick=${() => setFrozen(frozen ? null : samples.data)}>${frozen ? "Resume" : "Pause"}</button>
+    <${Choice} label="Time range" options=${RANGES} value=${range} onChange=${choose} />
+    <button type="button" class="button" onClick=${pause}>${paused ? "Resume" : "Pause"}</button>
   `;
   return html`
-    <${Page} title="Charts" about=${frozen ? "Paused." : "This server, second by second."} actions=${actions}>
-      <${Loaded} result=${samples}>${(data) => html`<${Grid} samples=${lastMinutes(frozen ?? data, +minutes)} />`}<//>
+    <${Page} title="Charts" about=${paused ? "Paused." : about} actions=${actions}>
+      <${Loaded} result=${result}>${(data) => html`<${Grid} ...${(paused && frozen.data) || data} minutes=${minutes} />`}<//>
     <//>
   `;
 }

@@ -1,13 +1,22 @@
 // Line charts of values over time, drawn by uPlot.
 
-import { clock } from "../lib/format.js";
+import { clock, moment } from "../lib/format.js";
 import { html, uPlot, useEffect, useRef, useState } from "../lib/libraries.js";
 import { useTheme } from "../lib/theme.js";
 
 const HEIGHT = 164;
 const translucent = (rgb, alpha) => rgb.replace("rgb(", "rgba(").replace(")", `, ${alpha})`);
 
-function options(figure, format, onCursor) {
+const WHOLE_STEPS = Array.from({ length: 45 }, (_, index) => [1, 2, 5][index % 3] * 10 ** Math.floor(index / 3));
+
+/** Returns the indexes of the values that no line reaches, because they lie between two gaps. */
+function isolated(plot, series) {
+  const values = plot.data[series];
+  const alone = (index) => values[index] != null && values[index - 1] == null && values[index + 1] == null;
+  return [...values.keys()].filter(alone);
+}
+
+function options(figure, { format, whole, span, onCursor }) {
   const style = getComputedStyle(figure);
   const colours = [...figure.querySelectorAll(".swatch")].map((swatch) => getComputedStyle(swatch).color);
   const axis = { stroke: style.color, font: `11px ${style.fontFamily}`, ticks: { show: false } };
@@ -19,13 +28,17 @@ function options(figure, format, onCursor) {
     padding: [10, 22, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, sync: { key: "charts" }, points: { size: 6 } },
-    scales: { y: { range: (plot, min, max) => [0, max > 0 ? max * 1.15 : 1] } },
+    scales: {
+      x: { range: () => span.current },
+      y: { range: (plot, min, max) => [0, Math.max(whole || !(max > 0) ? 1 : 0, max * 1.15)] },
+    },
     axes: [
-      { ...axis, size: 28, space: 90, grid: { show: false }, values: times },
+      { ...axis, size: 28, space: 44, grid: { show: false }, values: times },
       {
         ...axis,
         size: 64,
         space: 36,
+        ...(whole && { incrs: WHOLE_STEPS }),
         grid: { stroke: style.borderTopColor, width: 1 },
         values: (plot, splits) => splits.map(format),
       },
@@ -36,7 +49,7 @@ function options(figure, format, onCursor) {
         stroke,
         width: 1.5,
         fill: translucent(stroke, colours.length > 2 ? 0.03 : 0.08),
-        points: { show: false },
+        points: { show: false, filter: isolated, size: 3, fill: stroke },
       })),
     ],
     hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx)] },
@@ -44,19 +57,23 @@ function options(figure, format, onCursor) {
 }
 
 /**
- * `times` are seconds since 1970, each of `series` is { title, values }, and null is a gap. The legend
- * has the newest values, or those under the cursor, which the arrow keys also move.
+ * `times` and the two ends of `span` are seconds since 1970. Each of `series` is { title, values }, and
+ * null is a gap. With `whole`, the axis has only whole numbers. The legend has the newest values, or those
+ * under the cursor, which the arrow keys also move.
  */
-export function Chart({ label, times, series, format }) {
+export function Chart({ label, span, times, series, format, whole = false }) {
   const figure = useRef();
   const canvas = useRef();
   const plot = useRef();
+  const shown = useRef();
+  shown.current = span;
   const [cursor, setCursor] = useState(null);
   const theme = useTheme();
   const data = [times, ...series.map(({ values }) => values)];
 
   useEffect(() => {
-    const own = new uPlot(options(figure.current, format, setCursor), data, canvas.current);
+    const settings = { format, whole, span: shown, onCursor: setCursor };
+    const own = new uPlot(options(figure.current, settings), data, canvas.current);
     const resizing = new ResizeObserver(([{ contentRect }]) =>
       own.setSize({ width: contentRect.width, height: HEIGHT }),
     );
@@ -84,7 +101,7 @@ export function Chart({ label, times, series, format }) {
     <div class="chart" ref=${figure}>
       <ul class="legend">
         ${series.map(entry)}
-        ${times[cursor] && html`<li class="legend-time">${clock(times[cursor] * 1000)}</li>`}
+        ${times[cursor] && html`<li class="legend-time">${moment(times[cursor] * 1000)}</li>`}
       </ul>
       <div class="plot" ref=${canvas} role="img" tabindex="0" aria-label="${label}. The arrow keys move through time."
         onKeyDown=${move} onBlur=${() => plot.current.setCursor({ left: -10, top: -10 })}></div>

@@ -3,7 +3,7 @@
 import { bytes, count, MISSING, milliseconds, plural, rate } from "../../lib/format.js";
 import { html } from "../../lib/libraries.js";
 import { link } from "../../lib/router.js";
-import { lastMinutes, useSamples } from "../../lib/series.js";
+import { useSamples } from "../../lib/series.js";
 import { Sparkline } from "../../parts/chart.js";
 import { Notice, Page } from "../../parts/layout.js";
 import { Loaded } from "../../parts/states.js";
@@ -45,7 +45,7 @@ function Figure({ title, value, note, values, page }) {
 }
 
 function Figures({ overview }) {
-  const samples = lastMinutes(useSamples(3000).data ?? [], 5);
+  const samples = useSamples(5, 3000).data?.samples ?? [];
   const last = samples.at(-1) ?? {};
   const of = (field) => samples.map((sample) => sample[field]);
   const latency = (p99) => (p99 == null ? "no samples" : `p99 ${milliseconds(p99)}`);
