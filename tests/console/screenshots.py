@@ -22,6 +22,8 @@ from tests.harness.ensemble import Ensemble, lines, member
 from tests.harness.ports import free_port
 
 SETTINGS = {**ON, "console.write": "true", "slow.request.ms": 100, "tickTime": 1000}
+SETTINGS |= {"tenant.shop.paths": "/shop", "tenant.shop.znodes": 50_000}
+SETTINGS |= {"tenant.shop.bytes": "2MB", "tenant.shop.watches": 200}
 LOOKS = [("phone", 390, "light"), ("dark", 1360, "dark"), ("light", 1360, "light")]
 """The name, the width in pixels and the theme of each picture of a page."""
 HEIGHT = 860
@@ -65,6 +67,9 @@ def pages(tab: Tab, shoot: Shoot, shop: Shop) -> None:
         ("locks", "locks", {}),
         ("top", "top", {}),
         ("slow", "slow", {}),
+        ("charts-day", "charts", {"minutes": "1440"}),
+        ("tenants", "tenants", {}),
+        ("backups", "backups", {}),
         ("runbooks", "runbooks", {}),
         ("runbook", "runbooks", {"name": "disk-full"}),
     ]:
@@ -137,6 +142,9 @@ def main() -> None:
             tab.open("ensemble", range="10m")
             tab.shows("Down", "Open the runbook")
             shoot("ensemble-problem")
+            ensemble.kill(*(set(ensemble.servers) - {former, leader}))
+            tab.shows("There is no quorum", "serves no clients")
+            shoot("ensemble-outage")
             ensemble.kill(leader)
             tab.shows("This server is not responding")
             shoot("server-away")

@@ -46,6 +46,7 @@ def port() -> int:
 def server(port: int) -> Iterator[testing.Server]:
     settings = {**ON, "admin.serverPort": port, "console.write": "true"}
     settings |= {"slow.request.ms": 1, "maxSessionTimeout": 60000, "flush.interval": 20}
+    settings |= {"tenant.app.paths": "/app", "tenant.app.watches": 1000}
     with testing.server(settings) as server:
         port_of(server)
         yield server
@@ -370,6 +371,8 @@ def views(alice: KazooClient) -> list[tuple[str, dict[str, str], str]]:
         ("locks", {}, "Holding"),
         ("top", {}, "Most watched"),
         ("slow", {}, "Time in each hop"),
+        ("tenants", {}, "Requests/s"),
+        ("backups", {}, "No backup is set up"),
         ("runbooks", {}, "Disk full"),
         ("runbooks", {"name": "disk-full"}, "Symptoms"),
     ]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from zkd.bus.queries import Statistics
 from zkd.local.processes import ask_at
-from zkd.metrics.registry import merge
+from zkd.metrics.registry import Dump, merge
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +34,11 @@ class TenantRow:
 def tenants_at(directory: Path) -> list[TenantRow]:
     """The tenants of the server with this directory of sockets, by name."""
     answers = ask_at(directory, ("frontend", "peer"), Statistics(["metrics"]))
-    metrics = merge(answer["metrics"] for answer in answers.values())
+    return tenants_in(merge(answer["metrics"] for answer in answers.values()))
+
+
+def tenants_in(metrics: Dump) -> list[TenantRow]:
+    """The tenants in the merged metrics of a server, by name."""
     fields = [field for field in TenantRow.__dataclass_fields__ if field != "tenant"]
     return [
         TenantRow(name, *(metrics.get(f"zkd_tenant_{field}", {}).get(name) for field in fields))

@@ -230,6 +230,11 @@ def _verify(form: SnapshotFormat, path: Path, zxid: int) -> None:
 # -- old ones --------------------------------------------------------------------------------------
 
 
+def whole_snapshots(data_dir: Path) -> list[Path]:
+    """All snapshots in dataDir/snapshots, without what is being written or was interrupted."""
+    return [path for path in (data_dir / FOLDER).glob("snapshot.*") if TEMPORARY not in path.name]
+
+
 def purge(
     config: Config, forms: Iterable[SnapshotFormat] | None = None, taken: Path | None = None
 ) -> tuple[Path, ...]:

@@ -13,6 +13,7 @@ from typing import Any, Final, NotRequired, Self, TypedDict
 
 DEFAULT_TRACE_MASK: Final = 306
 """Requests, server packets, sessions and warnings, as `ZooTrace` has it."""
+OLD_READS: Final = "new connections are refused; clients that still read: "
 
 
 class Connection(TypedDict):
@@ -193,10 +194,14 @@ class Gathered:
         return ["the last reload was refused: see reload.refused in the log"] if refused else []
 
     @property
+    def kept(self) -> int:
+        """The number of clients that a server without a leader still answers."""
+        return sum(frontend.get("kept", 0) for frontend in self.answered)
+
+    @property
     def old_reads(self) -> str:
         """A note on the clients that a server without a leader still answers, if it has any."""
-        kept = sum(frontend.get("kept", 0) for frontend in self.answered)
-        return f"new connections are refused; clients that still read: {kept}" if kept else ""
+        return f"{OLD_READS}{self.kept}" if self.kept else ""
 
     @property
     def connections(self) -> list[Connection]:

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
 SLACK_MS: Final = 30_000
 """A leader's report covers its term if the term ended at most this much later."""
+START_MS: Final = 3000
+"""A member may finish its first election this long before it logs `server.ready`."""
 
 
 @dataclass(slots=True)
@@ -52,6 +54,7 @@ def contacts_in(events: Iterable[Event], now_ms: int) -> Contacts:
     found = Contacts(now_ms)
     present: set[int] = set()
     leader: int | None = None
+    elected_ms = 0
 
     def meet(sid: int, time_ms: int) -> None:
         present.add(sid)
@@ -75,7 +78,7 @@ def contacts_in(events: Iterable[Event], now_ms: int) -> Contacts:
         elif name == "member.left" and isinstance(sid, int):
             lose(sid, time_ms)
         elif name == "election.finished":
-            found.leaderless_since_ms = leader = None
+            found.leaderless_since_ms, leader, elected_ms = None, None, time_ms
             if isinstance(sid, int) and one.fields.get("role") != "leading":
                 leader, found.followed[sid] = sid, time_ms
                 meet(sid, time_ms)
@@ -83,7 +86,7 @@ def contacts_in(events: Iterable[Event], now_ms: int) -> Contacts:
             for other in list(present):
                 lose(other, time_ms)
             found.leaderless_since_ms, leader = time_ms, None
-        elif _interrupts(one):
+        elif _interrupts(one, elected_ms):
             present.clear()
             found.leaderless_since_ms, leader = found.leaderless_since_ms or time_ms, None
     if leader is not None:
@@ -91,11 +94,13 @@ def contacts_in(events: Iterable[Event], now_ms: int) -> Contacts:
     return found
 
 
-def _interrupts(one: Event) -> bool:
+def _interrupts(one: Event, elected_ms: int) -> bool:
     """Whether an event ends the server's role for a reason that says nothing about the others."""
     if one.event == "process.died":
         return one.fields.get("name") == "peer"
-    return one.event in ("server.ready", "server.stopping")
+    if one.event == "server.ready":
+        return one.time_ms - elected_ms > START_MS
+    return one.event == "server.stopping"
 
 
 def absent_since_ms(sid: int, reports: Mapping[int, Contacts]) -> int | None:

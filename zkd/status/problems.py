@@ -13,6 +13,8 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.units import duration, size
+from zkd.status.answers import OLD_READS
+from zkd.status.contacts import contacts_in
 from zkd.status.health import LAG_MAX
 
 if TYPE_CHECKING:
@@ -23,6 +25,8 @@ CRITICAL: Final = "critical"
 WARNING: Final = "warning"
 DISK_LOW_BYTES: Final = 1 << 30
 DISK_FULL_SOON_S: Final = 4 * 3600
+TREND_AFTER_S: Final = 900
+"""Before this uptime, the use of the disk shows the effects of the start, and no trend."""
 CERTIFICATE_S: Final = 14 * 86400
 BACKUP_OLD_S: Final = 26 * 3600
 FILES_SHARE: Final = 0.8
@@ -50,6 +54,7 @@ EVENT_LIMITS: Final = (
      "Check the server log for the reason, and the kernel log for OOM kills.", "out-of-memory"),
 )  # fmt: skip
 """An event of the timeline, a period in seconds, the events allowed in it, and the problem."""
+_LEADERLESS: Final = ("looking", "read-only")
 _PAGES: Final = {
     "tree_damaged": "repair.md",
     "data_put_aside": "repair.md",
@@ -71,6 +76,8 @@ class Problem:
     action: str
     runbook: str | None
     member: int | None = None
+    since_ms: int | None = None
+    """The Unix time at which an outage began, if it is known."""
 
     def __str__(self) -> str:
         return f"{self.text} {self.action}"
@@ -95,6 +102,9 @@ class Symptoms:
     disk_full: bool = False
     reason: str = ""
     """Why the server does not answer, does not serve, or makes writes wait."""
+    kept: int = 0
+    """The clients that still read old data while the server has no leader."""
+    uptime_ms: float | None = None
     silent: Sequence[str] = ()
     """The names of the processes that did not answer."""
     complaints: Sequence[str] = ()
@@ -120,6 +130,8 @@ class Symptoms:
             role=peer.get("mode", ""),
             disk_full=state.storage is not None and state.storage["full"],
             reason=peer.get("hindrance", ""),
+            kept=state.kept,
+            uptime_ms=peer.get("uptime_ms"),
             silent=state.missing,
             complaints=state.complaints,
             **more,
@@ -139,10 +151,10 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         action = "Start it, and check its log if it stops again."
         text = f"This server is not responding{because}"
         yield Problem(CRITICAL, "no_answer", text, action, "does-not-start")
-    elif seen.role in ("looking", "read-only"):
-        text = f"This server has no leader, so its clients cannot write{because}"
+    elif seen.role in _LEADERLESS:
         action = "Start a majority of the voting servers, and check the network between them."
-        yield Problem(CRITICAL, "no_leader", text, action, "quorum-loss")
+        since_ms = contacts_in(seen.events, seen.time_ms).leaderless_since_ms
+        yield Problem(CRITICAL, "no_leader", _outage(seen), action, "quorum-loss", None, since_ms)
     elif not seen.serving:
         text = f"This server is not serving clients yet{because}"
         action = "Wait while it loads or copies the data; the log shows the progress."
@@ -161,6 +173,29 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
     for complaint in seen.complaints:
         text = f"The server reports that {complaint}."
         yield Problem(WARNING, "complaint", text, "Correct the cause.", None)
+
+
+def _outage(seen: Symptoms) -> str:
+    """Say what the clients of a server without a leader get, and which voters are missing."""
+    if seen.role == "read-only":
+        service = "serves only reads, to clients that allow read-only mode"
+    elif seen.kept or OLD_READS in seen.reason:
+        service = "refuses new clients; connected clients can only read old data"
+    else:
+        service = "serves no clients"
+    voters = [one for one in seen.members if one["voter"]]
+    down = [str(one["id"]) for one in voters if one["role"] == "down" and not one["self"]]
+    if down and 2 * len(down) >= len(voters) and not _has_leader(seen):
+        who = f"servers {', '.join(down[:-1])} and {down[-1]} are" if down[1:] else ""
+        text = f"There is no quorum: {who or f'server {down[0]} is'} not responding."
+        return f"{text} This server {service}" + (f": {seen.reason}." if seen.reason else ".")
+    return f"This server has no leader and {service}" + (
+        f": {seen.reason}." if seen.reason else "."
+    )
+
+
+def _has_leader(seen: Symptoms) -> bool:
+    return any(one["role"] == "leader" for one in seen.members)
 
 
 def _of_data(seen: Symptoms) -> Iterator[Problem]:
@@ -187,11 +222,12 @@ def _of_data(seen: Symptoms) -> Iterator[Problem]:
 def _of_members(seen: Symptoms) -> Iterator[Problem]:
     voters = [one for one in seen.members if one["voter"]]
     absent = sum(one["serving"] is False for one in voters)
-    if absent and len(voters) - absent == len(voters) // 2 + 1:
+    has_leader = _has_leader(seen)
+    has_stopped = seen.role in _LEADERLESS and not has_leader
+    if absent and len(voters) - absent == len(voters) // 2 + 1 and not has_stopped:
         text = "The ensemble stops if one more voting server fails."
         action = "Bring the missing servers back before you restart another one."
         yield Problem(CRITICAL, "quorum_at_risk", text, action, "quorum-loss")
-    has_leader = any(one["role"] == "leader" for one in seen.members)
     for one in seen.members:
         name = "This server" if one["self"] else f"Server {one['id']}"
         if (one["lag"] or 0) > LAG_MAX:
@@ -200,13 +236,14 @@ def _of_members(seen: Symptoms) -> Iterator[Problem]:
             yield Problem(WARNING, "member_lags", text, action, "slow-writes", one["id"])
         if one["self"]:
             continue
+        where = one["id"], one.get("absent_since_ms")
         if one["role"] == "down":
             text, action = f"{name} is not responding.", "Start it, or replace its machine."
-            yield Problem(WARNING, "member_down", text, action, "machine-replaced", one["id"])
+            yield Problem(WARNING, "member_down", text, action, "machine-replaced", *where)
         elif one["serving"] is False and has_leader:
             text = f"{name} is not serving clients."
             action = "Check its log: it may still be copying the leader's data."
-            yield Problem(WARNING, "member_not_serving", text, action, "slow-start", one["id"])
+            yield Problem(WARNING, "member_not_serving", text, action, "slow-start", *where)
         yield from _of_disk(name, one["disk_free_bytes"], one["id"])
 
 
@@ -223,8 +260,9 @@ def _of_resources(seen: Symptoms) -> Iterator[Problem]:
     metrics = seen.metrics
     own_id = next((one["id"] for one in seen.members if one["self"]), None)
     yield from _of_disk("This server", least("zkd_disk_free_bytes"), own_id)
-    if (left_s := least("zkd_disk_full_seconds")) < DISK_FULL_SOON_S:
-        text = f"At the rate of the last hour, the disk will be full in {left_s / 60:.0f} minutes."
+    has_trend = (seen.uptime_ms or metrics.get("uptime", inf)) >= TREND_AFTER_S * 1000
+    if has_trend and (left_s := least("zkd_disk_full_seconds")) < DISK_FULL_SOON_S:
+        text = f"At the recent rate, the disk will be full in {left_s / 60:.0f} minutes."
         yield Problem(WARNING, "disk_full_soon", text, "Find out what is filling it.", "disk-full")
     if (left_s := least("zkd_certificate_expiry_seconds")) < CERTIFICATE_S:
         when = "has expired" if left_s <= 0 else f"expires in {duration(left_s * 1000)}"

@@ -97,6 +97,40 @@ def test_a_server_that_takes_no_writes_has_one_problem(fields: dict, code: str) 
     assert codes(Symptoms(**fields)) == [code]
 
 
+@pytest.mark.parametrize(
+    ("fields", "roles", "text"),
+    [
+        ({}, (None, None), "This server has no leader and serves no clients."),
+        ({}, ("down", "looking"), "This server has no leader and serves no clients."),
+        ({}, ("down", "down"),
+         "There is no quorum: servers 2 and 3 are not responding. This server serves no clients."),
+        ({"reason": "the disk stalls"}, ("down",),
+         "There is no quorum: server 2 is not responding. This server serves no clients: the disk "
+         "stalls."),
+        ({"kept": 2}, (None, None),
+         "This server has no leader and refuses new clients; connected clients can only read old "
+         "data."),
+        ({"role": "read-only", "serving": True}, (None, None),
+         "This server has no leader and serves only reads, to clients that allow read-only mode."),
+    ],
+)  # fmt: skip
+def test_an_outage_says_what_clients_get(fields: dict, roles: tuple, text: str) -> None:
+    own = {"role": "looking", "serving": False} | fields
+    others = [member(n, role=role, serving=role and False) for n, role in enumerate(roles, 2)]
+    members = [member(1, role=own["role"], serving=own["serving"]), *others]
+    ended = Event(7000, "", "", "", {}, event="role.ended")
+    found = problems(Symptoms(**own, members=members, events=[ended], time_ms=9000))
+    assert (found[0].text, found[0].since_ms) == (text, 7000)
+    assert "quorum_at_risk" not in [one.code for one in found]
+
+
+def test_a_server_that_has_just_started_predicts_no_full_disk() -> None:
+    metrics = {"zkd_disk_full_seconds": {"/a": 600}}
+    assert codes(Symptoms(metrics=metrics, uptime_ms=120_000)) == []
+    assert codes(Symptoms(metrics=metrics | {"uptime": 120_000})) == []
+    assert codes(Symptoms(metrics=metrics, uptime_ms=3_600_000)) == ["disk_full_soon"]
+
+
 def test_a_dump_and_mntr_show_the_same_limits() -> None:
     assert codes(Symptoms(metrics=near_limits(0.8))) == []
     dump = Symptoms(metrics=near_limits(0.95))

@@ -255,6 +255,14 @@ class Recorder:
         self._log.info("history.tree", zxid=hex(snapshot.zxid), seconds=round(took_s, 3))
         return True
 
+    def extent(self) -> dict[str, int | None]:
+        """The history as the last upkeep measured it. Any thread may call this method."""
+        return {
+            "oldest_ms": self._oldest_ms or None,
+            "bytes": self._bytes,
+            "shortfall_seconds": round(self._shortfall_s),
+        }
+
     def _reach_s(self) -> float:
         return max(0.0, time.time() - self._oldest_ms / 1000) if self._oldest_ms else 0.0
 

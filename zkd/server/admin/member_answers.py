@@ -13,13 +13,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from zkd.server.admin import author_answers
+from zkd.server.admin import author_answers, member_reports
 from zkd.server.admin.member_facts import facts
 from zkd.server.admin.member_state import MemberState
 
 TOPICS: Final[dict[str, Callable[[MemberState, Any], Any]]] = {
     "authors": author_answers.authors,
     "callers": author_answers.callers,
+    "backups": member_reports.backups,
+    "contacts": member_reports.contacts,
+    "tenants": member_reports.tenants,
     "id": lambda state, _: state.config.my_id or 0,
     "facts": facts,
     "session_page": lambda state, asked: state.views.session_page(asked),

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 
 def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
     """Return the version, the addresses of console and client ports, and the fullest disk.
-    The argument `problems` adds `role`, `serving` and `problems`, at the cost of all metrics."""
+    The argument `role` adds `role` and `serving`. The argument `problems` adds these and
+    `problems`, at the cost of all metrics."""
     config = state.config
     found: dict[str, Any] = {
         "version": full_version().partition(",")[0],
@@ -43,6 +44,9 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
         seen = _symptoms(state)
         found |= {"role": seen.role or None, "serving": bool(seen.role) and seen.serving}
         found["problems"] = list(map(asdict, problems(seen)))
+    elif isinstance(arguments, dict) and arguments.get("role"):
+        peer = state.questions.wait(Statistics(), ["peer"]).by_name.get("peer", {})
+        found |= {"role": peer.get("mode"), "serving": peer.get("serving")}
     return found
 
 

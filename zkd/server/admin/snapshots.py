@@ -14,7 +14,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,7 +22,7 @@ from zkd.base.errors import OperatorError
 from zkd.bus.queries import Statistics
 from zkd.config import keys
 from zkd.config.derived import rank_among_members
-from zkd.snapshots.taking import DEFAULT_FORMAT, FOLDER, TEMPORARY
+from zkd.snapshots.taking import DEFAULT_FORMAT, FOLDER, whole_snapshots
 from zkd.storage.recognition import NoSnapshot
 from zkd.storage.stagger import wait_for_slot
 
@@ -203,7 +203,7 @@ class Snapshots:
     def _purge(self) -> None:
         """Remove old snapshots, also those that the server did not take. If there are only few, no
         process is started for it."""
-        if len(list(self._whole())) <= self._config.autopurge_snap_retain_count:
+        if len(whole_snapshots(self._config.data_dir)) <= self._config.autopurge_snap_retain_count:
             return
         try:
             with self._one:
@@ -214,17 +214,11 @@ class Snapshots:
         if removed:
             self._log.info("snapshot.removed", paths=removed)
 
-    def _whole(self) -> Iterator[Path]:
-        """All snapshots in dataDir/snapshots, without what is being written or was interrupted."""
-        for path in (self._config.data_dir / FOLDER).glob("snapshot.*"):
-            if TEMPORARY not in path.name:
-                yield path
-
     def _newest_s(self) -> float:
         """Unix time of the newest file; so a restart changes nothing. One from the future says
         nothing: the clock has been put back since."""
         now, times = time.time(), [0.0]
-        for path in self._whole():
+        for path in whole_snapshots(self._config.data_dir):
             with contextlib.suppress(FileNotFoundError):  # `zkd snapshot` removes old ones, too
                 times.append(path.stat().st_mtime)
         return max(at for at in times if at <= now)

@@ -98,6 +98,7 @@ def _sample(shared: Shared) -> dict[str, Any]:
         "watches": shared.replica.watches.count,
         "connections": len(shared.clients.connections),
         "outstanding": shared.to_peer.in_flight,
+        "kept": len(shared.resumption.kept),
         "reload_refused": shared.child.reload_refused,
     }
 

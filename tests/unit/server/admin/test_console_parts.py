@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 
 from zkd.archive.packing import packed
+from zkd.local.members import Replies, Silence
 from zkd.metrics.table import SECONDS
-from zkd.server.admin.console import members, series, values
+from zkd.server.admin.console import backup_routes, members, series, tenant_routes, values
+from zkd.server.admin.console.ensemble_routes import with_own_report
 from zkd.server.admin.console.errors import STATUSES
 from zkd.server.admin.console.routes import PREFIX, ROUTES
 
@@ -58,6 +60,37 @@ def test_the_facts_of_another_member() -> None:
     assert members.srvr_facts(refused) == members.mntr_facts(refused) == {}
     mntr = "zk_uptime\t5\nzk_zkd_disk_free_bytes\t7\n"
     assert members.mntr_facts(mntr) == {"uptime_ms": 5, "disk_free_bytes": 7}
+
+
+def test_a_members_own_report_completes_what_its_client_port_shows() -> None:
+    answer = {"role": "looking", "console_url": "javascript:1", "disk_free_bytes": 1}
+    silent = {3: Silence("unreachable", ""), 4: Silence("timeout", ""), 5: Silence("apache", "")}
+    replies = Replies(1, {2: answer | {"disk_total_bytes": 4}}, silent)
+    found = with_own_report({"role": "follower"}, 2, replies, has_leader=True)
+    assert (found["role"], found["console_url"], found["disk_total_bytes"]) == ("follower", None, 4)
+    for has_leader, late in ((True, None), (False, "down")):
+        each = [with_own_report({}, sid, replies, has_leader=has_leader) for sid in (2, 3, 4, 5)]
+        assert [one.get("role") for one in each] == ["looking", "down", late, None]
+
+
+def test_tenants_have_the_storage_of_the_leader_and_the_load_of_each_member() -> None:
+    def row(name: str, number: int, limit: int = 9) -> dict[str, object]:
+        used = {"tenant": name, "znodes": number, "bytes": number, "watches": number}
+        return used | dict.fromkeys(tenant_routes.LIMITS, limit)
+
+    rows = {1: [row("a", 1), row("b", 1), row("c", 1)], 2: [row("a", 2), row("b", 2, limit=5)]}
+    found = tenant_routes.joined({n: {"leads": n == 2, "tenants": rows[n]} for n in rows})
+    assert [(one["znodes"], one["znodes_limit"], one["consistent"]) for one in found] == [
+        (2, 9, True), (2, 5, False), (1, 9, False),
+    ]  # fmt: skip
+    assert [(one["id"], one["watches"]) for one in found[0]["members"]] == [(1, 1), (2, 2)]
+
+
+def test_the_error_of_a_backup_is_not_for_every_caller() -> None:
+    failed = {"good_ms": 0, "failed": True, "error": "/secret differs"}
+    answer = {"time_ms": 27 * 3_600_000, "backup": failed, "verification": failed}
+    assert "secret" not in str(backup_routes.shown(answer, shows_errors=False))
+    assert backup_routes.shown(answer, shows_errors=True)["backup"] == failed | {"old": True}
 
 
 def test_a_rate_is_typical_only_if_several_samples_have_it() -> None:

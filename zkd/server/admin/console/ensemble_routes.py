@@ -6,12 +6,14 @@ import shutil
 import socket
 import time
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.units import hexadecimal
 from zkd.config.servers import PARTICIPANT, WILDCARDS, Endpoint, ServerLine, parse_membership
 from zkd.local import views
+from zkd.local.members import Replies
 from zkd.server.admin.console import series
 from zkd.server.admin.console.asking import chosen_members, member_fields
 from zkd.server.admin.console.call import Call
@@ -19,6 +21,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.runbooks import runbooks
 from zkd.server.admin.console.values import Json
 from zkd.status.answers import Gathered
+from zkd.status.contacts import Contacts, absent_since_ms, contacts_in
 from zkd.status.environment import full_version
 from zkd.status.events import text_without_paths
 from zkd.status.health import FEED, lag
@@ -29,11 +32,12 @@ if TYPE_CHECKING:
 
 UNKNOWN: Final = dict.fromkeys(
     ("role", "serving", "zxid", "lag", "latency_ms", "version", "connections", "uptime_ms",
-     "disk_free_bytes", "disk_total_bytes", *FEED)
+     "disk_free_bytes", "disk_total_bytes", "absent_since_ms", "console_url", *FEED)
 )  # fmt: skip
 DAY_MS: Final = 86_400_000
 TIME_MAX: Final = 1 << 62
 PROBLEM_EVENTS_EVERY_S: Final = 10.0
+OUTAGE_EVENTS_EVERY_S: Final = 2.0
 
 
 def overview(call: Call) -> Json:
@@ -41,10 +45,14 @@ def overview(call: Call) -> Json:
     console, now_ms = call.console, int(time.time() * 1000)
     state, metrics = console.monitor.state(), console.monitor.metrics()
     peer: Mapping[str, Any] = state.peer or {}
-    members = _members(call, state, metrics)
+    members, replies = _members(call, state, metrics)
     samples = console.monitor.samples(minutes=1)
     rates = {name: series.typical(samples, name) for name, *_ in RATE_LIMITS}
-    events = console.events.get(PROBLEM_EVENTS_EVERY_S)
+    absent = [one for one in members if one["serving"] is False or one["role"] == "read-only"]
+    events = console.events.get(OUTAGE_EVENTS_EVERY_S if absent else PROBLEM_EVENTS_EVERY_S)
+    if absent and call.config.distributed:
+        own = {call.config.my_id or 0: contacts_in(events, now_ms)}
+        _add_beginnings(absent, console.reports.contacts() | own)
     symptoms = Symptoms.of(
         state, metrics=metrics, rates=rates, members=members, events=events, time_ms=now_ms
     )
@@ -59,11 +67,12 @@ def overview(call: Call) -> Json:
         "sessions": peer.get("session_count"),
         "ephemerals": metrics.get("ephemerals_count"),
         "members": members,
+        "silent_members": replies.silent_json(),
         "problems": [one.as_object() for one in problems(symptoms)],
     }
 
 
-def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> list[Json]:
+def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> tuple[list[Json], Replies]:
     config = call.config
     peer: Mapping[str, Any] = state.peer or {}
     own_id = config.my_id or 0
@@ -73,7 +82,13 @@ def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> list[Js
         lines = (parse_membership(text) if text else config.membership).servers
     feeds = bool(config.regions) or any(one.role != PARTICIPANT for one in lines.values())
     others = [one for one in lines.values() if one.id != own_id]
-    facts = call.console.members.facts(others, feeds=feeds)
+    with ThreadPoolExecutor(1, thread_name_prefix="member") as thread:
+        asked = thread.submit(call.console.reports.facts if others else Replies)
+        facts = call.console.members.facts(others, feeds=feeds)
+        replies = asked.result()
+    has_leader = bool(peer.get("serving")) and "leader_id" in peer
+    for sid in facts:
+        facts[sid] = with_own_report(facts[sid], sid, replies, has_leader=has_leader)
     facts[own_id] = _own_facts(config, state, metrics)
     members = [
         {
@@ -89,9 +104,26 @@ def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> list[Js
     ]
     if peer.get("mode") == "leader":
         _add_what_the_leader_knows(members, metrics.get("zkd_follower_lag_txns", {}))
-    elif peer.get("serving") and "leader_id" in peer:
+    elif has_leader:
         _add_what_a_learner_knows(members, peer["leader_id"])
-    return members
+    return members, replies
+
+
+def with_own_report(found: Json, sid: int, replies: Replies, *, has_leader: bool) -> Json:
+    """Add what another member says about itself to what its client port has shown. The admin
+    process has a low priority, so a late answer counts as an outage only without a leader."""
+    if (answer := replies.answers.get(sid)) is not None:
+        known = ("role", "serving", "version")
+        found = {name: answer.get(name) for name in known} | found
+        url = answer.get("console_url")
+        found["console_url"] = url if str(url).startswith(("http://", "https://")) else None
+        if answer.get("disk_total_bytes"):
+            found |= {name: answer[name] for name in ("disk_free_bytes", "disk_total_bytes")}
+    elif "role" not in found and sid in replies.silent:
+        reason = replies.silent[sid].reason
+        if reason == "unreachable" or (reason == "timeout" and not has_leader):
+            found = found | {"role": "down", "serving": False}
+    return found
 
 
 def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> Json:
@@ -144,6 +176,16 @@ def _add_what_a_learner_knows(members: list[Json], leader_id: int) -> None:
     for one in members:
         if one["zxid"] and leader["zxid"]:
             one["lag"] = lag(int(one["zxid"], 16), int(leader["zxid"], 16))
+
+
+def _add_beginnings(absent: list[Json], reports: Mapping[int, Contacts]) -> None:
+    """Add since when each of these members has been without a leader. A member that runs knows
+    that itself."""
+    for one in absent:
+        if one["role"] != "down" and one["id"] in reports:
+            one["absent_since_ms"] = reports[one["id"]].leaderless_since_ms
+        else:
+            one["absent_since_ms"] = absent_since_ms(one["id"], reports)
 
 
 def recent_events(call: Call) -> Json:

@@ -6,11 +6,12 @@ from contextlib import suppress
 
 from zkd import __version__
 from zkd.config.gate import Need, meets
-from zkd.config.logins import login_required
+from zkd.config.logins import client_schemes, login_required, proves
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
-from zkd.server.admin.web.logins import BY_CONNECTION
+from zkd.server.admin.web.logins import ALWAYS_ACCEPTS, BY_CONNECTION
+from zkd.tree import acl as acls
 
 
 def me(call: Call) -> Json:
@@ -31,12 +32,15 @@ def me(call: Call) -> Json:
         "signed_in": bool(caller.signed),
         **who,
         "role": caller.role,
+        "verified": _is_verified(call) if caller.signed else None,
         "expires_ms": call.expires_ms,
         "login_required": login_required(config),
+        "client_schemes": sorted(client_schemes(config)),
         "schemes": [
             {
                 "name": name,
                 "password": name not in BY_CONNECTION,
+                "weak": not proves(config, {name}),
                 "token": bool(providers[name].bearer),
                 "sign_in_label": str(providers[name].sign_in_label or "") or None,
             }
@@ -48,3 +52,18 @@ def me(call: Call) -> Json:
         "server_id": config.my_id or 0,
         "version": __version__,
     }
+
+
+def _is_verified(call: Call) -> bool | None:
+    """Whether the caller's credentials are known to be right. `digest` accepts every password, so a
+    password is verified only by its hash in a role or in the ACL of the root."""
+    config, signed = call.config, call.caller.signed
+    if any(scheme != ALWAYS_ACCEPTS for scheme, _ in signed):
+        return True
+    roles = (*config.role_monitor, *config.role_backup, *config.role_admin)
+    if any((one.scheme, one.id) in signed for one in roles):
+        return True
+    try:
+        return any((scheme, id_) in signed for _, scheme, id_ in acls.parse(call.caller.root_acl()))
+    except ApiError:
+        return None

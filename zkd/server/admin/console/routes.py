@@ -9,6 +9,7 @@ from typing import Final
 from zkd.config.gate import Need
 from zkd.server.admin.console import (
     acl_routes,
+    backup_routes,
     ensemble_routes,
     history_routes,
     load_routes,
@@ -16,6 +17,7 @@ from zkd.server.admin.console import (
     login_routes,
     session_routes,
     subtree_routes,
+    tenant_routes,
     tree_routes,
     write_routes,
 )
@@ -66,6 +68,8 @@ ROUTES: Final = (
     Route("GET", "/series", "series", load_routes.series, Need.STATUS, "since_ms minutes"),
     Route("GET", "/timeline", "timeline", ensemble_routes.recent_events, Need.STATUS,
           "since_ms until_ms limit members", threads="members"),
+    Route("GET", "/tenants", "tenants", tenant_routes.tenants, Need.STATUS, threads="members"),
+    Route("GET", "/backups", "backups", backup_routes.backups, Need.STATUS, threads="members"),
     Route("GET", "/children", "children", tree_routes.children, Need.ACLS,
           "path! prefix sort cursor limit"),
     Route("GET", "/search", "search", tree_routes.search, Need.ACLS, "q! path cursor limit",

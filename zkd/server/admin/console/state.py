@@ -13,6 +13,7 @@ from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.cursors import Cursors
 from zkd.server.admin.console.members import Members
 from zkd.server.admin.console.monitor import Monitor
+from zkd.server.admin.console.reports import Reports
 from zkd.server.admin.web.handlers import Site
 from zkd.status.events import Event, read_events
 from zkd.storage.schema import join
@@ -34,6 +35,7 @@ class Console:
         self.frontends = site.frontends
         self.monitor = Monitor(site)
         self.members = Members()
+        self.reports = Reports(site.runtime_dir)
         self.cursors = Cursors()
         self.events = Cached(self._read_events)
         self.subtrees = Cached(self._measure_subtrees)

@@ -6,16 +6,19 @@ import { html, useErrorBoundary, useLayoutEffect, useRef } from "./lib/libraries
 import { useApi } from "./lib/load.js";
 import { link, useRoute } from "./lib/router.js";
 import { chooseTheme, useTheme } from "./lib/theme.js";
+import { Backups } from "./pages/backups.js";
 import { Charts } from "./pages/charts.js";
 import { Ensemble } from "./pages/ensemble/page.js";
 import { Locks } from "./pages/locks.js";
 import { Runbooks } from "./pages/runbooks.js";
 import { Sessions } from "./pages/sessions.js";
 import { Slow } from "./pages/slow.js";
+import { Tenants } from "./pages/tenants.js";
 import { Top } from "./pages/top.js";
 import { Tree } from "./pages/tree/page.js";
 import { Icon } from "./parts/icon.js";
 import { Badge, Card, Notice, Page } from "./parts/layout.js";
+import { outageIn, Problem } from "./parts/problem.js";
 import { Empty, Failure, SignInButton } from "./parts/states.js";
 import { Text } from "./parts/text.js";
 
@@ -27,6 +30,8 @@ const PAGES = [
   { name: "locks", title: "Locks", view: Locks },
   { name: "top", title: "Top", rest: " lists", view: Top },
   { name: "slow", title: "Slow", rest: " requests", view: Slow },
+  { name: "tenants", title: "Tenants", view: Tenants },
+  { name: "backups", title: "Backups", view: Backups },
   { name: "runbooks", title: "Runbooks", view: Runbooks },
 ];
 
@@ -61,6 +66,26 @@ function Navigation({ page, problems }) {
   return html`<nav aria-label="Pages">${PAGES.map(item)}</nav>`;
 }
 
+/** Returns the tone and the label of the dot that says whether this server serves clients. */
+function service(overview, away) {
+  const own = overview?.members.find(({ self }) => self);
+  if (away) return ["critical", "not responding"];
+  if (own?.serving == null) return ["", "state unknown"];
+  if (!own.serving) return ["critical", "not serving"];
+  return own.role === "read-only" ? ["warning", "serving only reads"] : ["good", "serving"];
+}
+
+const UNVERIFIED = "The digest scheme accepts any password. If the password is wrong, no ACL entry matches you.";
+
+function User({ me }) {
+  return html`
+    <div class="user">
+      <${Text} value=${me.user} />
+      ${me.verified === false && html`<div class="note" title=${UNVERIFIED}>unverified</div>`}
+    </div>
+  `;
+}
+
 function Account({ me }) {
   const other = useTheme() === "dark" ? "light" : "dark";
   // Loading the page again also forgets all that the user has seen.
@@ -71,7 +96,7 @@ function Account({ me }) {
     );
   return html`
     <div class="account">
-      ${me.signed_in ? html`<span class="user"><${Text} value=${me.user} /></span>` : html`<${SignInButton} />`}
+      ${me.signed_in ? html`<${User} me=${me} />` : html`<${SignInButton} />`}
       <button type="button" class="button quiet" aria-label="Use the ${other} theme" title="Use the ${other} theme"
         onClick=${() => chooseTheme(other)}><${Icon} name=${other} /></button>
       ${
@@ -98,6 +123,8 @@ export function Shell({ me, away }) {
   }, [place]);
 
   const view = PAGES.find(({ name }) => name === page)?.view ?? Unknown;
+  const [tone, state] = service(overview.data, away);
+  const outage = !away && view !== Ensemble && outageIn(overview.data);
   return html`
     <div class="shell">
       <header class="side">
@@ -105,7 +132,7 @@ export function Shell({ me, away }) {
         <div class="brand"><img src="icon.svg" alt="" width="28" height="28" /><b>zkd</b><span class="muted">console</span></div>
         <${Navigation} page=${page} problems=${overview.data?.problems ?? []} />
         <div class="server">
-          <span class="dot ${away ? "critical" : "good"}"></span>
+          <span class="dot ${tone}" role="img" aria-label=${state} title=${state}></span>
           <span>${overview.data?.standalone || !me.server_id ? "This server" : `Server ${me.server_id}`}</span>
           ${!me.may_write && html`<${Badge}>Read-only<//>`}
         </div>
@@ -121,6 +148,7 @@ export function Shell({ me, away }) {
           <//>
         `
         }
+        ${outage && html`<${Problem} problem=${outage} now=${overview.data.time_ms} />`}
         <${Guarded} key=${place} view=${view} me=${me} overview=${overview} parameters=${parameters} />
       </main>
     </div>

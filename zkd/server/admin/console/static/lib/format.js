@@ -56,4 +56,8 @@ export const ago = orMissing((time) => {
   return passed < 2 ? "just now" : `${seconds(passed)} ago`;
 });
 
+/** Returns "server 2", or "servers 2 and 3". */
+export const servers = (ids) =>
+  ids.length > 1 ? `servers ${ids.slice(0, -1).join(", ")} and ${ids.at(-1)}` : `server ${ids[0]}`;
+
 export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);

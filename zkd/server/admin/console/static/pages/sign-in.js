@@ -13,8 +13,31 @@ const WITHOUT_PASSWORD = {
 /** The credentials of other schemes may be a token without a user. */
 const WITH_USER = ["digest", "sasl"];
 
+/** Returns the scheme that is most likely to give access. */
+function preferred({ schemes, login_required }) {
+  const strong = login_required ? schemes.filter(({ weak }) => !weak) : [];
+  const withPassword = ({ password }) => password;
+  return (
+    strong.find(({ name }) => name === "x509") ?? strong.find(withPassword) ?? schemes.find(withPassword) ?? schemes[0]
+  );
+}
+
+/** Says before the sign-in why a scheme may show nothing, and what the operator can do about it. */
+function Weak({ me, scheme }) {
+  const lacksCertificate = me.client_schemes.includes("x509") && !me.schemes.some(({ name }) => name === "x509");
+  return html`
+    <${Notice} title=${lacksCertificate ? "This connection has no client certificate" : null}>
+      With <${Text} value=${scheme.name} />, you see only what an ACL or a role such as <code>role.monitor</code> grants you by name.
+      ${
+        lacksCertificate &&
+        html` To sign in with a certificate as clients do, set <code>admin.forceHttps</code> and <code>admin.needClientAuth</code>.`
+      }
+    <//>
+  `;
+}
+
 export function SignIn({ me, onDone, onCancel }) {
-  const [scheme, setScheme] = useState(me.schemes.find(({ password }) => password) ?? me.schemes[0]);
+  const [scheme, setScheme] = useState(preferred(me));
   const [error, setError] = useState(null);
   const form = useRef();
   useLayoutEffect(() => {
@@ -74,6 +97,7 @@ export function SignIn({ me, onDone, onCancel }) {
         }
         ${!scheme && html`<${Notice} tone="warning">This server has no auth provider that supports signing in from a browser.<//>`}
         ${scheme && !scheme.password && html`<p class="muted">${WITHOUT_PASSWORD[scheme.name]}</p>`}
+        ${scheme?.weak && me.login_required && html`<${Weak} me=${me} scheme=${scheme} />`}
         ${error && html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`}
         ${scheme && html`<button class=${elsewhere.length ? "button" : "button primary"}>Sign in</button>`}
         ${onCancel && html`<button type="button" class="button" onClick=${onCancel}>Cancel</button>`}

@@ -7,6 +7,7 @@ import { useTheme } from "../lib/theme.js";
 const HEIGHT = 164;
 const translucent = (rgb, alpha) => rgb.replace("rgb(", "rgba(").replace(")", `, ${alpha})`);
 
+const TIME_STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 180, 240, 360, 720].map((minutes) => minutes * 60);
 const WHOLE_STEPS = Array.from({ length: 45 }, (_, index) => [1, 2, 5][index % 3] * 10 ** Math.floor(index / 3));
 
 /** Returns the indexes of the values that no line reaches, because they lie between two gaps. */
@@ -20,8 +21,7 @@ function options(figure, { format, whole, span, onCursor }) {
   const style = getComputedStyle(figure);
   const colours = [...figure.querySelectorAll(".swatch")].map((swatch) => getComputedStyle(swatch).color);
   const axis = { stroke: style.color, font: `11px ${style.fontFamily}`, ticks: { show: false } };
-  const times = (plot, splits, _axis, _space, step) =>
-    splits.map((second) => clock(second * 1000).slice(0, step < 60 ? 8 : 5));
+  const times = (plot, splits) => splits.map((second) => clock(second * 1000).slice(0, 5));
   return {
     width: figure.clientWidth,
     height: HEIGHT,
@@ -33,7 +33,7 @@ function options(figure, { format, whole, span, onCursor }) {
       y: { range: (plot, min, max) => [0, Math.max(whole || !(max > 0) ? 1 : 0, max * 1.15)] },
     },
     axes: [
-      { ...axis, size: 28, space: 44, grid: { show: false }, values: times },
+      { ...axis, size: 28, space: 44, incrs: TIME_STEPS, grid: { show: false }, values: times },
       {
         ...axis,
         size: 64,
@@ -111,7 +111,7 @@ export function Chart({ label, span, times, series, format, whole = false }) {
 
 /** The shape of a series, without axes. */
 export function Sparkline({ values }) {
-  const top = Math.max(...values) * 1.1 || 1;
+  const top = Math.max(0, ...values.filter(Number.isFinite)) * 1.1 || 1;
   const points = values.flatMap((value, index) =>
     value == null ? [] : [[(100 * index) / Math.max(1, values.length - 1), 29 - (28 * value) / top]],
   );

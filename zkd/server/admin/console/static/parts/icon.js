@@ -12,6 +12,8 @@ const PATHS = {
   locks: "M5.5 10.5h13V20h-13zM8 10.5V8a4 4 0 0 1 8 0v2.5",
   top: "M4 6h16M4 12h11M4 18h6",
   slow: `${circle(12, 13.5, 7.5)}M12 9.5v4l2.5 1.5M9.5 3h5`,
+  tenants: "M4 4h7v7H4zM13 4h7v7h-7zM4 13h7v7H4zM13 13h7v7h-7z",
+  backups: "M3.5 4.5h17V9h-17zM5 9v10.5h14V9M10 13h4",
   runbooks: "M12 6.5C10 5 7 4.5 3.5 5v13.5C7 18 10 18.5 12 20c2-1.5 5-2 8.5-1.5V5C17 4.5 14 5 12 6.5V20",
   good: `${RING}M8 12.3l2.8 2.8 5.2-5.6`,
   warning: "M12 4 2.8 20h18.4zM12 10v4.5M12 17.2v.1",

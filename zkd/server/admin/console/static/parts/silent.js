@@ -13,10 +13,10 @@ function names(ids) {
 }
 
 /** Names the members in the field `silent_members` of a response, or shows nothing. */
-export function Silent({ members }) {
+export function Silent({ members, outcome = "not included" }) {
   if (!members?.length) return null;
   const tone = members.every((one) => EXPECTED.includes(one.reason)) ? "info" : "warning";
-  const title = `${names(members.map((one) => one.id))} ${members.length === 1 ? "is" : "are"} not included`;
+  const title = `${names(members.map((one) => one.id))} ${members.length === 1 ? "is" : "are"} ${outcome}`;
   const line = (one) => html`<div key=${one.id}>Server ${one.id}: <${Text} value=${one.text} /></div>`;
   return html`<${Notice} tone=${tone} title=${title}>${members.map(line)}<//>`;
 }

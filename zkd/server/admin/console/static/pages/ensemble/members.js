@@ -1,8 +1,9 @@
 // The table of the ensemble's members.
 
-import { bytes, capital, count, MISSING, milliseconds, seconds } from "../../lib/format.js";
+import { bytes, capital, count, MISSING, milliseconds, moment, seconds } from "../../lib/format.js";
 import { html } from "../../lib/libraries.js";
 import { Badge, Bar, Card } from "../../parts/layout.js";
+import { Silent } from "../../parts/silent.js";
 import { Table } from "../../parts/table.js";
 import { Text } from "../../parts/text.js";
 
@@ -14,17 +15,25 @@ const TONES = {
   "read-only": "warning",
 };
 
-function name({ id, self, address, serving, role }) {
+function name({ id, self, address, serving, role, console_url }) {
   const serves = serving ?? Boolean(role);
-  const tone = serves ? "good" : role === "down" ? "critical" : role ? "warning" : "";
+  const tone = serves && role !== "read-only" ? "good" : role === "down" ? "critical" : role ? "warning" : "";
   return html`
     <div class="member">
       <span class="dot ${tone}" role="img" aria-label=${serves ? "serving" : role ? "not serving" : "unknown"}></span>
       <div>
         <b>${role === "standalone" ? "Server" : `Server ${id}`}</b>${self && html` <span class="muted">· this server</span>`}
+        ${console_url && html` <span class="muted">· </span><a href=${console_url} rel="noreferrer" aria-label="Console of server ${id}">console</a>`}
         <div class="note"><${Text} value=${address} /></div>
       </div>
     </div>
+  `;
+}
+
+function role({ role, absent_since_ms: since }) {
+  return html`
+    <${Badge} tone=${TONES[role]}>${capital(role ?? "unknown")}<//>
+    ${since != null && html`<div class="note">since ${moment(since)}</div>`}
   `;
 }
 
@@ -43,10 +52,7 @@ function release({ version }) {
 
 const COLUMNS = [
   { title: "Member", kind: "wide", cell: name },
-  {
-    title: "Role",
-    cell: ({ role }) => html`<${Badge} tone=${TONES[role]}>${capital(role ?? "unknown")}<//>`,
-  },
+  { title: "Role", cell: role },
   { title: "Lag", kind: "number", cell: ({ lag }) => (lag == null ? MISSING : `${count(lag)} txn`) },
   { title: "Latency", kind: "number", cell: (member) => milliseconds(member.latency_ms) },
   { title: "Clients", kind: "number", cell: (member) => count(member.connections) },
@@ -79,17 +85,19 @@ const WITH_FEEDS = [
   ...COLUMNS.slice(2),
 ];
 
-export function Members({ overview: { members, zxid } }) {
+export function Members({ overview: { members, zxid, silent_members } }) {
+  const silent = silent_members.filter(({ id }) => members.some((one) => one.id === id && one.role !== "down"));
   const columns = members.some(({ voter, region }) => !voter || region) ? WITH_FEEDS : COLUMNS;
   return html`
     <${Card} title="Members" actions=${zxid && html`<span class="note">zxid <span class="mono">${zxid}</span></span>`}>
       <${Table} label="Members" columns=${columns} rows=${members} rowKey=${(member) => member.id} />
+      <${Silent} members=${silent} outcome="shown without all details" />
       ${
         members.some(({ role, address }) => role !== "down" && !/:\d+$/.test(address)) &&
         members.length > 1 &&
         html`
         <p class="card-foot"><span>
-          To see details of the other members, add their client ports to zoo.cfg: <code>server.2=zk2:2888:3888;2181</code>
+          To see the load of the other members, add their client ports to zoo.cfg: <code>server.2=zk2:2888:3888;2181</code>
         </span></p>
       `
       }

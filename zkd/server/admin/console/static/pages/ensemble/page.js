@@ -6,12 +6,15 @@ import { link } from "../../lib/router.js";
 import { useSamples } from "../../lib/series.js";
 import { Sparkline } from "../../parts/chart.js";
 import { Notice, Page } from "../../parts/layout.js";
+import { outageIn, Problem } from "../../parts/problem.js";
 import { Loaded } from "../../parts/states.js";
-import { Text } from "../../parts/text.js";
 import { Members } from "./members.js";
 import { Timeline } from "./timeline.js";
 
-function Health({ overview: { problems, members, standalone, leader_id } }) {
+const BANNERS_MAX = 3;
+
+function Health({ overview }) {
+  const { problems, members, standalone, leader_id, time_ms } = overview;
   const unknown = members.filter((member) => !member.role).length;
   const serving = members.filter((member) => member.serving ?? member.role).length;
   const others = unknown
@@ -20,15 +23,18 @@ function Health({ overview: { problems, members, standalone, leader_id } }) {
   const well = standalone
     ? "The standalone server is serving clients."
     : `Server ${leader_id} is the leader. ${others}`;
-  const problem = ({ severity, text, action, runbook }) => html`
-    <${Notice} tone=${severity} title=${html`<span class="unseen">${severity}: </span><${Text} value=${text} />`}
-      action=${runbook && html`<a class="button" href=${link("runbooks", { name: runbook })}>Open the runbook</a>`}>
-      <${Text} value=${action} />
-    <//>
-  `;
+  const banner = (problem) => html`<${Problem} problem=${problem} now=${time_ms} />`;
+  // An outage explains most other problems, so they wait behind it.
+  const outage = outageIn(overview);
+  const first = outage ? [outage] : problems.slice(0, problems.length > BANNERS_MAX ? BANNERS_MAX - 1 : undefined);
+  const rest = problems.filter((problem) => !first.includes(problem));
   return html`
     <section class="health" aria-label="Health">
-      ${problems.length ? problems.map(problem) : html`<${Notice} tone="good" title=${unknown ? "This server is healthy" : "No problems found"}>${well}<//>`}
+      ${problems.length ? first.map(banner) : html`<${Notice} tone="good" title=${unknown ? "This server is healthy" : "No problems found"}>${well}<//>`}
+      ${
+        rest.length > 0 &&
+        html`<details><summary>${plural(rest.length, "more problem")}</summary><div class="health">${rest.map(banner)}</div></details>`
+      }
     </section>
   `;
 }
