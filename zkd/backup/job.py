@@ -47,7 +47,8 @@ class BackupJob:
         if isinstance(store, CommandStore):
             store.require_put()
         elif create and not self.destination.state.timelines() and data_dir.is_dir():
-            with suppress(FileExistsError, FileNotFoundError):  # the round reports a missing parent
+            # The round reports a parent that is missing or is no directory.
+            with suppress(FileExistsError, FileNotFoundError, NotADirectoryError):
                 store.path.mkdir()
                 if os.geteuid() == ownership.ROOT:
                     owner = data_dir.stat()

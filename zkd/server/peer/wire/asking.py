@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 import re
 import ssl
 from collections.abc import Callable, Sequence
@@ -229,4 +230,6 @@ class Asking:
 
 def _plain(error: OSError) -> str:
     """The text of an error without the numbers of the system."""
+    if (error.errno or 0) > 0:
+        return os.strerror(error.errno or 0).lower()
     return re.sub(r"\[Errno -?\d+\] ", "", str(error))
