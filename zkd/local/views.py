@@ -11,6 +11,7 @@ from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from zkd.base.escape import visible
 from zkd.base.units import hexadecimal
 from zkd.local import members
 from zkd.local.members import Replies
@@ -171,5 +172,11 @@ def timeline(ask: Ask, since_ms: int, until_ms: int | None, limit: int | None = 
 
 
 def _by_time(replies: Replies, name: str) -> list[tuple[int, Event]]:
-    found = ((sid, _made(Event, row)) for sid, one in replies.answers.items() for row in one[name])
+    found = ((sid, _event(row)) for sid, one in replies.answers.items() for row in one[name])
     return sorted(found, key=lambda pair: pair[1].time_ms)
+
+
+def _event(row: Mapping[str, Any]) -> Event:
+    """An event whose words are safe for a terminal, whatever the other member has sent."""
+    words = {name: visible(row[name]) for name in ("severity", "kind", "text")}
+    return _made(Event, {**row, **words})

@@ -76,4 +76,5 @@ class Sessions:
         address = connection["address"]
         identity = self._identities.get((session, address)) or None
         more = map(connection.get, ("server", "user", "watches", "received"))
-        return Session(*known, address, time_of(connection["established_ms"]), identity, *more)
+        bare = address.replace("[", "").replace("]", "")  # this column has no brackets for IPv6
+        return Session(*known, bare, time_of(connection["established_ms"]), identity, *more)

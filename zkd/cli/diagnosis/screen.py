@@ -213,7 +213,7 @@ def _events(figures: Figures, room: int) -> list[Text]:
     lines = [
         Text(
             f"{_clock(one.time_ms)}{_server(one, figures)} {one.text}",
-            SEVERITY_STYLES[one.severity],
+            SEVERITY_STYLES.get(one.severity, ""),
         )
         for one in figures.events[: max(0, room - 1)]
     ]

@@ -85,7 +85,7 @@ def authors(state: MemberState, question: Any) -> dict[str, Any]:
     zxids, sessions = [zxid for zxid, _ in wanted], {session for _, session in wanted}
     reports, _ = _reports(state)
     unfiled = _unfiled(state, reports, min(zxids, default=MAX_ZXID) - 1)
-    last = max((one["applied"] for one in reports), default=state.recorder.committed)
+    last = min((one["applied"] for one in reports), default=state.recorder.committed)
     known = Callers(certain_callers(unfiled.within(sessions, 0, last), last))
     store = FolderStore(state.config.data_dir / HISTORY_NAME)
     for file in segment_files(store, [(zxids[0] - 1, zxids[-1])] if zxids else []):

@@ -74,7 +74,7 @@ class OwnViews:
         """The connections of `sessions`, or all connections if that is null. Each has only
         `fields`, if these are given, and up to `watch_paths` of the paths that it watches."""
         if asked["sessions"] is None:
-            rows = self._connections.get(self._connections_last_s)
+            rows = self._connections.get(0.0)  # a connection that is missing would count as closed
         else:
             rows = list(self._frontends.sessions(asked["sessions"]).values())
         if fields := asked["fields"]:

@@ -1,0 +1,23 @@
+"""What the commands make of other members' answers."""
+
+from collections import Counter
+from types import SimpleNamespace
+
+from zkd.archive.callers import Callers
+from zkd.local import views
+from zkd.local.members import Replies
+from zkd.sql.sessions import Sessions
+
+
+def test_the_events_of_another_member_stay_text():
+    event = {"time_ms": 1, "server": "2", "severity": "\x1b[1m", "kind": "\a", "text": "\x1b[2J"}
+    replies = Replies(1, {2: {"events": [event | {"fields": {}}], "more": False}})
+    ((_, shown),) = views.timeline(lambda *_: replies, 0, None).events
+    assert (shown.severity + shown.kind + shown.text).isprintable()
+
+
+def test_sql_shows_an_ipv6_address_without_brackets():
+    tree = SimpleNamespace(sessions={}, ephemeral_counts=Counter())
+    connection = {"address": "[::1]:5000", "timeout_ms": 1, "established_ms": 1}
+    (row,) = Sessions(tree, {7: connection}, Callers()).rows([], frozenset())
+    assert row.address == "::1:5000"
