@@ -114,6 +114,21 @@ def tree_tools(tab: Tab, shoot: Shoot) -> None:
     tab.page.keyboard.press("Escape")
 
 
+def undo(tab: Tab, shoot: Shoot, shop: Shop) -> None:
+    shop.delete_rules()
+    tab.open("tree", path="/shop/pricing", tab="changes")
+    shoot("tree-changes")
+    tab.page.locator(".run", has_text="Deleted").get_by_role("button").click()
+    tab.button("Whole subtree").click()
+    shoot("tree-restore")
+    tab.button("Restore").click()
+    tab.shows("Restored")
+    shoot("tree-restored")
+    tab.open("tree", path="/shop/pricing/tax", tab="history")
+    tab.page.locator(".change", has_text="ACL set").click()
+    shoot("tree-history-acl")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Pictures of each page of the console.")
     parser.add_argument("folder", type=Path)
@@ -138,6 +153,7 @@ def main() -> None:
             time.sleep(max(0, warm - time.monotonic()))
             tree_tools(tab, shoot)
             pages(tab, shoot, shop)
+            undo(tab, shoot, shop)
             ensemble.kill(former)
             tab.open("ensemble", range="10m")
             tab.shows("Down", "Open the runbook")

@@ -66,6 +66,21 @@ class Shop:
         text = f"new-checkout={next(self._rollout)}%\nrecommendations=on\n"
         self._deploy.set("/shop/config/features", text.encode())
 
+    def delete_rules(self) -> None:
+        """Creates /shop/pricing, and deletes its rules by mistake."""
+        client, rules = self._deploy, "/shop/pricing/rules"
+        client.create(f"{rules}/editor", ephemeral=True, makepath=True)
+        client.create("/shop/pricing/tax", b"19")
+        batch = client.transaction()
+        for number in range(1200):
+            batch.create(f"{rules}/rule-{number}", b"discount=5")
+        batch.commit()
+        staff = [make_digest_acl(user, "secret", all=True) for user in ("ops", "deploy")]
+        client.set_acls("/shop/pricing/tax", staff)
+        client.set("/shop/pricing/tax", b"21")
+        self._client("cleanup", self._sid).delete(rules, recursive=True)
+        client.create(f"{rules}/default", makepath=True)
+
     def _client(self, user: str, sid: int) -> KazooClient:
         return self._ensemble.client(sid, timeout_s=30, auth_data=[("digest", f"{user}:secret")])
 

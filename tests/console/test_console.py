@@ -278,6 +278,7 @@ def test_what_clients_chose_is_only_text(tab: Tab, server: testing.Server) -> No
         ("tree", {"path": folder}, [name, f"{SCRIPT}\\x1b[2J"]),
         ("tree", {"path": folder, "tab": "details"}, [f"digest{MARKUP}"]),
         ("tree", {"path": folder, "tab": "history"}, ["ACL set", f"{MARKUP} 127.0.0.1"]),
+        ("tree", {"path": folder, "tab": "changes"}, ["ACL set", name]),
         ("tree", {"q": MARKUP}, [name]),
         ("sessions", {}, ["Identity", MARKUP]),
         ("sessions", {"id": session_of(client)}, ["Identities", name]),
@@ -366,6 +367,7 @@ def views(alice: KazooClient) -> list[tuple[str, dict[str, str], str]]:
         ("tree", {"path": "/app/config", "tab": "history"}, '"pool"'),
         ("tree", {"path": "/app/jobs"}, "job-000"),
         ("tree", {"q": "pool", "in": "values"}, "/app/config"),
+        ("tree", {"path": "/app", "tab": "changes"}, "Undo"),
         ("sessions", {}, "Identity"),
         ("sessions", {"id": session_of(alice)}, "Identities"),
         ("locks", {}, "Holding"),
@@ -417,6 +419,11 @@ def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
         tab.shows(text)
         check(tab)
         tab.page.keyboard.press("Escape")
+    tab.open("tree", path="/app/config", tab="changes")
+    tab.press(tab.button("Undo…").first)
+    expect(tab.page.locator(".plan")).to_be_visible()
+    check(tab)
+    tab.page.keyboard.press("Escape")
     visitor.open("ensemble")
     visitor.press(visitor.button("Sign in"))
     visitor.page.evaluate(axe)

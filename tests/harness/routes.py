@@ -36,6 +36,7 @@ VALUES: Mapping[str, Sequence[object]] = {
     "data": [base64.b64encode(b"overwritten").decode()],
     "scheme": ["digest"],
     "page": ["http://127.0.0.1/console/"],
+    "plan": ["made-up"],
     "state": ["made-up"],
     "traceMask": [306],
     "percentage": [0],

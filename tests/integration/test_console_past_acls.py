@@ -132,6 +132,11 @@ def test_an_acl_from_before_the_history_is_found_in_its_tree_or_grants_nothing(
     assert seen(running, "/old/closed", zxids["closed"], *STRANGERS) == {"no_auth"}
     assert seen(running, "/old/closed", zxids["closed"], ALICE) == {b"1"}
     assert len(Api(port_of(running)).user(BOB).get("/history", path="/old/open")["changes"]) == 2
+    for user, names in ((BOB, {"/old/open"}), (ALICE, {"/old/open", "/old/closed"})):
+        api = Api(port_of(running)).user(user)
+        entries = api.pages("/history/subtree", "changes", path="/old", op="delete")
+        assert {path for one in entries for path in one["paths"]} == names
+        assert api.code("GET", "/restore", path="/old", zxid="0x1") == "read_only"
     with closing(ServerTimeline(running.data_dir, running.data_dir)) as timeline:
         monkeypatch.setattr(past_acls, "SEARCH_WITHIN_S", -1)
         last = past_acls.then_and_last(timeline, "/old/open", zxids["open"], None)[1]

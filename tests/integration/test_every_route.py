@@ -57,6 +57,8 @@ OWNER_GETS = {
     "console_export": {"nameQchildQ", "valueQbelowQ", "valueQhashQ"},
     "console_deletion": {"nameQephemeralQ"},
     "console_past_znode": {"valueQoldQ", "valueQgoneQ", "valueQformerQ"},
+    "console_subtree_changes": {"nameQdeletedQ"},
+    "console_restore_plan": {"nameQchildQ"},
     "console_session": {"nameQephemeralQ", "nameQchildQ"},
     "console_locks": {"nameQholderQ"},
     "console_slow": {"nameQlockQ"},

@@ -50,13 +50,15 @@ PROGRESS_PARTS: Final = 500
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """The server and the subtree that are restored, and the options of `zkd restore`."""
+    """The server and the subtree that are restored, and the options of `zkd restore`.
+    `keeps_types`: see `Difference`; such a restore needs no second pass."""
 
     server: Config
     below: str
     only_missing: bool
     other_ensemble: bool
     delete_ephemerals: bool
+    keeps_types: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +122,7 @@ class LiveRestore:
         leaves = _not_left_over(plan, self.began)
         with ExitStack() as stack:
             with present_tree(request.server, self.session.zxid) as present:
-                rest = stack.enter_context(_planned(present, self.past, request, leaves))
+                rest = stack.enter_context(planned(present, self.past.reader, request, leaves))
             self._write(rest, progress)
         return plan.counts + rest.counts
 
@@ -155,26 +157,26 @@ def first_plan(past: PastTree, request: Request, committed: int | None) -> Itera
         with present_tree(request.server, committed) as present:
             if not request.other_ensemble:
                 require_same_ensemble(past, request.server, present, present.node_count)
-            plan = stack.enter_context(_planned(present, past, request, leaves))
+            plan = stack.enter_context(planned(present, past.reader, request, leaves))
         yield plan
 
 
 @contextmanager
-def _planned(
-    present: Rows, past: PastTree, request: Request, leaves: Leaves | None
-) -> Iterator[Plan]:
-    """List the writes that make the requested subtree equal to the past one."""
+def planned(present: Rows, past: Rows, request: Request, leaves: Leaves | None) -> Iterator[Plan]:
+    """List the writes that make the requested subtree equal to the past one. Raises
+    OperatorError."""
     server = request.server
     with tempfile.TemporaryDirectory(prefix="zkd-") as folder:
         scratch = Path(folder)
         difference = Difference(
             present,
-            past.reader,
+            past,
             tree_settings(server),
             scratch / "gone",
             request.below,
             leaves,
             delete_ephemerals=request.delete_ephemerals,
+            keeps_types=request.keeps_types,
         )
         size = 0
         with (scratch / "plan").open("wb") as file:

@@ -65,10 +65,13 @@ class Difference:
         leaves: Leaves | None = None,
         *,
         delete_ephemerals: bool = False,
+        keeps_types: bool = False,
     ) -> None:
         """`scratch`: a file that is not there yet. `below`: only this subtree is compared, and what
         is missing above it is created. `delete_ephemerals`: live ephemerals that are in the way are
-        deleted."""
+        deleted. `keeps_types`: a live node of another kind is changed instead of replaced, unless
+        it is an ephemeral."""
+        self._keeps_types = keeps_types
         self._delete_ephemerals = delete_ephemerals
         self._live = live
         self._wanted = wanted
@@ -160,7 +163,8 @@ class Difference:
         path = join(*mine[:2])
         if path == CONFIG:
             return []
-        if self._kind(mine) != self._kind(other):
+        is_kept = self._keeps_types and self._kind(mine)[0] != NORMAL
+        if self._kind(mine) != self._kind(other) and not is_kept:
             if any(is_omitted(row[2]) for row in subtree(self._wanted, path)):
                 raise OperatorError(
                     "this znode has another type now, and replacing it would delete values that "

@@ -197,6 +197,14 @@ class AdminSettings:
         "Let signed-in console users change znodes and close sessions, subject to ACLs.",
         reloadable=True,
     )
+    console_restore_znodes: int = own(
+        "console.restore.znodes",
+        INT,
+        50_000,
+        "The largest subtree that the console restores, then or now.",
+        minimum=1,
+        reloadable=True,
+    )
     console_login_timeout: int = own(
         "console.login.timeout",
         MS,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.config.gate import Requester
+from zkd.config.gate import Denied, Requester
 from zkd.jute.codec import wrap_long
 from zkd.jute.protocol import Perm
 from zkd.plugins.api import Identity, Origin
@@ -40,6 +40,8 @@ class Call:
     body: Mapping[str, Any]
     expires_ms: int | None
     """When the caller's sign-in ends; None without a cookie."""
+    admit_again: Callable[[], Requester]
+    """Returns the caller as it is now. Raises Denied if it would no longer be admitted."""
 
     @property
     def config(self) -> Config:
@@ -86,6 +88,11 @@ class Call:
             raise ApiError("bad_request", "`data` must be base64, or null.") from None
 
     # -- permissions ---------------------------------------------------------------------------
+
+    def confirm_login(self) -> None:
+        """Raise Denied if the caller's login has ended or changed since the request began."""
+        if set(self.admit_again().identities) != set(self.caller.identities):
+            raise Denied("no_auth", "Your identities have changed. Try again.")
 
     def znode(self, path: str, perms: int = Perm.READ, data_bytes: int = 0) -> Znode:
         """The znode at a path, on which the caller must have all of `perms`."""

@@ -7,15 +7,15 @@ from __future__ import annotations
 import secrets
 import threading
 from collections import OrderedDict
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.scans import Place
 
 KEPT_MAX: Final = 1000
+Place = TypeVar("Place")
 
 
-class Cursors:
+class Cursors(Generic[Place]):
     """The places of the last KEPT_MAX cursors. It is safe for threads."""
 
     def __init__(self) -> None:

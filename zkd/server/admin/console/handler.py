@@ -12,12 +12,13 @@ import json
 import math
 import re
 import secrets
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final
 
 from tornado.web import stream_request_body
 
-from zkd.config.gate import CONSOLE_WRITES, Denied, Need
+from zkd.config.gate import CONSOLE_WRITES, Denied, Need, Requester
 from zkd.jute.codec import wrap_long
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -40,6 +41,8 @@ BODY_BYTES: Final = 16 << 10
 """The longest body, not counting the data of a znode."""
 WAITING_MAX: Final = 8
 """The most requests for each thread; further ones are refused."""
+ADMIT_S: Final = 60.0
+"""A thread waits this long for the event loop, which may have ended, to check a login."""
 _BROWSER: Final = re.compile(r"[\w-]{43}", re.ASCII)
 """A value that `secrets.token_urlsafe(32)` returns."""
 _FAILED: Final = """<!doctype html>
@@ -296,21 +299,28 @@ class ApiHandler(CookieHandler):
         context: Any = getattr(self.request.connection, "context", None)
         host, port = context.address[:2]
         port = port if host == self.origin.address else 0  # a proxy does not report it
+        loop = asyncio.get_running_loop()
+
+        def admit_again() -> Requester:
+            return asyncio.run_coroutine_threadsafe(self.admit(route.need), loop).result(ADMIT_S)
+
         running[kind] += 1
         try:
-            return await asyncio.get_running_loop().run_in_executor(
-                self._console.threads[kind], self._run, route, body, port
+            return await loop.run_in_executor(
+                self._console.threads[kind], self._run, route, body, port, admit_again
             )
         except TimeoutError:
             raise ApiError("timeout", "The admin process is busy. Try again.") from None
         finally:
             running[kind] -= 1
 
-    def _run(self, route: Route, body: Json, port: int) -> Json:
+    def _run(
+        self, route: Route, body: Json, port: int, admit_again: Callable[[], Requester]
+    ) -> Json:
         site, login, caller = self.site, self.login, self.caller
         if caller is None or route in (LOGIN, LOGOUT):  # these two routes change who calls
             signed = login.identities if login is not None else ()
             caller = site.schemes.caller(self.origin, signed, site.frontends.root_acl)
         expires_ms = login.ends_ms if login is not None else None
-        call = Call(self._console, caller, self.origin, port, self._arguments, body, expires_ms)
-        return route.function(call)
+        request = self.origin, port, self._arguments, body
+        return route.function(Call(self._console, caller, *request, expires_ms, admit_again))

@@ -15,7 +15,7 @@ from zkd.archive.server import ServerTimeline
 from zkd.base.omitted import is_omitted, placeholder, size_of
 from zkd.base.units import hexadecimal
 from zkd.bus.queries import Applied
-from zkd.config.gate import UNKNOWN, Denied
+from zkd.config.gate import UNKNOWN, Denied, letters
 from zkd.config.omission import Omission
 from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
@@ -26,6 +26,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import Znode
 from zkd.server.admin.console.values import Json
 from zkd.storage.log import MAX_ZXID
+from zkd.tree import acl as acls
 from zkd.tree.paths import ROOT
 
 LIST_WITHIN_S: Final = 2.0
@@ -38,12 +39,11 @@ def changes(call: Call) -> Json:
     """A page of the changes of a znode, the newest first."""
     path, limit = call.path(), call.number("limit", 50, 1, 500)
     upto = call.hexadecimal("cursor") if call.text("cursor") else MAX_ZXID
-    node, after = _allowed(call, path)
-    shows_callers = call.may_on_root(Perm.READ)
+    node, after = allowed(call, path)
     deadline = time.monotonic() + LIST_WITHIN_S
     found: list[HistoryEntry] = []
     cursor = None
-    with past.opened(call.config, _committed(call)) as timeline:
+    with past.opened(call.config, committed(call)) as timeline:
         for step, low in past.backwards(timeline, path, after, upto):
             found += step
             if len(found) > limit:  # a page does not end within a multi
@@ -55,13 +55,11 @@ def changes(call: Call) -> Json:
                 break
         shown = _readable(call, timeline, found, node, is_newest=upto == MAX_ZXID)
     if found and not shown and node is None and upto == MAX_ZXID:
-        raise _closed(path)
-    if shows_callers:
-        shown = list(with_authors(shown, call.config))
+        raise closed(path)
     return {
         "path": path,
         "next": None if cursor is None else hexadecimal(cursor),
-        "changes": [_change(one, shows_callers=shows_callers) for one in shown],
+        "changes": [_change(one) | by for one, by in zip(shown, authors(call, shown), strict=True)],
     }
 
 
@@ -110,7 +108,8 @@ def _acls_of(
     return past_acls.then_and_last(timeline, first.path, first.zxid - (first.op == "delete"), node)
 
 
-def _closed(path: str, *, is_known: bool = True) -> Denied:
+def closed(path: str, *, is_known: bool = True) -> Denied:
+    """The refusal of an earlier state."""
     text = (
         f"This requires the `r` permission both in the ACL that {path} had at that time and in its "
         "latest ACL."
@@ -120,9 +119,7 @@ def _closed(path: str, *, is_known: bool = True) -> Denied:
     return Denied("no_auth", f"{text} The superuser and `zkd history` can read it.")
 
 
-def _change(change: HistoryEntry, *, shows_callers: bool) -> Json:
-    caller = change.caller if shows_callers else None
-    why = change.author_unknown if shows_callers or change.by_server else AUTHOR_HIDDEN
+def _change(change: HistoryEntry) -> Json:
     return {
         "zxid": hexadecimal(change.zxid),
         "time_ms": change.time_ms,
@@ -131,6 +128,21 @@ def _change(change: HistoryEntry, *, shows_callers: bool) -> Json:
         "version": change.version,
         "size": change.size,
         "omitted": change.omitted,
+    }
+
+
+def authors(call: Call, changes: list[HistoryEntry]) -> list[Json]:
+    """The fields that say who made each change."""
+    shows_callers = call.may_on_root(Perm.READ)
+    if shows_callers:
+        changes = list(with_authors(changes, call.config))
+    return [_author(one, shows_callers=shows_callers) for one in changes]
+
+
+def _author(change: HistoryEntry, *, shows_callers: bool) -> Json:
+    caller = change.caller if shows_callers else None
+    why = change.author_unknown if shows_callers or change.by_server else AUTHOR_HIDDEN
+    return {
         "session": hexadecimal(change.session) if change.session else None,
         "user": caller.identity or None if caller else None,
         "address": caller.address or None if caller else None,
@@ -142,9 +154,9 @@ def _change(change: HistoryEntry, *, shows_callers: bool) -> Json:
 def znode_at(call: Call) -> Json:
     """The data of a znode just after a transaction."""
     path, zxid, limit = call.path(), call.hexadecimal("zxid"), call.data_limit()
-    node, after = _allowed(call, path, data_bytes=1 << 31)
-    committed = _committed(call)
-    if not 0 <= zxid <= committed:
+    node, after = allowed(call, path, data_bytes=1 << 31)
+    last = committed(call)
+    if not 0 <= zxid <= last:
         raise ApiError("no_history", "This server has not committed this zxid.")
     head = {"path": path, "zxid": hexadecimal(zxid)}
     if node is not None:
@@ -157,13 +169,13 @@ def znode_at(call: Call) -> Json:
             call.znode(ROOT, Perm.ADMIN)
     deadline = time.monotonic() + FIND_WITHIN_S
     searched = zxid
-    with past.opened(call.config, committed) as timeline:
+    with past.opened(call.config, last) as timeline:
         for step, searched in past.backwards(timeline, path, after, zxid):
             if one := next((one for one in step if one.op != "setAcl"), None):
                 if one.op != "delete" and not call.caller.may_read_everything():
                     both = past_acls.then_and_last(timeline, path, zxid, node)
                     if not call.caller.may_read(*both, path=path):
-                        raise _closed(path, is_known=UNKNOWN not in both)
+                        raise closed(path, is_known=UNKNOWN not in both)
                 return head | _state(one.op != "delete", one.version, one.time_ms, one.data, limit)
             if searched and time.monotonic() > deadline:
                 text = (
@@ -176,6 +188,25 @@ def znode_at(call: Call) -> Json:
             "no_history", "The history does not go back far enough to contain this data."
         )
     return head | _state(False, None, None, None, limit)
+
+
+def acl_at(call: Call) -> Json:
+    """The ACL of a znode just after a transaction, without the hashes of passwords."""
+    path, zxid = call.path(), call.hexadecimal("zxid")
+    node, _ = allowed(call, path)
+    if not 0 <= zxid <= (last := committed(call)):
+        raise ApiError("no_history", "This server has not committed this zxid.")
+    if node is not None and zxid < Stat.from_bytes(node.stat).czxid:
+        call.znode(ROOT, Perm.ADMIN)
+    with past.opened(call.config, last) as timeline:
+        both = past_acls.then_and_last(timeline, path, zxid, node)
+    if not call.caller.may_read(*both, path=path):
+        raise closed(path, is_known=UNKNOWN not in both)
+    if both[0] == UNKNOWN:
+        raise ApiError("no_history", "The history does not have the ACL at this zxid.")
+    entries = acls.parse(acls.redact(both[0]))
+    acl = [{"scheme": scheme, "id": id_, "perms": letters(perms)} for perms, scheme, id_ in entries]
+    return {"path": path, "zxid": hexadecimal(zxid), "acl": acl}
 
 
 def _state(
@@ -191,7 +222,7 @@ def _state(
     }
 
 
-def _allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[Znode | None, int]:
+def allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[Znode | None, int]:
     """The znode as it is now, and the zxid above which the caller may see its changes."""
     node = call.console.frontends.znodes([path], data_bytes).get(path)
     if node is None:
@@ -202,6 +233,6 @@ def _allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[Znode | None, 
     return node, 0 if call.may_on_root(Perm.ADMIN) else max(0, created - 1)
 
 
-def _committed(call: Call) -> int:
+def committed(call: Call) -> int:
     """The last zxid that clients of this server can see."""
     return int(max(call.console.frontends.ask_all(Applied())))

@@ -1,19 +1,22 @@
-"""Reads the changes of one znode from the server's history, the newest first."""
+"""Reads the server's history for the console, the newest changes first."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import apsw
 
 from zkd.archive.changes import ChangeFinder, HistoryEntry
-from zkd.archive.segment import zxid_of
+from zkd.archive.packing import unpacked
+from zkd.archive.segment import Segment, zxid_of
 from zkd.archive.server import ServerTimeline
 from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.server.admin.console.errors import ApiError
+from zkd.storage.files import tree_path
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -24,12 +27,33 @@ DECODE_STEP: Final = 2000
 """The transactions that are searched at once."""
 
 
+class _WatchedTimeline(ServerTimeline):
+    """A timeline that reports the bytes of each tree that it writes, before it writes them."""
+
+    def __init__(self, config: Config, committed: int, watch: Callable[[int], None]) -> None:
+        super().__init__(config.data_dir, config.data_log_dir, committed, config.history_omit)
+        self._watch = watch
+
+    def unpack_snapshot(self, zxid: int, path: Path) -> bool:
+        name = next((one.name for one in reversed(self.snapshots) if one.zxid == zxid), None)
+        if name is None:  # a copy that is about as large as the present tree
+            self._watch(tree_path(self.data_dir, self.meta.generation).stat().st_size)
+            return super().unpack_snapshot(zxid, path)
+        with self.store.open(name) as stream, path.open("xb") as file:
+            for piece in unpacked(stream, self.store.place(name)):
+                self._watch(file.tell() + len(piece))
+                file.write(piece)
+        return True
+
+
 @contextmanager
-def opened(config: Config, committed: int) -> Iterator[ServerTimeline]:
-    """The server's present timeline. Errors of its files are raised as ApiError."""
+def opened(
+    config: Config, committed: int, watch: Callable[[int], None] = lambda size: None
+) -> Iterator[ServerTimeline]:
+    """The server's present timeline. Errors of its files are raised as ApiError. `watch` gets the
+    size of a tree that is being decompressed, and may raise to end that."""
     try:
-        place = config.data_dir, config.data_log_dir
-        with closing(ServerTimeline(*place, committed, config.history_omit)) as timeline:
+        with closing(_WatchedTimeline(config, committed, watch)) as timeline:
             yield timeline
     except (OperatorError, Malformed, apsw.Error, OSError) as error:
         text = "The history cannot be read; `zkd history` shows the reason."
@@ -42,6 +66,13 @@ def backwards(
     """The changes of a znode above the zxid `after` up to `upto`, in short steps. Each step has its
     changes, the newest first, and the zxid above which all has been searched. The steps end early
     where the history begins, or has a gap."""
+    for part in parts(timeline, after, upto):
+        yield list(ChangeFinder(path, recursive=False).changes(part))[::-1], part.after
+
+
+def parts(timeline: ServerTimeline, after: int, upto: int) -> Iterator[Segment]:
+    """The transactions above the zxid `after` up to `upto`, in short segments, the newest segment
+    first. They end early where the history begins, or has a gap."""
     upto = min(upto, timeline.committed)
     span = next((one for one in timeline.spans() if one.first < upto <= one.last), None)
     after = upto if span is None else max(after, span.first)
@@ -54,7 +85,7 @@ def backwards(
                     low = zxid_of(segment[end - DECODE_STEP - 1])
                 part = segment.part(low, zxid_of(segment[end - 1]))
                 assert part is not None
-                yield list(ChangeFinder(path, recursive=False).changes(part))[::-1], low
+                yield part
         upto = begin
 
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import tempfile
 import time
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -85,15 +86,23 @@ def _last_set(timeline: ServerTimeline, path: str, zxid: int) -> tuple[bytes | N
 
 
 def _in_snapshot(timeline: ServerTimeline, snapshot: SnapshotFile, path: str) -> bytes:
+    with tree_of(timeline, snapshot) as tree:
+        node = None if tree is None else tree.node(path)
+    return UNKNOWN if node is None else acls.expand(node[2])
+
+
+@contextmanager
+def tree_of(timeline: ServerTimeline, snapshot: SnapshotFile) -> Iterator[TreeReader | None]:
+    """A tree of the history in a temporary file; None if it exceeds TREE_BYTES_MAX."""
     store = timeline.store
     with tempfile.TemporaryDirectory(prefix="zkd-console-") as folder:
         copy = Path(folder, "tree")
         with store.open(snapshot.name) as stream, copy.open("xb") as file:
             for piece in unpacked(stream, store.place(snapshot.name)):
                 if file.tell() + len(piece) > TREE_BYTES_MAX:
-                    return UNKNOWN
+                    yield None
+                    return
                 file.write(piece)
         insert_placeholders(copy)
         with closing(TreeReader(copy)) as reader:
-            node = reader.node(path)
-    return UNKNOWN if node is None else acls.expand(node[2])
+            yield reader

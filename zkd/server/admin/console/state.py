@@ -10,6 +10,7 @@ from typing import Final
 from zkd.config.derived import tree_settings
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.cached import Cached
+from zkd.server.admin.console.change_runs import Position
 from zkd.server.admin.console.cursors import Cursors
 from zkd.server.admin.console.members import Members
 from zkd.server.admin.console.monitor import Monitor
@@ -19,7 +20,7 @@ from zkd.status.events import Event, read_events
 from zkd.storage.schema import join
 from zkd.tree.paths import ROOT
 
-THREADS: Final = {"quick": 8, "long": 3, "write": 2, "members": 8}
+THREADS: Final = {"quick": 8, "long": 3, "write": 2, "members": 8, "restore": 2}
 """The threads for each kind of route, so that long reads, writes and silent members delay no
 chart."""
 SUBTREES_MAX: Final = 1000
@@ -36,7 +37,8 @@ class Console:
         self.monitor = Monitor(site)
         self.members = Members()
         self.reports = Reports(site.runtime_dir)
-        self.cursors = Cursors()
+        self.cursors = Cursors[scans.Place]()
+        self.change_cursors = Cursors[Position]()
         self.events = Cached(self._read_events)
         self.subtrees = Cached(self._measure_subtrees)
         self.threads = {

@@ -20,7 +20,7 @@ export class ApiError extends Error {
 }
 
 /** Sends a request and returns its JSON. Parameters without a value are left out. Throws ApiError. */
-export async function send(method, route, parameters = {}, body = undefined) {
+export async function send(method, route, parameters = {}, body = undefined, timeoutMs = TIMEOUT_MS) {
   const url = new URL(route, BASE);
   for (const [name, value] of Object.entries(parameters)) {
     if (value != null && value !== "") url.searchParams.set(name, value);
@@ -32,7 +32,7 @@ export async function send(method, route, parameters = {}, body = undefined) {
       headers: body && { "Content-Type": "application/json" },
       body: body && JSON.stringify(body),
       cache: "no-store",
-      signal: AbortSignal.timeout(TIMEOUT_MS),
+      signal: AbortSignal.timeout(timeoutMs),
     });
     answer = await response.json();
   } catch {

@@ -76,7 +76,7 @@ export function usePages(route, parameters, options) {
 
 /**
  * Collects `field` from a route whose pages may be empty although more follow. The data are the
- * items so far. `more` is null at the end. A new `revision` starts again.
+ * items so far, and `page` is the last answer. `more` is null at the end. A new `revision` starts again.
  */
 export function useScan(route, parameters, field, revision = null) {
   const key = JSON.stringify([route, parameters, revision]);
@@ -85,18 +85,20 @@ export function useScan(route, parameters, field, revision = null) {
 
   async function load() {
     let { items, cursor } = start;
+    let page;
     for (let round = 0; round < MAX_ROUNDS; round++) {
-      const page = await get(route, { ...parameters, cursor });
+      page = await get(route, { ...parameters, cursor });
       [items, cursor] = [[...items, ...page[field]], page.next];
       if (!cursor || page[field].length || document.hidden) break;
     }
-    return { key, items, cursor, from: start.cursor };
+    return { key, items, cursor, page, from: start.cursor };
   }
 
   const { data, error, reload } = useLoad(JSON.stringify([key, start.cursor]), load, { keep: true });
   const own = data?.key === key ? data : undefined;
   return {
     data: own?.items,
+    page: own?.page,
     error,
     reload,
     busy: own?.from !== start.cursor,

@@ -1,17 +1,18 @@
-// The changes of a znode with their authors, and the difference between two versions.
+// The changes of a znode with their authors, the difference between two versions, and their restore.
 
 import { get } from "../../lib/api.js";
 import { readable } from "../../lib/bytes.js";
-import { bytes, moment } from "../../lib/format.js";
-import { html, useState } from "../../lib/libraries.js";
+import { bytes, MISSING, moment } from "../../lib/format.js";
+import { html, useEffect, useRef, useState } from "../../lib/libraries.js";
 import { useLoad, useScan } from "../../lib/load.js";
 import { Diff } from "../../parts/diff.js";
 import { Icon } from "../../parts/icon.js";
 import { Client, SessionLink } from "../../parts/links.js";
 import { Empty, Loaded, More } from "../../parts/states.js";
-import { Text } from "../../parts/text.js";
+import { Text, visible } from "../../parts/text.js";
+import { useRestore, zxidBefore } from "./restore.js";
 
-const OPERATIONS = {
+export const OPERATIONS = {
   create: "Created",
   setData: "Data set",
   setAcl: "ACL set",
@@ -19,7 +20,30 @@ const OPERATIONS = {
   reconfig: "Reconfigured",
 };
 const hasData = ({ op }) => op !== "setAcl" && op !== "delete";
-const zxidBefore = (zxid) => `0x${(BigInt(zxid) - 1n).toString(16)}`;
+const isHidden = ({ code }) => code === "no_history" || code === "no_auth";
+
+/** Who made a change, and its cause if it had one. */
+export function Author({ change }) {
+  const { user, address, cause, author_unknown } = change;
+  const client = user || address ? html`<${Client} ...${change} />` : author_unknown && html`<span class="muted">author unknown</span>`;
+  const why = cause && html`<span class=${client ? "muted" : ""}>${client && " · "}<${Text} value=${cause} /></span>`;
+  return client || why ? html`${client}${why}` : MISSING;
+}
+
+function AclComparison({ path, change }) {
+  const at = (zxid) => get("history/acl", { path, zxid }).catch((error) => (isHidden(error) ? {} : Promise.reject(error)));
+  const result = useLoad(change.zxid, () => Promise.all([zxidBefore(change.zxid), change.zxid].map(at)));
+  const text = ({ acl = [] }) => acl.map(({ scheme, id, perms }) => visible(`${scheme}:${id}:${perms}`)).join("\n");
+  const diff = ([before, after]) => html`
+    ${!(before.acl && after.acl) && html`<p class="note">One of the ACLs is not in the history, or you do not have permission to read it.</p>`}
+    ${
+      text(before) !== text(after)
+        ? html`<${Diff} label="Difference of the ACL" before=${text(before)} after=${text(after)} />`
+        : after.acl && html`<p class="note">The ACL is the same, except perhaps for password hashes: <span class="mono"><${Text} value=${text(after).replaceAll("\n", ", ")} /></span></p>`
+    }
+  `;
+  return html`<${Loaded} result=${result}>${diff}<//>`;
+}
 
 function Comparison({ path, change, others }) {
   const [from, setFrom] = useState("");
@@ -29,7 +53,7 @@ function Comparison({ path, change, others }) {
     if (!from && change.op === "create") return [{}, after];
     const before = await get("history/znode", { path, zxid: from || zxidBefore(change.zxid) }).catch(
       (error) => {
-        if (error.code === "no_history" || error.code === "no_auth") return { unknown: true };
+        if (isHidden(error)) return { unknown: true };
         throw error;
       },
     );
@@ -57,22 +81,27 @@ function Comparison({ path, change, others }) {
   `;
 }
 
-function Change({ path, change, changes, open, onToggle }) {
+function Change({ path, change, changes, open, onToggle, onRestore }) {
+  const isDeletion = change.op === "delete";
+  const restore = () =>
+    onRestore({ path, zxid: isDeletion ? zxidBefore(change.zxid) : change.zxid, scope: "znode" });
   const others = changes.filter((other) => other.zxid !== change.zxid && hasData(other));
   return html`
     <li>
       <button type="button" class="change" aria-expanded=${open} onClick=${onToggle}>
         <${Icon} name="right" />
         <span><b>${OPERATIONS[change.op] ?? change.op}</b>${hasData(change) && html` <span class="muted">version ${change.version} · ${bytes(change.size)}${change.omitted && " · omitted"}</span>`}</span>
-        <span class="author">${change.cause ? html`<${Text} value=${change.cause} />` : html`<${Client} ...${change} />`}</span>
+        <span class="author"><${Author} change=${change} /></span>
         <time>${moment(change.time_ms)}</time>
       </button>
       ${
         open &&
         html`
         <div class="change-body">
-          ${change.op !== "setAcl" && html`<${Comparison} path=${path} change=${change} others=${others} />`}
-          <p class="note">zxid <span class="mono">${change.zxid}</span>${change.session && html` · session <${SessionLink} id=${change.session} />`}</p>
+          <${change.op === "setAcl" ? AclComparison : Comparison} path=${path} change=${change} others=${others} />
+          ${change.author_unknown && html`<p class="note"><${Text} value=${change.author_unknown} /></p>`}
+          <p class="note">zxid <span class="mono">${change.zxid}</span>${change.session && html` · session <${SessionLink} id=${change.session} />`}${change.server && ` · through server ${change.server}`}</p>
+          ${onRestore && !change.omitted && change.op !== "reconfig" && html`<div><button type="button" class="button" onClick=${restore}>${isDeletion ? "Restore this znode…" : "Restore this version…"}</button></div>`}
         </div>
       `
       }
@@ -81,26 +110,35 @@ function Change({ path, change, changes, open, onToggle }) {
 }
 
 /** `revision` is that of the znode now. The list stays as it is until the user asks for newer changes. */
-export function History({ path, revision }) {
+export function History({ path, revision, me, onChange }) {
   const [shown, setShown] = useState(revision);
   const [opened, setOpened] = useState(0);
+  const { ask, view, restores } = useRestore(onChange);
   const scan = useScan("history", { path }, "changes", shown);
   const refresh = () => {
     setShown(revision);
     setOpened(0);
   };
+  // The user's own restore is shown as soon as the znode has it.
+  const awaited = useRef(0);
+  useEffect(() => {
+    if (awaited.current === restores || shown === revision) return;
+    awaited.current = restores;
+    refresh();
+  }, [revision, restores]);
   const item = (change, index, changes) => html`
     <${Change} key="${change.zxid} ${index}" path=${path} change=${change} changes=${changes} open=${index === opened}
-      onToggle=${() => setOpened(index === opened ? null : index)} />
+      onToggle=${() => setOpened(index === opened ? null : index)}
+      onRestore=${me.may_write && (index > 0 || change.op === "delete" || shown !== revision) && ask} />
   `;
   const list = (changes) => html`
     ${shown !== revision && html`<div class="toolbar"><button type="button" class="button" onClick=${refresh}>Show newer changes</button></div>`}
     ${
       changes.length
         ? html`<ol class="changes">${changes.map(item)}</ol>`
-        : html`<${Empty} icon="slow" title="No changes recorded">No changes to this znode were found in this server's history${scan.more && " so far"}.<//>`
+        : html`<${Empty} icon="slow" title="No changes recorded">No changes to this znode were found in the history${scan.more && " so far"}.<//>`
     }
     <${More} scan=${scan} title="Show older changes" />
   `;
-  return html`<${Loaded} result=${scan}>${list}<//>`;
+  return html`${view}<${Loaded} result=${scan}>${list}<//>`;
 }

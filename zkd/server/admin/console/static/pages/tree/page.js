@@ -38,6 +38,15 @@ function Crumbs({ path }) {
   `;
 }
 
+/** Leads from a search for a path that does not exist to its changes. */
+function Deleted({ path }) {
+  return html`
+    <div class="card-foot">
+      <a href=${link("tree", { path, tab: "changes" })}>Was it deleted? Show its changes</a>
+    </div>
+  `;
+}
+
 export function Tree({ me, parameters: { path = "/", q, tab, in: where } }) {
   const [changes, setChanges] = useState(0);
   const folder = useLoad(`${changes}${path}`, () => folderOf(path), { keep: true });
@@ -59,6 +68,7 @@ export function Tree({ me, parameters: { path = "/", q, tab, in: where } }) {
       <div class="browser ${!q && folder.data === parentOf(path) && path !== "/" ? "leaf" : ""}">
         <section class="card listing" aria-label=${q ? "Matches" : "Children"}>
           ${q ? html`<${Matches} q=${q} chosen=${path} tab=${tab} />` : html`<${Loaded} result=${folder}>${children}<//>`}
+          ${/^(\/[^/]+)+$/.test(q ?? "") && html`<${Deleted} path=${q} />`}
         </section>
         <${Znode} key=${path} path=${path} tab=${tab} me=${me} onChange=${() => setChanges((last) => last + 1)} />
       </div>

@@ -15,11 +15,13 @@ import { Data } from "./data.js";
 import { Details } from "./details.js";
 import { History } from "./history.js";
 import { SubtreeTools } from "./subtree.js";
+import { SubtreeChanges } from "./subtree-changes.js";
 
 const TABS = [
   ["data", "Data"],
   ["details", "Stat and ACL"],
   ["history", "History"],
+  ["changes", "Changes"],
 ];
 
 function Summary({ znode: { stat } }) {
@@ -49,9 +51,11 @@ export function Znode({ path, tab, me, onChange }) {
 
   function content() {
     if (shown === "history" && (znode || error))
-      return html`<${History} path=${path} revision=${znode && `${znode.stat.mzxid} ${znode.stat.aversion}`} />`;
+      return html`<${History} path=${path} revision=${znode && `${znode.stat.mzxid} ${znode.stat.aversion}`} me=${me} onChange=${changed} />`;
+    if (shown === "changes") return html`<${SubtreeChanges} path=${path} me=${me} onChange=${changed} />`;
     if (error?.code === "no_node") {
-      return html`<${Empty} icon="search" title="This znode does not exist">If it was deleted, its history shows when and by whom.<//>`;
+      const find = html`<button type="button" class="button" onClick=${() => amend({ tab: "changes" })}>Show its changes</button>`;
+      return html`<${Empty} icon="search" title="This znode does not exist" action=${find}>If it was deleted, you can see when and by whom, and restore it.<//>`;
     }
     const view = shown === "data" ? Data : Details;
     return html`<${Loaded} result=${result}>${(data) => html`<${view} znode=${data} me=${me} onChange=${changed} />`}<//>`;

@@ -1,0 +1,315 @@
+"""The console lists the changes of a subtree, and restores with the rights of its caller."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl, make_digest_acl_credential
+
+from tests.harness import wire
+from tests.harness.admin import ON, Answer, port_of
+from tests.harness.console_api import Api
+from tests.harness.process_tree import still
+from tests.harness.waiting import until
+from tests.harness.words import four_letters
+from zkd.testing import Server, server
+
+SETTINGS = {
+    **ON,
+    "console.write": "true",
+    "console.restore.znodes": 300,
+    "audit.enable": "true",
+    "audit.sinks": "json",
+    "history.omit": "/omit/secret",
+    "enforceQuota": "true",
+    "extendedTypesEnabled": "true",
+    "tenant.shop.paths": "/shop",
+    "tenant.shop.znodes": 10,
+    "tenant.shop.identities": f"digest:{make_digest_acl_credential('shop', 's')}",
+}
+ALICE_ONLY = [make_digest_acl("alice", "a", all=True)]
+READABLE = [make_acl("world", "anyone", read=True), *ALICE_ONLY]
+CONTAINER, TTL = 4, 5
+
+
+@pytest.fixture(scope="module", name="running")
+def _running() -> Iterator[Server]:
+    with server(SETTINGS, frontends=1) as one:
+        yield one
+
+
+@pytest.fixture(scope="module", name="client")
+def _client(running: Server) -> KazooClient:
+    return running.client(auth_data=[("digest", "alice:a")], timeout=60)
+
+
+@pytest.fixture(name="alice")
+def _alice(running: Server) -> Api:
+    return Api(port_of(running)).user("digest alice:a")
+
+
+@pytest.fixture(name="bob")
+def _bob(alice: Api) -> Api:
+    return alice.user("digest bob:b")
+
+
+def now(client: KazooClient) -> str:
+    """The zxid of a write that concerns no test."""
+    return hex(client.set("/", b"").mzxid)
+
+
+def fill(client: KazooClient, parent: str, count: int) -> None:
+    children = client.transaction()
+    for _ in range(count):
+        children.create(f"{parent}/item-", b"x", sequence=True)
+    children.commit()
+
+
+def planned(api: Api, path: str, zxid: str, scope: str = "subtree") -> dict[str, str]:
+    steps = api.get("/restore", path=path, zxid=zxid, scope=scope)["steps"]
+    return {one["path"]: f"{one['op']} {one['detail'] or ''}".strip() for one in steps}
+
+
+def carry_out(api: Api, plan: Any) -> Answer:
+    query = {name: plan[name] for name in ("path", "zxid", "scope")}
+    return api.send("POST", "/restore", {"plan": plan["plan"]}, **query)
+
+
+def restore(api: Api, path: str, zxid: str, scope: str = "subtree") -> Any:
+    return carry_out(api, api.get("/restore", path=path, zxid=zxid, scope=scope)).json
+
+
+def listed(api: Api, path: str, **more: object) -> list[tuple[str, list[str], int]]:
+    changes = api.pages("/history/subtree", "changes", path=path, **more)
+    return [(one["op"], one["paths"], one["znodes"]) for one in changes]
+
+
+def test_a_deleted_subtree_returns_with_its_types_and_counters(
+    running: Server, client: KazooClient, alice: Api
+) -> None:
+    client.create("/app/part/queue", makepath=True)
+    fill(client, "/app/part/queue", 3)
+    client.delete("/app/part/queue/item-0000000000")
+    client.create("/app/part/null", None, READABLE)
+    with wire.Client(running.port) as raw:
+        raw.ask(wire.CREATE_CONTAINER, wire.create("/app/part/box", b"", wire.OPEN, CONTAINER))
+        raw.ask(wire.CREATE_TTL, wire.create_ttl("/app/part/ttl", b"", wire.OPEN, TTL, 3_600_000))
+    client.create("/app/part/box/in")
+    client.create("/app/part/lock", ephemeral=True)
+    client.delete("/app", recursive=True)
+
+    deletion = alice.get("/history/subtree", path="/app")["changes"][0]
+    assert (deletion["op"], deletion["path"], deletion["tops"]) == ("delete", "/app", 1)
+    before = hex(int(deletion["first_zxid"], 16) - 1)
+    assert planned(alice, "/app/part", before)["/app/part/lock"] == "skip ephemeral"
+    assert client.exists("/app") is None
+    assert restore(alice, "/app/part", before)["created"] == 9
+    assert (client.get("/app/part/null")[0], client.get_acls("/app/part/null")[0]) == (
+        None,
+        READABLE,
+    )
+    assert alice.get("/znode", path="/app/part/box")["kind"] == "container"
+    assert alice.get("/znode", path="/app/part/ttl")["ttl_ms"] == 3_600_000
+    assert planned(alice, "/app", before) == {"/app/part/lock": "skip ephemeral"}
+    assert listed(alice, "/app")[0] == ("create", ["/app"], 9)
+    until(lambda: alice.get("/history", path="/app")["changes"][0]["user"] == "digest:alice")
+    assert client.create("/app/part/queue/item-", sequence=True).endswith("3")
+
+    def audited() -> set[tuple[str, str]]:
+        lines = (running.data_dir / "zookeeper_audit.json").read_text().split("\n")[:-1]
+        events = [one for one in map(json.loads, lines) if one.get("znode") == "/app/part"]
+        return {(one["operation"], one["user"]) for one in events}
+
+    until(lambda: ("console_restore", "alice") in audited())
+
+
+def test_the_scope_selects_what_is_restored(client: KazooClient, alice: Api) -> None:
+    for path in ("/scope", "/scope/gone", "/scope/closed"):
+        client.create(path, b"old")
+    zxid = now(client)
+    client.set("/scope", b"new")
+    client.set("/scope/closed", b"secret")
+    client.set_acls("/scope/closed", ALICE_ONLY)
+    client.delete("/scope/gone")
+    client.create("/scope/new/below", makepath=True)
+    client.create("/scope/held/lock", ephemeral=True, makepath=True)
+    assert planned(alice, "/scope", zxid, "znode") == {"/scope": "change data"}
+    assert planned(alice, "/scope", zxid, "missing") == {"/scope/gone": "create"}
+    assert planned(alice, "/scope", zxid) == {
+        "/scope": "change data",
+        "/scope/closed": "change both",
+        "/scope/gone": "create",
+        "/scope/new": "delete",
+        "/scope/new/below": "delete",
+        "/scope/held/lock": "skip ephemeral",
+    }
+    restore(alice, "/scope", zxid)
+    assert sorted(client.get_children("/scope")) == ["closed", "gone", "held"]
+    assert client.get("/scope/closed")[0] == client.get("/scope")[0] == b"old"
+    assert client.get_acls("/scope/closed")[0] == OPEN_ACL_UNSAFE
+
+
+def test_a_znode_of_another_type_keeps_it_and_gets_its_children(
+    running: Server, client: KazooClient, alice: Api
+) -> None:
+    client.create("/typed/child", makepath=True)
+    zxid = now(client)
+    client.delete("/typed", recursive=True)
+    with wire.Client(running.port) as raw:
+        raw.ask(wire.CREATE_CONTAINER, wire.create("/typed", b"", wire.OPEN, CONTAINER))
+    assert planned(alice, "/typed", zxid) == {"/typed": "skip type", "/typed/child": "create"}
+    assert restore(alice, "/typed", zxid)["created"] == 1
+
+
+def test_a_plan_is_refused_after_the_tree_has_changed(client: KazooClient, alice: Api) -> None:
+    client.create("/stale", b"0")
+    zxid = now(client)
+    client.set("/stale", b"1")
+    for change in (lambda: client.set("/stale", b"2"), lambda: client.create("/stale/new")):
+        plan = alice.get("/restore", path="/stale", zxid=zxid)
+        change()
+        assert carry_out(alice, plan).json["code"] == "bad_version"
+    assert (client.get("/stale")[0], client.get_children("/stale")) == (b"2", ["new"])
+    plan = alice.get("/restore", path="/stale", zxid=zxid)
+    client.create("/stale/lock", ephemeral=True)
+    assert carry_out(alice, plan).status == 200
+
+
+def test_closed_znodes_are_neither_named_nor_restored(
+    client: KazooClient, alice: Api, bob: Api
+) -> None:
+    client.create("/mixed/open", b"old", makepath=True)
+    client.create("/mixed/fixed", b"old", READABLE)
+    client.create("/mixed/closed", acl=ALICE_ONLY)
+    client.create("/mixed/closed/hidden")
+    client.create("/mixed/late/hidden", makepath=True)
+    zxid = now(client)
+    client.set_acls("/mixed/late", ALICE_ONLY)
+    client.set("/mixed/fixed", b"new")
+    for name in ("open", "closed", "late"):
+        client.delete(f"/mixed/{name}", recursive=True)
+    client.create("/mixed/new")
+    client.create("/mixed/new/closed", acl=ALICE_ONLY)
+
+    assert listed(alice, "/mixed", op="delete") == [
+        ("delete", ["/mixed/late", "/mixed/closed", "/mixed/open"], 5)
+    ]
+    assert listed(bob, "/mixed", op="delete") == [("delete", ["/mixed/open"], 5)]
+    assert [one[0] for one in listed(bob, "/mixed")] == ["create", "delete", "setData", "create"]
+    assert listed(Api(bob.port), "/mixed", op="delete") == []
+    assert listed(bob, "/mixed/closed") == listed(bob, "/mixed/late") == []
+    assert planned(bob, "/mixed", zxid) == {
+        "/mixed/open": "create",
+        "/mixed/fixed": "skip unwritable",
+        "/mixed/closed": "skip unreadable",
+        "/mixed/late": "skip unreadable",
+        "/mixed/new": "skip not_empty",
+        "/mixed/new/closed": "skip unreadable",
+    }
+    for path in ("/mixed/closed", "/mixed/late", "/mixed/late/hidden"):
+        assert bob.code("GET", "/restore", path=path, zxid=zxid) == "no_auth"
+    restore(bob, "/mixed", zxid)
+    assert sorted(client.get_children("/mixed")) == ["fixed", "new", "open"]
+    assert client.get("/mixed/fixed")[0] == b"new"
+
+
+def test_deleted_znodes_require_admin_on_the_root(client: KazooClient, bob: Api) -> None:
+    client.create("/plain/gone", makepath=True)
+    zxid = now(client)
+    client.set("/plain", b"new")
+    client.delete("/plain/gone")
+    client.set_acls("/", READABLE)
+    try:
+        assert planned(bob, "/plain", zxid) == {"/plain": "change data"}
+        assert "gone" not in str(listed(bob, "/plain"))
+        assert bob.code("GET", "/restore", path="/plain/gone", zxid=zxid) == "no_auth"
+    finally:
+        client.set_acls("/", OPEN_ACL_UNSAFE)
+
+
+def test_the_old_and_the_new_acl_are_shown_without_hashes(
+    client: KazooClient, alice: Api, bob: Api
+) -> None:
+    client.create("/acl", acl=ALICE_ONLY)
+    closed = now(client)
+    client.set_acls("/acl", READABLE)
+    own = {"scheme": "digest", "id": "alice:x", "perms": "cdrwa"}
+    assert alice.get("/history/acl", path="/acl", zxid=closed)["acl"] == [own]
+    assert bob.get("/history/acl", path="/acl", zxid=now(client))["acl"][1:] == [own]
+    assert bob.code("GET", "/history/acl", path="/acl", zxid=closed) == "no_auth"
+
+
+def test_an_omitted_value_is_never_restored(client: KazooClient, alice: Api) -> None:
+    client.create("/omit/secret/below", makepath=True)
+    client.set("/omit/secret", b"password")
+    zxid = now(client)
+    client.set("/omit/secret", b"another")
+    assert restore(alice, "/omit/secret", zxid, "znode")["skipped"] == 1
+    assert client.get("/omit/secret")[0] == b"another"
+    client.delete("/omit", recursive=True)
+    assert planned(alice, "/omit", zxid) == {"/omit": "create", "/omit/secret": "skip omitted"}
+    assert alice.code("GET", "/restore", path="/omit/secret/below", zxid=zxid) == "refused"
+    restore(alice, "/omit", zxid)
+    assert client.get_children("/omit") == []
+
+
+def test_tenants_and_quotas_apply(client: KazooClient, alice: Api) -> None:
+    client.create("/limited")
+    fill(client, "/limited", 150)
+    zxid = now(client)
+    client.delete("/limited", recursive=True)
+    assert restore(alice.user("digest shop:s"), "/limited", zxid)["code"] == "no_auth"
+    assert client.exists("/limited") is None
+    quota = "/zookeeper/quota/limited"
+    client.create(f"{quota}/zookeeper_limits", b"countHardLimit=120", makepath=True)
+    client.create(f"{quota}/zookeeper_stats", b"count=0,bytes=0")
+    text = restore(alice, "/limited", zxid)["error"]
+    assert "stopped after 100 of 151 writes" in text
+    assert "exceed a quota" in text
+    client.delete(quota, recursive=True)
+    assert restore(alice, "/limited", zxid)["created"] == 51
+
+
+def test_a_restore_ends_with_its_login(running: Server, client: KazooClient, alice: Api) -> None:
+    client.create("/ending")
+    fill(client, "/ending", 150)
+    zxid = now(client)
+    client.delete("/ending", recursive=True)
+    login = {"scheme": "digest", "user": "alice", "password": "a"}
+    cookie = Api(alice.port).send("POST", "/login", login).headers["set-cookie"]
+    browser = Api(alice.port).with_headers(Cookie=cookie.partition(";")[0])
+    plan = browser.get("/restore", path="/ending", zxid=zxid)
+    with ThreadPoolExecutor(1) as thread, still(running, "storage"):
+        answer = thread.submit(carry_out, browser, plan)
+        until(lambda: "Outstanding: 1" in four_letters(running.port, "srvr"))  # its session
+        assert browser.code("POST", "/logout", {}) == "ok"
+    assert answer.result().json["code"] == "login_required"
+    assert len(client.get_children("/ending")) == 99
+
+
+def test_refusals(client: KazooClient, alice: Api) -> None:
+    before = now(client)
+    client.create("/large")
+    fill(client, "/large", 300)
+    zxid = now(client)
+    text = alice.send("GET", "/restore", path="/large", zxid=zxid).json["error"]
+    assert "console.restore.znodes (300)" in text
+    assert f"zkd restore --path /large --at {zxid} --plan" in text
+    assert planned(alice, "/large", zxid, "znode") == {}
+    for query, code in [
+        ({"zxid": before}, "no_node"),
+        ({"zxid": "0x7fffffff"}, "no_history"),
+        ({"zxid": "now"}, "bad_request"),
+        ({"zxid": zxid, "scope": "all"}, "bad_request"),
+    ]:
+        assert alice.code("GET", "/restore", path="/large", **query) == code
+    assert alice.code("POST", "/restore", {"plan": 1}, path="/large", zxid=zxid) == "bad_request"
+    assert alice.code("GET", "/history/subtree", path="/", op="x") == "bad_request"
+    assert Api(alice.port).code("GET", "/restore", path="/", zxid=zxid) == "login_required"
+    foreign = alice.with_headers(Origin="http://other.example")
+    assert foreign.send("POST", "/restore", {"plan": ""}, path="/", zxid=zxid).status == 403

@@ -1,0 +1,189 @@
+"""Plans a restore for a user of the console, within limits.
+
+The past tree and the comparison are those of `zkd restore --path`; zkd/restore/as_user.py reduces
+the result to the caller's rights. What the caller may read follows the rules of history_routes.py.
+"""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from typing import Final
+
+from zkd.archive.history import History, Moment, time_text
+from zkd.archive.replay import tree_at
+from zkd.base.errors import OperatorError
+from zkd.base.omitted import is_omitted
+from zkd.base.units import size
+from zkd.jute.protocol import Perm
+from zkd.jute.records import Stat
+from zkd.restore import live
+from zkd.restore.as_user import Reducer, User, UserPlan
+from zkd.server.admin.console import history_routes, past, subtree_acls
+from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.errors import ApiError
+from zkd.snapshots.current import open_current
+from zkd.storage.reader import Node
+from zkd.storage.rows import Row, Rows, subtree
+from zkd.storage.schema import join
+from zkd.tree import ephemeral
+from zkd.tree.paths import ROOT
+from zkd.tree.stat import owner
+
+SUBTREE: Final = "subtree"
+MISSING: Final = "missing"
+ZNODE: Final = "znode"
+SCOPES: Final = (SUBTREE, MISSING, ZNODE)
+PLAN_WITHIN_S: Final = 20
+TREE_BYTES_MAX: Final = 512 << 20
+"""The largest copy of the whole tree that is decompressed into TMPDIR."""
+PLAN_BYTES_MAX: Final = 64 << 20
+"""The most bytes of writes, which are kept in memory."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wish:
+    """The request to return `path` to its state just after `zxid`. `scope` is one of SCOPES."""
+
+    path: str
+    zxid: int
+    scope: str
+
+    @classmethod
+    def of(cls, call: Call) -> Wish:
+        """The arguments of a call. Raises ApiError."""
+        wish = cls(call.path(), call.hexadecimal("zxid"), call.text("scope") or SUBTREE)
+        if wish.scope not in SCOPES:
+            raise ApiError("bad_request", f"`scope` must be one of {', '.join(SCOPES)}.")
+        return wish
+
+    def beyond(self, limit: str) -> ApiError:
+        """The refusal of a restore that exceeds a limit."""
+        words = ["zkd", "restore", "--path", self.path, "--at", hex(self.zxid)]
+        command = shlex.join([*words, *["--only-missing"] * (self.scope == MISSING), "--plan"])
+        also = ", which also restores the children" if self.scope == ZNODE else ""
+        return ApiError("too_large", f"This exceeds {limit}. On a server, use `{command}`{also}.")
+
+
+@dataclass(frozen=True, slots=True)
+class Planned:
+    """`time_ms`: of the restored state, if the history has its transaction."""
+
+    plan: UserPlan
+    time_ms: int | None
+    shows_deleted: bool
+
+
+class _Limits:
+    """The limits of one plan. The methods raise ApiError."""
+
+    def __init__(self, wish: Wish, znodes: int) -> None:
+        self.deadline = time.monotonic() + PLAN_WITHIN_S
+        self.wish = wish
+        self._znodes = znodes
+
+    def check_time(self, *progress: object) -> None:
+        if time.monotonic() > self.deadline:
+            raise self.wish.beyond(f"the console's limit of {PLAN_WITHIN_S} s for a plan")
+
+    def check_tree(self, tree_bytes: int) -> None:
+        self.check_time()
+        if tree_bytes > TREE_BYTES_MAX:
+            raise self.wish.beyond(f"the console's limit of {size(TREE_BYTES_MAX)} for the tree")
+
+    def rows(self, tree: Rows) -> Iterator[Row]:
+        """The rows of the requested subtree."""
+        for count, row in enumerate(subtree(tree, self.wish.path)):
+            if count == self._znodes:
+                raise self.wish.beyond(f"console.restore.znodes ({self._znodes})")
+            yield row
+
+
+@dataclass(frozen=True, slots=True)
+class _Limited:
+    """A tree that is read only until the deadline. For the scope ZNODE it lists no children."""
+
+    tree: Rows
+    limits: _Limits
+
+    def node(self, path: str) -> Node | None:
+        return self.tree.node(path)
+
+    def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
+        self.limits.check_time()
+        return [] if self.limits.wish.scope == ZNODE else self.tree.scan(after, limit)
+
+
+def make(call: Call, wish: Wish) -> Planned:
+    """Plan a restore for the caller. Raises ApiError and Denied."""
+    node, _ = history_routes.allowed(call, wish.path)
+    committed = history_routes.committed(call)
+    if not 0 <= wish.zxid <= committed:
+        raise ApiError("no_history", "This server has not committed this zxid.")
+    if node is not None and wish.zxid < Stat.from_bytes(node.stat).czxid:
+        call.znode(ROOT, Perm.ADMIN)
+    limits = _Limits(wish, call.config.console_restore_znodes)
+    shows_deleted = call.may_on_root(Perm.ADMIN)
+    with past.opened(call.config, committed, limits.check_tree) as timeline:
+        try:
+            point = History([timeline], "").find(Moment(wish.zxid))
+        except OperatorError:
+            spans = timeline.restorable()
+            reach = f" It can restore since {time_text(spans[-1].first_ms)}." if spans else ""
+            text = f"The history of this server does not have the tree at this zxid.{reach}"
+            raise ApiError("no_history", text) from None
+        settings = call.console.settings
+        with tree_at(point, settings, wish.path, limits.check_time, partial=True) as reader:
+            plan = _compare(call, _Limited(reader, limits), point.zxid, shows_deleted)
+        return Planned(plan, point.time_ms(), shows_deleted)
+
+
+def _compare(call: Call, then: _Limited, zxid: int, shows_deleted: bool) -> UserPlan:
+    config, settings, limits = call.config, call.console.settings, then.limits
+    path, only_missing = limits.wish.path, limits.wish.scope == MISSING
+    if then.node(path) is None:
+        raise ApiError("no_node", f"The znode {path} did not exist at this zxid.")
+    kinds = {join(*row[:2]): ephemeral.kind(owner(row[3]), settings) for row in limits.rows(then)}
+    with ExitStack() as stack:
+        place, upto = (config.data_dir, config.data_log_dir), history_routes.committed(call)
+        tree = stack.enter_context(closing(open_current(*place, settings, upto=upto)))
+        now = _Limited(tree, limits)
+        for _ in limits.rows(now):
+            pass
+        above = [path[:at] for at in range(1, len(path)) if path[at] == "/"]
+        missing = [one for one in above if now.node(one) is None]
+        found = subtree_acls.opened(config, tree.zxid, [*missing, *kinds], limits.deadline)
+        user = _user(call, stack.enter_context(found), zxid, shows_deleted)
+        for one in (*missing, path):
+            if not user.may_read(one, now.node(one), then.node(one)):
+                limits.check_time()
+                raise history_routes.closed(one)
+        if kinds[path] == ephemeral.NORMAL:
+            raise ApiError(
+                "refused", "This znode was ephemeral, so only its client can restore it."
+            )
+        if any(is_omitted(node[0]) for one in missing if (node := then.node(one))):
+            text = "A parent is missing, and history.omit has left out its value. Create it first."
+            raise ApiError("refused", text)
+        reducer = Reducer(user, now, then, settings, path, only_missing=only_missing)
+        request = live.Request(config, path, only_missing, False, False, keeps_types=True)
+        try:
+            plan = stack.enter_context(live.planned(now, then, request, reducer.leaves))
+        except OperatorError as error:
+            raise ApiError("refused", f"This cannot be restored: {error.what}.") from error
+        limits.check_time()
+        if plan.file.stat().st_size > PLAN_BYTES_MAX:
+            raise limits.wish.beyond(f"the console's limit of {size(PLAN_BYTES_MAX)} of data")
+        return reducer.reduce(plan, (one for one in kinds if kinds[one] == ephemeral.NORMAL))
+
+
+def _user(call: Call, acls: subtree_acls.SubtreeAcls, zxid: int, shows_deleted: bool) -> User:
+    caller, reads_everything = call.caller, call.caller.may_read_everything()
+
+    def may_read_deleted(path: str, acl: bytes | None) -> bool:
+        return reads_everything or caller.may_read(acl, acls.last(path, zxid, acl), path=path)
+
+    return User(caller.may, may_read_deleted if shows_deleted else None)

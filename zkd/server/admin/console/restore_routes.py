@@ -1,0 +1,140 @@
+"""The routes that plan a restore and carry it out.
+
+The server keeps no plan. A restore plans again, and writes only if the new plan has the fingerprint
+of the plan that was shown. It writes as the caller (write_routes.py), one batch after the other,
+and stops at the first refusal.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, suppress
+from itertools import groupby
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.units import hexadecimal
+from zkd.client import requests as rq
+from zkd.client.subtree import writing
+from zkd.config.gate import Denied
+from zkd.jute.protocol import Err, Op
+from zkd.local import rewriting
+from zkd.restore.as_user import SKIP, UserPlan
+from zkd.restore.live import CHANGE, CREATE, DELETE
+from zkd.server.admin.console import restore_plans, write_routes
+from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.restore_plans import Planned, Wish
+from zkd.server.admin.console.values import Json
+from zkd.tree import rewrite
+from zkd.tree.paths import parent_and_name
+
+STEPS_MAX: Final = 50
+"""The most listed steps of each kind."""
+WRITE_WITHIN_S: Final = 60
+COUNTS: Final = {DELETE: "deleted", CHANGE: "changed", SKIP: "skipped", CREATE: "created"}
+"""The field that counts each kind of step. Steps are listed in this order, losses first."""
+
+Batch = list[tuple[str, rq.Request]]
+
+
+def plan(call: Call) -> Json:
+    """What a restore of a subtree to its state just after a zxid would do."""
+    wish = Wish.of(call)
+    return _described(wish, restore_plans.make(call, wish))
+
+
+def restore(call: Call) -> Json:
+    """Restore a subtree as a plan has shown it."""
+    wish, shown = Wish.of(call), call.body.get("plan")
+    if not isinstance(shown, str):
+        raise ApiError("bad_request", "`plan` must be the field `plan` of GET /restore.")
+    planned = restore_plans.make(call, wish)
+    if planned.plan.fingerprint(wish.zxid) != shown:
+        text = "The tree has changed since this plan was made. Nothing was restored."
+        raise ApiError("bad_version", text)
+    try:
+        with ExitStack() as stack:
+            _carry_out(call, wish, planned.plan, stack)
+    except OperatorError as error:
+        text = f"The counters of sequential znodes cannot be restored: {error.what}."
+        raise ApiError("unavailable", text) from error
+    return _described(wish, planned)
+
+
+def _described(wish: Wish, planned: Planned) -> Json:
+    steps = planned.plan.steps
+    counts = Counter(step.verb for step in steps)
+    some = [[step for step in steps if step.verb == verb][:STEPS_MAX] for verb in COUNTS]
+    return {
+        "path": wish.path,
+        "zxid": hexadecimal(wish.zxid),
+        "scope": wish.scope,
+        "time_ms": planned.time_ms,
+        "plan": planned.plan.fingerprint(wish.zxid),
+        "shows_deleted": planned.shows_deleted,
+        **{name: counts[verb] for verb, name in COUNTS.items()},
+        "steps": [
+            {"op": step.verb, "path": step.path, "detail": step.detail}
+            for own in some
+            for step in own
+        ],
+    }
+
+
+def _carry_out(call: Call, wish: Wish, plan: UserPlan, stack: ExitStack) -> None:
+    """Raises OperatorError for the counters. A leader that cannot set them is noticed first."""
+    trusted = None
+    if plan.counters:
+        trusted = stack.enter_context(closing(rewriting.Session(call.console.site.runtime_dir())))
+    session = stack.enter_context(write_routes.Session(call))
+    done, deadline = 0, time.monotonic() + WRITE_WITHIN_S
+
+    def set_counters() -> None:
+        """Only where the leader has accepted a write of the caller."""
+        paths = {write.path for write in plan.writes[:done]}
+        paths |= {parent_and_name(path)[0] for path in paths}
+        parts = (part for part in plan.counters if rewrite.path_of(part) in paths)
+        if trusted is not None:
+            rewriting.write(trusted, parts, call.config.jute_maxbuffer)
+
+    try:
+        for batch in _batches(call, plan):
+            if time.monotonic() > deadline:
+                raise wish.beyond(f"the console's limit of {WRITE_WITHIN_S} s for writing")
+            call.confirm_login()
+            _send(session, batch)
+            done += len(batch)
+    except (ApiError, Denied) as error:
+        with suppress(OperatorError):
+            set_counters()
+        if not done:
+            raise
+        text = f"The restore stopped after {done:,} of {len(plan.writes):,} writes, which remain."
+        raise type(error)(error.code, f"{text} {error}") from error
+    set_counters()
+
+
+def _batches(call: Call, plan: UserPlan) -> Iterator[Batch]:
+    """The writes in their order. No multi can contain a setACL."""
+    for is_alone, writes in groupby(plan.writes, lambda write: write.op == Op.SET_ACL):
+        requests = ((write.path, rq.Request(write.op, write.body)) for write in writes)
+        most = 1 if is_alone else rewriting.BATCH_PARTS
+        yield from writing.multis(requests, call.config.jute_maxbuffer, most)
+
+
+def _send(session: write_routes.Session, batch: Batch) -> None:
+    """Write all of a batch or nothing. Raises ApiError, whose text begins with a path."""
+    path = batch[0][0]
+    try:
+        if len(batch) == 1:
+            session.write(*batch[0][1])
+            return
+        reply = session.write(*rq.multi(request for _, request in batch))
+        for (path, _), code in zip(batch, rq.response(Op.MULTI, reply), strict=True):  # noqa: B007
+            if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
+                raise write_routes.refusal(code)
+    except ApiError as error:
+        raise ApiError(error.code, f"{path}: {error}") from error

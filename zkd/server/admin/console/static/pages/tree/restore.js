@@ -1,0 +1,121 @@
+// The dialog that shows the plan of a restore, and carries out exactly that plan.
+
+import { send } from "../../lib/api.js";
+import { count, moment, plural } from "../../lib/format.js";
+import { html, useState } from "../../lib/libraries.js";
+import { useLoad } from "../../lib/load.js";
+import { Choice } from "../../parts/controls.js";
+import { Confirm } from "../../parts/dialog.js";
+import { Badge, Notice } from "../../parts/layout.js";
+import { Loading } from "../../parts/states.js";
+import { Text } from "../../parts/text.js";
+
+// The server takes up to 20 s for a plan, and 60 s for the writes.
+const PATIENCE_MS = 120000;
+const SCOPES = [
+  ["missing", "Only missing znodes"],
+  ["subtree", "Whole subtree"],
+];
+const STEPS = {
+  create: ["Create", "good"],
+  change: ["Change", "accent"],
+  delete: ["Delete", "critical"],
+  skip: ["Skip", "warning"],
+};
+const DETAILS = {
+  data: "data",
+  acl: "ACL",
+  both: "data and ACL",
+  ephemeral: "ephemeral",
+  omitted: "the history omits its value",
+  unreadable: "you may not read it",
+  unwritable: "you may not write it",
+  not_empty: "it keeps a child",
+  type: "keeps its present type",
+};
+
+export const zxidBefore = (zxid) => `0x${(BigInt(zxid) - 1n).toString(16)}`;
+
+/** The counts of a plan that are not zero, as they read afterwards. */
+const outcome = (plan) =>
+  ["created", "changed", "deleted", "skipped"]
+    .filter((name) => plan[name])
+    .map((name) => `${count(plan[name])} ${name}`)
+    .join(", ");
+
+function Plan({ plan }) {
+  const { created, changed, deleted, skipped, steps } = plan;
+  const unlisted = created + changed + deleted + skipped - steps.length;
+  const figure = ([op, number]) =>
+    html`<div><dt>${STEPS[op][0]}</dt><dd class=${number ? "" : "muted"}>${count(number)}</dd></div>`;
+  const step = ({ op, path, detail }) => html`
+    <li>
+      <${Badge} tone=${STEPS[op][1]}>${STEPS[op][0]}<//>
+      <span><span class="mono"><${Text} value=${path} /></span>${detail && html` <span class="note">${DETAILS[detail] ?? detail}</span>`}</span>
+    </li>
+  `;
+  return html`
+    <dl class="plan-counts">${Object.entries({ create: created, change: changed, delete: deleted, skip: skipped }).map(figure)}</dl>
+    ${
+      steps.length > 0 &&
+      html`
+      <div class="plan" role="group" aria-label="Plan" tabindex="0">
+        <ul>${steps.map(step)}${unlisted > 0 && html`<li class="note">and ${plural(unlisted, "more znode")}</li>`}</ul>
+      </div>
+    `
+    }
+    ${created + changed + deleted === 0 && html`<p>There is nothing to restore.</p>`}
+    ${!plan.shows_deleted && html`<p class="note">Deleted znodes are restored only for users with the admin permission on /.</p>`}
+  `;
+}
+
+function Restore({ path, zxid, scope: first, onDone, onClose }) {
+  const [scope, setScope] = useState(first);
+  const [round, setRound] = useState(0);
+  const parameters = { path, zxid, scope };
+  // An error is part of the result: a plan is too expensive to be repeated unasked.
+  const load = () => send("GET", "restore", parameters, undefined, PATIENCE_MS).catch((error) => ({ error }));
+  const { data } = useLoad(`${scope} ${round}`, load);
+  const isReady = data?.created + data?.changed + data?.deleted > 0;
+
+  async function restore() {
+    try {
+      onDone(await send("POST", "restore", parameters, { plan: data.plan }, PATIENCE_MS));
+    } catch (error) {
+      setRound(round + 1);
+      throw error;
+    }
+  }
+
+  return html`
+    <${Confirm} title=${scope === "znode" ? "Restore this version?" : "Restore the earlier state?"} verb="Restore"
+      tone=${data?.deleted ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore} onClose=${onClose}>
+      <p>
+        <span class="mono"><${Text} value=${path} /></span> as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}zxid <span class="mono">${zxid}</span>.
+        ${scope === "znode" && " Its children stay as they are."}
+      </p>
+      ${scope !== "znode" && html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`}
+      ${!data && html`<${Loading} />`}
+      ${data?.error && html`<${Notice} tone="warning" role="alert" title="There is no plan"><${Text} value=${data.error.message} /><//>`}
+      ${data?.plan && html`<${Plan} plan=${data} />`}
+    <//>
+  `;
+}
+
+/**
+ * Returns `ask({ path, zxid, scope })`, which opens the dialog, and `view`, which has the dialog and
+ * the result of the last restore. `restores` counts the restores.
+ */
+export function useRestore(onChange) {
+  const [wish, setWish] = useState(null);
+  const [last, setLast] = useState({ restores: 0 });
+  const done = (plan) => {
+    setLast({ plan, restores: last.restores + 1 });
+    onChange();
+  };
+  const view = html`
+    ${last.plan && html`<${Notice} tone="good" role="status" title="Restored"><span class="mono"><${Text} value=${last.plan.path} /></span>: ${outcome(last.plan)}.<//>`}
+    ${wish && html`<${Restore} ...${wish} onDone=${done} onClose=${() => setWish(null)} />`}
+  `;
+  return { ask: setWish, view, restores: last.restores };
+}

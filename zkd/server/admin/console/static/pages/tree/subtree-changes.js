@@ -1,0 +1,90 @@
+// The changes of a subtree with its deleted znodes. Many changes by one session are one entry.
+
+import { count, moment, plural } from "../../lib/format.js";
+import { html, useState } from "../../lib/libraries.js";
+import { useScan } from "../../lib/load.js";
+import { link } from "../../lib/router.js";
+import { Choice } from "../../parts/controls.js";
+import { Badge } from "../../parts/layout.js";
+import { Empty, Loaded, More } from "../../parts/states.js";
+import { Text } from "../../parts/text.js";
+import { Author, OPERATIONS } from "./history.js";
+import { useRestore, zxidBefore } from "./restore.js";
+
+const FILTERS = [
+  ["", "All changes"],
+  ["delete", "Deletions"],
+];
+const TONES = { create: "good", delete: "critical" };
+const NAMED = 3;
+
+function HistoryLink({ path, tab, text = path }) {
+  return html`<a class="mono" href=${link("tree", { path, tab })}><${Text} value=${text} /></a>`;
+}
+
+function Subject({ change: { path, paths, tops, znodes, complete, count: times } }) {
+  const amount = `${complete ? "" : "at least "}${plural(znodes, "znode")}`;
+  if (tops === 1) {
+    const more = znodes > 1 ? amount : times > 1 && `${count(times)} times`;
+    return html`<${HistoryLink} path=${path} tab=${znodes > 1 ? "changes" : "history"} />${more && html` <span class="muted">${more}</span>`}`;
+  }
+  const name = (own, index) =>
+    html`${index > 0 && ", "}<${HistoryLink} path=${own} tab="changes" text=${own.slice(path.length).replace(/^\//, "") || own} />`;
+  const named = paths.slice(0, NAMED);
+  return html`
+    ${amount} in <${HistoryLink} path=${path} tab="changes" />:
+    ${" "}${named.map(name)}${tops > named.length && html` <span class="muted">and ${count(tops - named.length)} more</span>`}
+  `;
+}
+
+function Entry({ change, onUndo }) {
+  const { op, path, tops, znodes, complete, first_zxid } = change;
+  // Before its creation a znode has no state to return to.
+  const canUndo = onUndo && complete && op !== "reconfig" && !(op === "create" && tops === 1);
+  const scope = op === "delete" ? "missing" : znodes === 1 ? "znode" : "subtree";
+  const undo = () => onUndo({ path, zxid: zxidBefore(first_zxid), scope });
+  return html`
+    <li class="run">
+      <span><${Badge} tone=${TONES[op]}>${OPERATIONS[op] ?? op}<//></span>
+      <div>
+        <p><${Subject} change=${change} /></p>
+        <p class="note">
+          <time>${moment(change.time_ms)}</time> · <${Author} change=${change} /> · from zxid <span class="mono">${first_zxid}</span>
+          ${!complete && " · It began earlier than the console searches: see zkd history."}
+        </p>
+      </div>
+      ${canUndo && html`<button type="button" class="button" onClick=${undo}>Undo…</button>`}
+    </li>
+  `;
+}
+
+export function SubtreeChanges({ path, me, onChange }) {
+  const [op, setOp] = useState("");
+  const [round, setRound] = useState(0);
+  const { ask, view, restores } = useRestore(onChange);
+  const scan = useScan("history/subtree", { path, op }, "changes", `${round} ${restores}`);
+  const unknown = new Set(scan.data?.map((change) => change.author_unknown).filter(Boolean));
+  const notes = [
+    ...unknown,
+    scan.page?.shows_deleted === false && "Deleted znodes are shown only to users with the admin permission on /.",
+    scan.page?.unknown_acls && "Some changes are hidden, because the ACLs of their time were not found. zkd history shows them.",
+    !me.may_write && (me.write_enabled ? "Sign in to undo changes." : "The console is read-only (console.write). zkd restore undoes changes."),
+  ].filter(Boolean);
+  const list = (changes) => html`
+    ${
+      changes.length
+        ? html`<ol class="changes runs">${changes.map((change) => html`<${Entry} change=${change} onUndo=${me.may_write && ask} />`)}</ol>`
+        : html`<${Empty} icon="slow" title=${op ? "No deletions recorded" : "No changes recorded"}>None were found for this subtree in the history${scan.more && " so far"}.<//>`
+    }
+    <${More} scan=${scan} title="Show older changes" />
+    ${notes.length > 0 && html`<div class="remarks">${notes.map((text) => html`<p class="note"><${Text} value=${text} /></p>`)}</div>`}
+  `;
+  return html`
+    ${view}
+    <div class="toolbar">
+      <${Choice} label="Kind of changes" options=${FILTERS} value=${op} onChange=${setOp} />
+      <div class="actions"><button type="button" class="button" onClick=${() => setRound(round + 1)}>Refresh</button></div>
+    </div>
+    <${Loaded} result=${scan}>${list}<//>
+  `;
+}
