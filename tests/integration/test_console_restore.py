@@ -17,6 +17,7 @@ from tests.harness.console_api import Api
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
+from tests.integration.conftest import RunZkd
 from zkd.testing import Server, server
 
 SETTINGS = {
@@ -244,9 +245,12 @@ def test_the_old_and_the_new_acl_are_shown_without_hashes(
     assert bob.code("GET", "/history/acl", path="/acl", zxid=closed) == "no_auth"
 
 
-def test_an_omitted_value_is_never_restored(client: KazooClient, alice: Api) -> None:
+def test_an_omitted_value_is_never_restored(
+    running: Server, client: KazooClient, alice: Api, run_zkd: RunZkd
+) -> None:
     client.create("/omit/secret/below", makepath=True)
     client.set("/omit/secret", b"password")
+    assert run_zkd("snapshot", "--data", running.data_dir)[0] == 0, "a snapshot has the value"
     zxid = now(client)
     client.set("/omit/secret", b"another")
     assert restore(alice, "/omit/secret", zxid, "znode")["skipped"] == 1

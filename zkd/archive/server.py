@@ -66,6 +66,8 @@ class ServerTimeline(Timeline):
             mend = "specify the server's configuration file or its dataDir"
             raise OperatorError("no zkd server data found", str(log_dir), mend)
         self.omission = Omission([*omit, *stored_paths(data_dir)])
+        self.uses_snapshots = True
+        """Whether the files in dataDir/snapshots can be bases. They contain omitted values."""
         with self._explained():
             self.log = LogReader(path, cache_bytes=0)
             try:
@@ -199,7 +201,7 @@ class ServerTimeline(Timeline):
         older = [
             (one.zxid, int(one.taken_s * 1000))
             for one in list_snapshots(self.data_dir / SNAPSHOTS_NAME)
-            if one.zxid < oldest and not one.packed
+            if one.zxid < oldest and not one.packed and self.uses_snapshots
         ]
         found = sorted(older) + super().bases()
         begins = self.spans()[-1].first
@@ -211,7 +213,7 @@ class ServerTimeline(Timeline):
         if any(one.zxid == zxid for one in self.snapshots):
             return super().unpack_snapshot(zxid, path)
         snapshot = self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd"
-        if snapshot.exists():
+        if self.uses_snapshots and snapshot.exists():
             shutil.copyfile(snapshot, path)
             return False
         if self._copy_tree(path, self.name).zxid != zxid:

@@ -33,6 +33,7 @@ class _WatchedTimeline(ServerTimeline):
     def __init__(self, config: Config, committed: int, watch: Callable[[int], None]) -> None:
         super().__init__(config.data_dir, config.data_log_dir, committed, config.history_omit)
         self._watch = watch
+        self.uses_snapshots = not self.omission
 
     def unpack_snapshot(self, zxid: int, path: Path) -> bool:
         name = next((one.name for one in reversed(self.snapshots) if one.zxid == zxid), None)
