@@ -87,6 +87,7 @@ def test_each_change_has_its_client_and_the_identity_that_it_had_then(server, ru
 def test_a_client_is_known_before_the_admin_process_has_stored_it(
     server, run_zkd, tmp_path: Path
 ) -> None:
+    assert run_zkd("backup", "--to", tmp_path, "--data", server.data_dir)[0] == 0, "the snapshot"
     with wire.Client(server.port, source="127.0.0.9") as client, still(server, "admin"):
         client.ask(*create("/early"))
         client.call(wire.AUTH, wire.auth("digest", b"ops:secret"))
