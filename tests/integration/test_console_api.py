@@ -17,6 +17,7 @@ from openapi_spec_validator import validate
 
 from tests.harness.admin import ON, ask, port_of
 from tests.harness.console_api import Api
+from tests.harness.kazoo_states import later_states
 from tests.harness.waiting import until
 from zkd.config.gate import CONSOLE_WRITES, Need
 from zkd.config.servers import parse_membership
@@ -323,8 +324,7 @@ def test_the_history_hides_earlier_znodes_and_acls(api: Api, alice: KazooClient)
 
 def test_closing_the_holder_of_a_lock_ends_its_session(api: Api, writable: Server) -> None:
     holder, waiter = writable.client(auth_data=[("digest", "dave:d")]), writable.client()
-    states: list[str] = []
-    holder.add_listener(states.append)
+    states = later_states(holder)
     holder.Lock("/lock").acquire()
     waiter.create("/lock/0__lock__", ephemeral=True, sequence=True)
     session = hex(holder.client_id[0])

@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 from kazoo.exceptions import ConnectionLoss, NodeExistsError, OperationTimeoutError
 from kazoo.handlers.threading import KazooTimeoutError
-from kazoo.protocol.states import KazooState
 from kazoo.retry import KazooRetry
 
 from tests.harness import wire
+from tests.harness.kazoo_states import later_states
 from tests.harness.small_disk import fill, mounted
 from tests.harness.waiting import until
 from zkd import cli, testing
@@ -85,9 +85,8 @@ def check_all(server: Any, done: dict[str, bytes]) -> None:
 
 def test_writes_are_refused_while_the_disk_is_full_and_nothing_else(disk: Path) -> None:
     with testing.server({**SETTINGS, "dataDir": str(disk / "data")}) as server:
-        states: list[KazooState] = []
         witness = server.client(timeout=10.0)
-        witness.add_listener(states.append)
+        states = later_states(witness)
         mine = witness.create("/witness-", ephemeral=True, sequence=True)
         idle = server.client(timeout=SESSION_S)
         asleep = idle.create("/idle-", ephemeral=True, sequence=True)

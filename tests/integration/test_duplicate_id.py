@@ -9,6 +9,7 @@ import pytest
 
 from tests.harness import apache
 from tests.harness.ensemble import Ensemble, lines, member
+from tests.harness.kazoo_states import later_states
 from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.variants import slow
 from tests.harness.waiting import until
@@ -29,8 +30,7 @@ def test_a_copied_myid_is_named_by_all_and_harms_nobody(sid: int) -> None:
     with Ensemble() as ensemble:
         leader = ensemble.leader()
         client = ensemble.client(sid)
-        states: list[str] = []
-        client.add_listener(states.append)
+        states = later_states(client)
         client.create("/before")
         time.sleep(STOOD_S)  # a member whose connections are younger may just be starting
         own = ensemble.lines | lines([sid])

@@ -20,6 +20,7 @@ from kazoo.exceptions import ConnectionLoss, NodeExistsError, OperationTimeoutEr
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.protocol.states import KazooState
 
+from tests.harness.kazoo_states import later_states
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from zkd import testing
@@ -39,9 +40,8 @@ class Witness:
     """A client with an ephemeral, which records what becomes of its session."""
 
     def __init__(self, server: Server, timeout_s: float) -> None:
-        self.states: list[KazooState] = []
         self.client = server.client(timeout=timeout_s)
-        self.client.add_listener(self.states.append)
+        self.states = later_states(self.client)
         self.session = self.client.client_id[0]
         self.path = self.client.create("/witness-", ephemeral=True, sequence=True)
 

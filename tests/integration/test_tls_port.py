@@ -19,6 +19,7 @@ from kazoo.exceptions import NoAuthError
 from kazoo.security import make_acl
 
 from tests.harness.certificates import Authority
+from tests.harness.kazoo_states import later_states
 from tests.harness.tls_server import WITHIN_S, Secured, is_cut_off, secured
 from tests.harness.waiting import until
 from tests.harness.wire import connect_request, frame
@@ -163,8 +164,7 @@ def test_who_does_not_get_in_is_told_why_in_the_log(server: Secured, tmp_path: P
 def test_new_certificates_cost_no_connection(server: Secured) -> None:
     """They are changed while clients are at work: those go on, whoever comes sees the new one."""
     with server.client() as client:
-        states: list[str] = []
-        client.add_listener(states.append)
+        states = later_states(client)
         client.create("/load")
         over = threading.Event()
         done: list[int] = []
