@@ -69,7 +69,7 @@ announce:
 	    echo "- compiles the modules that serve requests: about 3 minutes"
 	@[ -e $(DOWNLOADED) ] || \
 	    echo "- downloads jars and a Go module into $(dir $(DOWNLOADED)): 1 to 2 minutes"
-	@echo "- runs the tests: about 25 minutes (make quick: 2 minutes)"
+	@echo "- runs the tests: about 28 minutes (make quick: 2 minutes)"
 
 test: announce $(VENV)/.ldap $(VENV)/.compiled system
 	@[ -e $(DOWNLOADED) ] || { $(BIN)/python -m tests.downloads && touch $(DOWNLOADED); } || \
