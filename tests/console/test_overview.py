@@ -214,7 +214,7 @@ def test_the_secure_sample_explains_its_sign_in(browser: Browser, tmp_path: Path
 
 @pytest.mark.slow
 def test_an_ensemble_from_health_to_an_outage(browser: Browser, tmp_path: Path) -> None:
-    """The console is that of a follower, and the server lines have no client ports."""
+    """The console runs on a follower, and the server lines have no client ports."""
     with Ensemble(3, **ON, **TENANT, frontends=1) as three:
         leader = three.leader()
         own, other = (sid for sid in three.servers if sid != leader)
