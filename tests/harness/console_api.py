@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import urlencode
 
 from tests.harness.admin import Answer, ask
+from tests.harness.process_tree import still
+from tests.harness.waiting import until
+from tests.harness.words import four_letters
+from zkd.testing import Server
 
 
 @dataclass(frozen=True)
@@ -24,6 +31,12 @@ class Api:
 
     def user(self, authorization: str) -> Api:
         return self.with_headers(Authorization=authorization)
+
+    def signed_in(self, user: str, password: str) -> Api:
+        """A caller with the cookie of a digest sign-in."""
+        login = {"scheme": "digest", "user": user, "password": password}
+        cookie = self.send("POST", "/login", login).headers["set-cookie"]
+        return self.with_headers(Cookie=cookie.partition(";")[0])
 
     def send(self, method: str, route: str, body: Any = None, **query: object) -> Answer:
         headers = {"Content-Type": "application/json"} | self.headers
@@ -50,3 +63,29 @@ class Api:
             page = self.get(route, **query, cursor=page["next"])
             found += page[name]
         return found
+
+
+@dataclass(frozen=True)
+class Run:
+    """A request to the console whose writes wait for the server's storage."""
+
+    server: Server
+    future: Future[Answer]
+
+    def until_waiting(self, requests: int) -> None:
+        def outstanding() -> int:
+            return int(four_letters(self.server.port, "srvr").split("Outstanding:")[1].split()[0])
+
+        until(lambda: outstanding() >= requests)
+
+    def answer(self) -> Any:
+        return self.future.result().json
+
+
+@contextmanager
+def interrupted(server: Server, request: Callable[[], Answer]) -> Iterator[Run]:
+    """Hold a request after it has planned its writes and before its session has begun."""
+    with ThreadPoolExecutor(1) as thread, still(server, "storage"):
+        run = Run(server, thread.submit(request))
+        run.until_waiting(1)
+        yield run

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -13,10 +12,8 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl, make_dige
 
 from tests.harness import wire
 from tests.harness.admin import ON, Answer, port_of
-from tests.harness.console_api import Api
-from tests.harness.process_tree import still
+from tests.harness.console_api import Api, interrupted
 from tests.harness.waiting import until
-from tests.harness.words import four_letters
 from tests.integration.conftest import RunZkd
 from zkd.testing import Server, server
 
@@ -284,16 +281,34 @@ def test_a_restore_ends_with_its_login(running: Server, client: KazooClient, ali
     fill(client, "/ending", 150)
     zxid = now(client)
     client.delete("/ending", recursive=True)
-    login = {"scheme": "digest", "user": "alice", "password": "a"}
-    cookie = Api(alice.port).send("POST", "/login", login).headers["set-cookie"]
-    browser = Api(alice.port).with_headers(Cookie=cookie.partition(";")[0])
+    browser = Api(alice.port).signed_in("alice", "a")
     plan = browser.get("/restore", path="/ending", zxid=zxid)
-    with ThreadPoolExecutor(1) as thread, still(running, "storage"):
-        answer = thread.submit(carry_out, browser, plan)
-        until(lambda: "Outstanding: 1" in four_letters(running.port, "srvr"))  # its session
+    with interrupted(running, lambda: carry_out(browser, plan)) as run:
         assert browser.code("POST", "/logout", {}) == "ok"
-    assert answer.result().json["code"] == "login_required"
+    assert run.answer()["code"] == "login_required"
     assert len(client.get_children("/ending")) == 99
+
+
+@pytest.mark.parametrize("step", ["change", "delete"])
+def test_a_znode_that_is_created_again_during_a_restore_stays(
+    running: Server, client: KazooClient, alice: Api, step: str
+) -> None:
+    """The restore of the top's ACL is a batch of its own, which comes first."""
+    top = client.create(f"/again-{step}")
+    if step == "change":
+        client.create(f"{top}/leader", b"old")
+    zxid = now(client)
+    client.set_acls(top, READABLE)
+    client.delete(f"{top}/leader", recursive=True)
+    client.create(f"{top}/leader", b"planned")
+    plan = alice.get("/restore", path=top, zxid=zxid)
+    assert [one["path"] for one in plan["steps"] if one["op"] == step][-1] == f"{top}/leader"
+    with interrupted(running, lambda: carry_out(alice, plan)) as run:
+        client.delete_async(f"{top}/leader")
+        client.create_async(f"{top}/leader", b"successor")
+        run.until_waiting(3)
+    assert f"{top}/leader was created after the plan" in run.answer().get("error", "")
+    assert client.get(f"{top}/leader")[0] == b"successor"
 
 
 def test_refusals(client: KazooClient, alice: Api) -> None:

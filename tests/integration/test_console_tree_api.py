@@ -5,17 +5,18 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 import pytest
 from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Answer, port_of
+from tests.harness.console_api import Api, interrupted
 from tests.harness.passes import Passes
 from tests.harness.waiting import until
+from zkd.client.subtree.writing import BATCH
 from zkd.server.admin.console.subtree_routes import BYTES_MAX
 from zkd.testing import server
 from zkd.testing.throwaway import Server
@@ -30,6 +31,7 @@ SETTINGS = ON | {
     "acl.default.team.acl": "pass:@staff:cdrwa",
     "tenant.small.paths": "/small",
     "tenant.small.znodes": 3,
+    "history.omit": "/app/keys",
 }
 ALICE = make_digest_acl("alice", "a", all=True)
 BOB = make_digest_acl("bob", "b", all=True)
@@ -213,6 +215,80 @@ def test_a_subtree_is_deleted_as_planned(api: Api, one: Server, alice: KazooClie
     assert "alice" in event["user"]
     until(lambda: audited(one, operation="console_delete_subtree", result="success", user="alice"))
     until(lambda: api.get("/history", path="/doomed")["changes"][0]["user"] == "digest:alice")
+
+
+def delete_all(api: Api, path: str, zxid: str) -> Answer:
+    """The last answer to a deletion, which takes several requests on a slow machine."""
+    while True:
+        answer = api.send("DELETE", "/subtree", path=path, zxid=zxid)
+        if answer.json.get("complete", True):
+            return answer
+
+
+def test_a_value_that_is_newer_than_the_plan_is_not_deleted(api: Api, alice: KazooClient) -> None:
+    create_all(alice, "/written", "ab")
+    plan = api.get("/subtree/deletion", path="/written")
+    alice.set("/written/a", b"new")
+    answer = api.send("DELETE", "/subtree", path="/written", zxid=plan["zxid"]).json
+    assert answer.get("error") == "/written/a was changed after the plan was made."
+    assert sorted(alice.get_children("/written")) == ["a", "b"]
+
+
+def test_a_deletion_stops_at_a_value_that_is_written_meanwhile(
+    api: Api, one: Server, alice: KazooClient
+) -> None:
+    create_all(alice, "/busy", range(BATCH))
+    zxid = api.get("/subtree/deletion", path="/busy")["zxid"]
+    with interrupted(one, lambda: delete_all(api, "/busy", zxid)) as run:
+        alice.set_async("/busy", b"new")
+        run.until_waiting(2)
+    assert (run.answer().get("code"), alice.get("/busy")[0]) == ("bad_version", b"new")
+
+
+def test_a_copy_and_a_deletion_end_with_their_login(
+    api: Api, one: Server, alice: KazooClient
+) -> None:
+    def signed_out_during(request: Callable[[Api, str], Answer]) -> Any:
+        browser = Api(api.port).signed_in("alice", "a")
+        zxid = api.get("/subtree/deletion", path="/ending")["zxid"]
+        with interrupted(one, lambda: request(browser, zxid)) as run:
+            assert browser.code("POST", "/logout", {}) == "ok"
+        return run.answer()
+
+    create_all(alice, "/ending", range(BATCH))
+    answer = signed_out_during(
+        lambda browser, _: browser.send("POST", "/subtree/copy", {"to": "/ended"}, path="/ending")
+    )
+    assert (answer.get("code"), alice.exists("/ended").numChildren) == ("login_required", BATCH - 1)
+    assert f"The copy stopped after {BATCH} of {BATCH + 1} writes" in answer["error"]
+    answer = signed_out_during(lambda browser, zxid: delete_all(browser, "/ending", zxid))
+    assert answer.get("code") == "login_required"
+    assert alice.exists("/ending")
+
+
+def test_a_successor_with_the_same_version_is_not_written(api: Api, alice: KazooClient) -> None:
+    def codes(czxid: int) -> set[str]:
+        query = {"path": "/successor", "czxid": hex(czxid)}
+        return {
+            api.code("PUT", "/znode", {"data": None, "version": 0}, **query),
+            api.code("PUT", "/acl", {"acl": [entry("auth", "")], "aversion": 0}, **query),
+            api.code("DELETE", "/znode", version=alice.exists("/successor").version, **query),
+        }
+
+    former = alice.create("/successor", include_data=True)[1]
+    alice.delete("/successor")
+    present = alice.create("/successor", include_data=True)[1]
+    assert codes(former.czxid) == {"bad_version"}
+    assert codes(present.czxid) == {"ok"}
+
+
+def test_a_copy_brings_no_omitted_value_into_the_history(api: Api, alice: KazooClient) -> None:
+    alice.create("/app/keys/db", b"password", makepath=True)
+    for source in ("/app", "/app/keys/db"):
+        answer = api.send("POST", "/subtree/copy", {"to": "/app-copy"}, path=source).json
+        assert (answer.get("code"), alice.exists("/app-copy")) == ("refused", None)
+        assert "history.omit" in answer["error"]
+    assert api.code("POST", "/subtree/copy", {"to": "/app/keys/b"}, path="/app/keys/db") == "ok"
 
 
 def test_nothing_is_deleted_unless_all_may_be(api: Api, alice: KazooClient) -> None:

@@ -78,19 +78,21 @@ class Write(NamedTuple):
 
 @dataclass(slots=True)
 class UserPlan:
-    """`counters`: parts (zkd/tree/rewrite.py) that follow the writes. `stamps`: the state of each
+    """`counters`: parts (zkd/tree/rewrite.py) that follow the writes. `seen`: the raw stat of each
     existing znode that is written."""
 
     steps: list[Step] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
     counters: list[bytes] = field(default_factory=list)
-    stamps: list[bytes] = field(default_factory=list)
+    seen: dict[str, bytes] = field(default_factory=dict)
 
     def fingerprint(self, zxid: int) -> str:
         """A text that is equal for two plans of a zxid only if they write the same over the same.
         It depends on no value and no ACL, which the user could otherwise guess by it."""
         written = [tuple(step) for step in self.steps if step.verb != SKIP]
-        return hashlib.sha256(repr((zxid, written, self.stamps)).encode()).hexdigest()[:32]
+        stats = self.seen.values()
+        stamps = [stat[CZXID : MZXID + 8] + stat[AVERSION : AVERSION + 4] for stat in stats]
+        return hashlib.sha256(repr((zxid, written, stamps)).encode()).hexdigest()[:32]
 
 
 class Reducer:
@@ -234,7 +236,7 @@ class Reducer:
         self._plan.steps.append(step)
         self._plan.writes += writes
         if stat is not None:
-            self._plan.stamps.append(stat[CZXID : MZXID + 8] + stat[AVERSION : AVERSION + 4])
+            self._plan.seen[step.path] = stat
 
     def _skip(self, path: str, reason: str) -> None:
         self._plan.steps.append(Step(SKIP, path, reason))

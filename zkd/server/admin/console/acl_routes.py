@@ -6,7 +6,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from zkd.jute.codec import int_at, string
+from zkd.base.units import hexadecimal
+from zkd.jute.codec import int_at, long_at, string
 from zkd.jute.protocol import Err, Op, Perm
 from zkd.jute.records import Stat
 from zkd.plugins.api import AuthFailed
@@ -18,7 +19,7 @@ from zkd.server.admin.console.values import Json
 from zkd.tree import acl as acls
 from zkd.tree.default_acls import DefaultAcls
 from zkd.tree.errors import ClientRefusal, TooLong
-from zkd.tree.stat import AVERSION
+from zkd.tree.stat import AVERSION, CZXID
 
 LOSSES: Final = {Perm.READ: "read this znode", Perm.ADMIN: "change this ACL"}
 """The permissions that a caller gives up only with `force`."""
@@ -36,6 +37,7 @@ def acl(call: Call) -> Json:
         "path": path,
         "acl": acl_edits.shown(node.acl, may_administer=may_administer),
         "aversion": int_at(node.stat, AVERSION),
+        "czxid": hexadecimal(long_at(node.stat, CZXID)),
         "may_administer": may_administer,
         "schemes": ["world", "auth", *sorted(provided - {"ensemble"})],
     }
@@ -46,6 +48,7 @@ def set_acl(call: Call) -> Json:
     path, caller = call.path(), call.caller
     version = write_routes.version_of(call.body.get("aversion"), "aversion")
     node = call.znode(path, Perm.ADMIN)
+    write_routes.require_czxid(call, path)
     if version != node.stat[AVERSION : AVERSION + len(version)]:
         raise write_routes.refusal(Err.BAD_VERSION)
     try:

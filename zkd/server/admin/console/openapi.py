@@ -29,6 +29,7 @@ FIELDS: Final = {
     "scope": ("string", "What is restored: subtree (the default), missing or znode."),
     "plan": ("string", "The field `plan` of the plan that was shown."),
     "version": ("integer", "The expected version of the znode."),
+    "czxid": ("string", "The expected czxid of the znode, such as 0x1a2b."),
     "data": (["string", "null"], "The data, base64-encoded."),
     "id": ("string", "A session ID, such as 0x100000a."),
     "name": ("string", "The name of a runbook."),

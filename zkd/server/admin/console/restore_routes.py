@@ -1,7 +1,7 @@
 """The routes that plan a restore and carry it out.
 
 The server keeps no plan. A restore plans again, and writes only if the new plan has the fingerprint
-of the plan that was shown. It writes as the caller (write_routes.py), one batch after the other,
+of the plan that was shown. It writes as the caller (batches.py), one batch after the other,
 and stops at the first refusal.
 """
 
@@ -9,21 +9,17 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
-from itertools import groupby
 from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.units import hexadecimal
 from zkd.client import requests as rq
-from zkd.client.subtree import writing
 from zkd.config.gate import Denied
-from zkd.jute.protocol import Err, Op
 from zkd.local import rewriting
 from zkd.restore.as_user import SKIP, UserPlan
 from zkd.restore.live import CHANGE, CREATE, DELETE
-from zkd.server.admin.console import restore_plans, write_routes
+from zkd.server.admin.console import batches, restore_plans
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.restore_plans import Planned, Wish
@@ -36,8 +32,6 @@ STEPS_MAX: Final = 50
 WRITE_WITHIN_S: Final = 60
 COUNTS: Final = {DELETE: "deleted", CHANGE: "changed", SKIP: "skipped", CREATE: "created"}
 """The field that counts each kind of step. Steps are listed in this order, losses first."""
-
-Batch = list[tuple[str, rq.Request]]
 
 
 def plan(call: Call) -> Json:
@@ -89,52 +83,25 @@ def _carry_out(call: Call, wish: Wish, plan: UserPlan, stack: ExitStack) -> None
     trusted = None
     if plan.counters:
         trusted = stack.enter_context(closing(rewriting.Session(call.console.site.runtime_dir())))
-    session = stack.enter_context(write_routes.Session(call))
-    done, deadline = 0, time.monotonic() + WRITE_WITHIN_S
+    writes = [(write.path, rq.Request(write.op, write.body)) for write in plan.writes]
+    writer = stack.enter_context(batches.writer(call, "restore", writes, plan.seen))
+    deadline = time.monotonic() + WRITE_WITHIN_S
 
     def set_counters() -> None:
         """Only where the leader has accepted a write of the caller."""
-        paths = {write.path for write in plan.writes[:done]}
+        paths = {write.path for write in plan.writes[: writer.done]}
         paths |= {parent_and_name(path)[0] for path in paths}
         parts = (part for part in plan.counters if rewrite.path_of(part) in paths)
         if trusted is not None:
             rewriting.write(trusted, parts, call.config.jute_maxbuffer)
 
     try:
-        for batch in _batches(call, plan):
+        for batch in writer.batches(rewriting.BATCH_PARTS):
             if time.monotonic() > deadline:
                 raise wish.beyond(f"the console's limit of {WRITE_WITHIN_S} s for writing")
-            call.confirm_login()
-            _send(session, batch)
-            done += len(batch)
-    except (ApiError, Denied) as error:
+            writer.send(batch)
+    except (ApiError, Denied):
         with suppress(OperatorError):
             set_counters()
-        if not done:
-            raise
-        text = f"The restore stopped after {done:,} of {len(plan.writes):,} writes, which remain."
-        raise type(error)(error.code, f"{text} {error}") from error
+        raise
     set_counters()
-
-
-def _batches(call: Call, plan: UserPlan) -> Iterator[Batch]:
-    """The writes in their order. No multi can contain a setACL."""
-    for is_alone, writes in groupby(plan.writes, lambda write: write.op == Op.SET_ACL):
-        requests = ((write.path, rq.Request(write.op, write.body)) for write in writes)
-        most = 1 if is_alone else rewriting.BATCH_PARTS
-        yield from writing.multis(requests, call.config.jute_maxbuffer, most)
-
-
-def _send(session: write_routes.Session, batch: Batch) -> None:
-    """Write all of a batch or nothing. Raises ApiError, whose text begins with a path."""
-    path = batch[0][0]
-    try:
-        if len(batch) == 1:
-            session.write(*batch[0][1])
-            return
-        reply = session.write(*rq.multi(request for _, request in batch))
-        for (path, _), code in zip(batch, rq.response(Op.MULTI, reply), strict=True):  # noqa: B007
-            if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
-                raise write_routes.refusal(code)
-    except ApiError as error:
-        raise ApiError(error.code, f"{path}: {error}") from error

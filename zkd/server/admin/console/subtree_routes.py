@@ -1,7 +1,7 @@
 """The routes that export, delete and copy a subtree.
 
-Each reads the subtree from the tree file, as it was at one zxid. The formats and the batches are
-the ones of `zkd subtree` (zkd/client/subtree).
+Each reads the subtree from the tree file, as it was at one zxid. The formats are the ones of
+`zkd subtree` (zkd/client/subtree), and batches.py writes.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from __future__ import annotations
 import io
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -17,10 +16,11 @@ from zkd.base.units import hexadecimal
 from zkd.bus.queries import Applied
 from zkd.client import requests as rq
 from zkd.client.subtree import exporting, lines, stored, writing
-from zkd.jute.codec import long_at
-from zkd.jute.protocol import Err, Op, Perm
+from zkd.config.omission import Omission
+from zkd.jute.codec import int_at, long_at
+from zkd.jute.protocol import Perm
 from zkd.plugins.api import SnapshotNode
-from zkd.server.admin.console import scans, values, write_routes
+from zkd.server.admin.console import batches, scans, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
@@ -39,7 +39,6 @@ FLUSHED_WITHIN_S: Final = 6.0
 FLUSHED_POLL_S: Final = 0.05
 DELETING_S: Final = 5.0
 """A request begins no further batch of deletes after this time."""
-TRIES: Final = 3
 COUNTER: Final = 0xFFFF_FFFF
 """The part of a zxid that counts the transactions of an epoch."""
 
@@ -91,21 +90,26 @@ def deletion(call: Call) -> Json:
 
 
 def delete(call: Call) -> Json:
-    """Delete a subtree that has no znode newer than its plan."""
+    """Delete a subtree in which no znode and no value is newer than its plan."""
     top, planned = call.path(), call.hexadecimal("zxid")
     found, forbidden = _doomed(call, top)
     if forbidden:
         text = f"The ACLs do not let you read and delete {forbidden[0]}. Nothing was deleted."
         raise ApiError("no_auth", text)
-    _require_planned({one.path: one.stat for one in found.nodes}, planned)
-    paths = [one.path for one in reversed(found.nodes)]
-    deleted, deadline = 0, time.monotonic() + DELETING_S
-    with _batches(call) as send:
-        for batch in _grouped(call, {path: rq.delete(path, -1) for path in paths}):
-            if deleted and time.monotonic() > deadline:
-                return {"path": top, "deleted": deleted, "complete": False}
-            deleted += _delete_batch(call, send, batch, planned)
-    return {"path": top, "deleted": deleted, "complete": True}
+    seen = {one.path: one.stat for one in found.nodes}
+    for field_at, verb in ((stats.CZXID, "created"), (stats.MZXID, "changed")):
+        for path, stat in seen.items():
+            if long_at(stat, field_at) > planned:
+                raise batches.outdated(path, verb)
+    writes = [(path, rq.delete(path, int_at(seen[path], stats.VERSION))) for path in reversed(seen)]
+    deadline = time.monotonic() + DELETING_S
+    with batches.writer(call, "deletion", writes, seen) as writer:
+        for batch in writer.batches(writing.BATCH):
+            writer.send(batch)
+            if time.monotonic() > deadline:
+                break
+    deleted = writer.done - writer.vanished
+    return {"path": top, "deleted": deleted, "complete": writer.done == len(writes)}
 
 
 def copy(call: Call) -> Json:
@@ -124,19 +128,23 @@ def copy(call: Call) -> Json:
         raise ApiError("no_auth", f"{text} Nothing was copied.")
     acl_of: dict[str, bytes | None] = {}
     creations: dict[str, rq.Request] = {}
+    omission = Omission(call.config.history_omit)
     for node in found.nodes:
         znode = stored.znode_of(node, source)
         if znode.kind != lines.EPHEMERAL:
             path = znode.below(top)
+            if omission.omits(node.path, node.data) and not omission.covers(path):
+                text = f"history.omit covers {node.path} but not {path}, so the history would"
+                raise ApiError("refused", f"{text} record its value. Choose a path that it covers.")
             if znode.path:
                 parent = parent_and_name(node.path)[0]
                 caller.demand(acl_of[parent], Perm.CREATE, parent, path)
             acl_of[node.path], creations[path] = node.acl, writing.creation(path, znode)
     if not creations:
         raise ApiError("refused", "An ephemeral znode cannot be copied.")
-    with _batches(call) as send:
-        for batch in _grouped(call, creations):
-            send(batch)
+    with batches.writer(call, "copy", list(creations.items()), {}) as writer:
+        for batch in writer.batches(writing.BATCH):
+            writer.send(batch)
     skipped = len(found.nodes) - len(creations)
     return {"path": top, "created": len(creations), "ephemerals_skipped": skipped}
 
@@ -229,64 +237,3 @@ def _doomed(call: Call, top: str) -> tuple[Subtree, list[str]]:
         if not call.caller.may(acl_of[parent_and_name(one.path)[0]], Perm.DELETE, one.path)
     ]
     return found, kept + found.hidden
-
-
-# -- writing -------------------------------------------------------------------------------------
-
-
-class _Sender:
-    """Sends batches as the caller, each as one transaction, and counts the changed znodes."""
-
-    def __init__(self, session: write_routes.Session) -> None:
-        self._session = session
-        self.done = 0
-
-    def __call__(self, batch: dict[str, rq.Request]) -> None:
-        """Raises ApiError, whose text begins with the path that the server has refused."""
-        results = rq.response(Op.MULTI, self._session.write(*rq.multi(batch.values())))
-        for path, code in zip(batch, results, strict=True):
-            # The other parts of a multi that has failed have these two codes.
-            if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
-                refusal = write_routes.refusal(code)
-                raise ApiError(refusal.code, f"{path}: {refusal}")
-        self.done += len(batch)
-
-
-@contextmanager
-def _batches(call: Call) -> Iterator[_Sender]:
-    """A sender of batches. An error says how many znodes were changed before it."""
-    with write_routes.Session(call) as session:
-        sender = _Sender(session)
-        try:
-            yield sender
-        except ApiError as error:
-            if not sender.done:
-                raise
-            text = f"{error} The first {sender.done:,} changes were made and remain."
-            raise ApiError(error.code, text) from error
-
-
-def _grouped(call: Call, requests: dict[str, rq.Request]) -> Iterator[dict[str, rq.Request]]:
-    return map(dict, writing.multis(requests.items(), call.config.jute_maxbuffer, writing.BATCH))
-
-
-def _delete_batch(call: Call, send: _Sender, batch: dict[str, rq.Request], planned: int) -> int:
-    """Delete the znodes of a batch that still exist, and return their number."""
-    tries = TRIES
-    while present := call.console.frontends.znodes(batch):
-        _require_planned({path: node.stat for path, node in present.items()}, planned)
-        try:
-            send({path: request for path, request in batch.items() if path in present})
-            break
-        except ApiError as error:
-            tries -= 1
-            if error.code != "no_node" or not tries:
-                raise
-    return len(present)
-
-
-def _require_planned(found: dict[str, bytes], planned: int) -> None:
-    """Raise ApiError if one of these raw stats belongs to a znode that is newer than the plan."""
-    for path, stat in found.items():
-        if long_at(stat, stats.CZXID) > planned:
-            raise ApiError("bad_version", f"{path} was created after the plan was made.")

@@ -11,7 +11,7 @@ from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.config.gate import LATE
-from zkd.jute.codec import Reader, buffer, int_, string
+from zkd.jute.codec import Reader, buffer, int_, long_at, string
 from zkd.jute.protocol import Err, Op, Perm
 from zkd.jute.records import Create2Response, Stat
 from zkd.local.trusted import HEADER_BYTES, TrustedSession
@@ -20,12 +20,14 @@ from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.tree import acl as acls
+from zkd.tree.stat import CZXID
 
 SESSION_MS: Final = 20_000
 ANSWER_WITHIN_S: Final = 15.0
 VERSION_MIN: Final = -(1 << 31)
 VERSION_MAX: Final = (1 << 31) - 1
 ANY_VERSION: Final = -1
+NO_WRITES: Final = "The server is not accepting writes."
 REFUSALS: Final[dict[int, tuple[str, str]]] = {
     Err.NO_NODE: ("no_node", "The znode has been deleted in the meantime."),
     Err.NO_AUTH: ("no_auth", "The ACL does not allow this change."),
@@ -46,6 +48,7 @@ def set_data(call: Call) -> Json:
     """Set the data of a znode that has the given version."""
     path, data, version = call.path(), call.data(), version_of(call.body.get("version"))
     call.znode(path, Perm.WRITE)
+    require_czxid(call, path)
     stat = Stat.decode(write(call, Op.SET_DATA, string(path) + buffer(data) + version))
     return {"path": path, "stat": values.stat_fields(stat)}
 
@@ -63,6 +66,7 @@ def delete(call: Call) -> Json:
     """Delete a znode that has the given version."""
     path, version = call.path(), version_of(call.number("version", None, VERSION_MIN, VERSION_MAX))
     call.parent(path, Perm.DELETE)
+    require_czxid(call, path)
     write(call, Op.DELETE, string(path) + version)
     return {"path": path}
 
@@ -72,6 +76,16 @@ def version_of(value: object, name: str = "version") -> bytes:
     if type(value) is not int or value == ANY_VERSION or not VERSION_MIN <= value <= VERSION_MAX:
         raise ApiError("bad_request", f"`{name}` must be the current {name} of the znode.")
     return int_(value)
+
+
+def require_czxid(call: Call, path: str) -> None:
+    """Raise ApiError if the argument `czxid` is given and the znode has another one. A znode that
+    was deleted and created again can have the same version."""
+    if call.text("czxid"):
+        wanted = call.hexadecimal("czxid")
+        if long_at(call.console.frontends.znode(path).stat, CZXID) != wanted:
+            text = "The znode has been deleted and created again since it was read."
+            raise ApiError("bad_version", text)
 
 
 def refusal(err: int) -> ApiError:
@@ -98,22 +112,26 @@ class Session(ExitStack):
         if HEADER_BYTES + len(body) > (limit := self._call.config.jute_maxbuffer):
             text = f"The request is larger than jute.maxbuffer ({limit} bytes)."
             raise ApiError("too_large", text)
-        outcome = "Nothing was changed."
+        session = self.begin()
         try:
-            session = self._trusted = self._trusted or self._begin()
-            outcome = "The change may have been applied. Read the znode again to find out."
             session.request(op, body)
             err, reply = session.reply()
         except (OSError, OperatorError) as error:
-            text = f"The server is not accepting writes. {outcome}"
-            raise ApiError("unavailable", text) from error
+            outcome = "The change may have been applied. Read the znode again to find out."
+            raise ApiError("unavailable", f"{NO_WRITES} {outcome}") from error
         if err:
             raise refusal(err)
         return reply
 
-    def _begin(self) -> TrustedSession:
-        call = self._call
-        session = TrustedSession(call.console.site.runtime_dir(), SESSION_MS, ANSWER_WITHIN_S)
-        self.callback(session.close)
-        session.act_for(call.origin.address or "0.0.0.0", call.port, call.caller.identities)
-        return session
+    def begin(self) -> TrustedSession:
+        """Open the session unless it is open. Raises ApiError."""
+        if self._trusted is None:
+            call, folder = self._call, self._call.console.site.runtime_dir
+            try:
+                session = TrustedSession(folder(), SESSION_MS, ANSWER_WITHIN_S)
+                self.callback(session.close)
+                session.act_for(call.origin.address or "0.0.0.0", call.port, call.caller.identities)
+            except (OSError, OperatorError) as error:
+                raise ApiError("unavailable", f"{NO_WRITES} Nothing was changed.") from error
+            self._trusted = session
+        return self._trusted

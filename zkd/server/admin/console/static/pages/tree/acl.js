@@ -81,8 +81,9 @@ function Editor({ path, onDone, onClose }) {
 
   async function save() {
     const acl = entries.map(({ password, ...entry }) => (takesPassword(entry) ? { ...entry, password } : entry));
+    const { aversion, czxid } = current ?? base.data;
     try {
-      await send("PUT", "acl", { path }, { acl, aversion: (current ?? base.data).aversion, force: Boolean(lockout) });
+      await send("PUT", "acl", { path, czxid }, { acl, aversion, force: Boolean(lockout) });
     } catch (error) {
       if (error.code === "lockout") setLockout(error.message);
       else if (error.code === "bad_version") await get("acl", { path }).then(setCurrent);

@@ -31,7 +31,7 @@ export function Create({ znode, onDone, onClose }) {
 
 export function Delete({ znode: { path, stat }, onDone, onClose }) {
   async function remove() {
-    await send("DELETE", "znode", { path, version: stat.version });
+    await send("DELETE", "znode", { path, version: stat.version, czxid: stat.czxid });
     onDone();
     go("tree", { path: parentOf(path) });
   }
@@ -39,7 +39,7 @@ export function Delete({ znode: { path, stat }, onDone, onClose }) {
   return html`
     <${Confirm} title="Delete this znode?" verb="Delete" onConfirm=${remove} onClose=${onClose}>
       <p class="mono"><${Text} value=${path} /></p>
-      <p>The znode is deleted only if its version is still ${stat.version}. Clients that watch it are notified.</p>
+      <p>The znode is deleted only if it is unchanged (version ${stat.version}). Clients that watch it are notified.</p>
     <//>
   `;
 }

@@ -53,8 +53,9 @@ function Conflict({ base, current }) {
   const change = useLoad(current.stat.mzxid, load).data?.changes.find(
     ({ zxid }) => zxid === current.stat.mzxid,
   );
+  const what = current.stat.czxid === base.stat.czxid ? "changed" : "deleted and created again";
   return html`
-    <${Notice} tone="warning" role="alert" title="Not saved: the znode was changed while you were editing it">
+    <${Notice} tone="warning" role="alert" title="Not saved: the znode was ${what} while you were editing it">
       You started from version ${base.stat.version}. Version ${current.stat.version} was written at ${moment(current.stat.mtime)}
       ${(change?.user || change?.address) && html` by <${Client} ...${change} />`}. The difference follows, and your text is kept below it.
     <//>
@@ -89,8 +90,8 @@ function Form({ base, onDone }) {
     setBusy(true);
     setError(null);
     try {
-      const body = { data: toBase64(form.encode(text)), version: (current ?? base).stat.version };
-      end((await send("PUT", "znode", { path }, body)).stat);
+      const { version, czxid } = (current ?? base).stat;
+      end((await send("PUT", "znode", { path, czxid }, { data: toBase64(form.encode(text)), version })).stat);
     } catch (failure) {
       if (failure.code === "bad_version") await loadWhole(path).then(setCurrent, setError);
       else setError(failure);

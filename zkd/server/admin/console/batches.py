@@ -1,0 +1,121 @@
+"""Carries out a confirmed plan as the caller: the deletion, the copy or the restore of a subtree.
+
+Before each batch, the caller's login must still hold, and each znode that the batch overwrites or
+deletes must be as the plan has seen it. The leader compares only versions, and a znode that was
+deleted and created again can have the same version.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from itertools import groupby
+from typing import Final
+
+from zkd.client import requests as rq
+from zkd.client.subtree import writing
+from zkd.config.gate import Denied
+from zkd.jute.codec import long_at
+from zkd.jute.protocol import Err, Op
+from zkd.server.admin.console import write_routes
+from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.errors import ApiError
+from zkd.tree.stat import CZXID, MZXID
+
+TRIES: Final = 3
+"""How often a batch is sent while its znodes vanish, as ephemeral znodes and containers do."""
+
+Write = tuple[str, rq.Request]
+"""A request with its path."""
+
+
+def outdated(path: str, verb: str) -> ApiError:
+    """The error for a znode that was "created" or "changed" after its plan."""
+    return ApiError("bad_version", f"{path} was {verb} after the plan was made.")
+
+
+class Writer:
+    """Sends writes in their order. `seen`: the raw stat, at the time of the plan, of each existing
+    znode that is written. The methods raise ApiError and Denied."""
+
+    def __init__(
+        self, call: Call, session: write_routes.Session, writes: Sequence[Write],
+        seen: Mapping[str, bytes],
+    ) -> None:  # fmt: skip
+        self.done = 0
+        """The number of finished writes."""
+        self.vanished = 0
+        """The number of deletes in `done` whose znodes were already gone."""
+        self._call = call
+        self._session = session
+        self._writes = writes
+        self._seen = seen
+        self._written: set[str] = set()
+
+    def batches(self, most: int) -> Iterator[list[Write]]:
+        """Groups of at most `most` writes for `send`. No multi can contain a setACL."""
+        limit = self._call.config.jute_maxbuffer
+        for is_alone, writes in groupby(self._writes, lambda write: write[1].type == Op.SET_ACL):
+            yield from writing.multis(writes, limit, 1 if is_alone else most)
+
+    def send(self, batch: list[Write]) -> None:
+        """Write all of a batch or nothing."""
+        self._call.confirm_login()
+        self._session.begin()
+        for tries_left in reversed(range(TRIES)):
+            remaining = self._remaining(batch)
+            try:
+                self._transact(remaining)
+                break
+            except ApiError as error:
+                if error.code != "no_node" or not tries_left:
+                    raise
+        self._written.update(path for path, _ in batch)
+        self.done += len(batch)
+        self.vanished += len(batch) - len(remaining)
+
+    def _remaining(self, batch: list[Write]) -> list[Write]:
+        """The batch without the deletes of znodes that are gone. Refuses an outdated batch."""
+        present = self._call.console.frontends.znodes(
+            path for path, _ in batch if path in self._seen
+        )
+        for path, node in present.items():
+            seen = self._seen[path]
+            if long_at(node.stat, CZXID) != long_at(seen, CZXID):
+                raise outdated(path, "created")
+            if long_at(node.stat, MZXID) != long_at(seen, MZXID) and path not in self._written:
+                raise outdated(path, "changed")
+        return [write for write in batch if write[0] in present or write[1].type != Op.DELETE]
+
+    def _transact(self, batch: list[Write]) -> None:
+        """The text of an ApiError begins with the path that the server has refused."""
+        if not batch:
+            return
+        path = batch[0][0]
+        try:
+            if len(batch) == 1:
+                self._session.write(*batch[0][1])
+                return
+            reply = self._session.write(*rq.multi(request for _, request in batch))
+            for (path, _), code in zip(batch, rq.response(Op.MULTI, reply), strict=True):  # noqa: B007
+                # The other parts of a multi that has failed have these two codes.
+                if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
+                    raise write_routes.refusal(code)
+        except ApiError as error:
+            raise ApiError(error.code, f"{path}: {error}") from error
+
+
+@contextmanager
+def writer(
+    call: Call, noun: str, writes: Sequence[Write], seen: Mapping[str, bytes]
+) -> Iterator[Writer]:
+    """A writer with its session. An error says how far the work, which `noun` names, has come."""
+    with write_routes.Session(call) as session:
+        own = Writer(call, session, writes, seen)
+        try:
+            yield own
+        except (ApiError, Denied) as error:
+            if not own.done:
+                raise
+            text = f"The {noun} stopped after {own.done:,} of {len(writes):,} writes, which remain."
+            raise type(error)(error.code, f"{text} {error}") from error
