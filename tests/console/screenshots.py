@@ -3,7 +3,7 @@
     python -m tests.console.screenshots FOLDER [--seconds 90]
 
 Each page is taken in light, in dark and at 390 pixels. The ensemble has had an election and an
-expiry by then. For the last pictures members are killed.
+expiry by then. The day before in the charts is made up. For the last pictures members are killed.
 """
 
 from __future__ import annotations
@@ -11,15 +11,27 @@ from __future__ import annotations
 import argparse
 import functools
 import logging
+import math
+import os
+import subprocess
+import sys
+import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
+from unittest import mock
+
+from playwright.sync_api import Browser
 
 from tests.console.browser import Tab, chromium
 from tests.console.shop import CONFIG, Shop
 from tests.harness.admin import ON, port_of
 from tests.harness.ensemble import Ensemble, lines, member
+from tests.harness.passes import Passes
 from tests.harness.ports import free_port
+from zkd import testing
+from zkd.server.admin.console.sample_file import SampleFile
+from zkd.server.admin.console.sample_store import FIELDS, GAP_MS, MINUTE_MS, SampleStore
 
 SETTINGS = {**ON, "console.write": "true", "slow.request.ms": 100, "tickTime": 1000}
 SETTINGS |= {"tenant.shop.paths": "/shop", "tenant.shop.znodes": 50_000}
@@ -38,7 +50,21 @@ def three_members() -> Ensemble:
         ensemble.lines[sid] = f"{line};127.0.0.1:{ports[sid]}"
     for sid, port in ports.items():
         ensemble.servers[sid] = member(sid, ensemble.lines, {**SETTINGS, "clientPort": port})
+        write_past_day(ensemble.servers[sid].data_dir, sid)
     return ensemble
+
+
+def write_past_day(data_dir: Path, sid: int) -> None:
+    """Write the samples of a day that ended half an hour ago, with one hour of downtime."""
+    typical = [2000, 400, 1, 3, 6, 5, 12, 25, 2, 9, 45, 10, 19, 13, 4, 12_000, 250_000_000]
+    store, now_ms = SampleStore(), int(time.time() * 1000)
+    for ago_ms in range(1440 * MINUTE_MS, 30 * MINUTE_MS, -GAP_MS):
+        hours = ago_ms / 60 / MINUTE_MS
+        if int(hours) != 7:
+            share = 1 + 0.4 * math.sin(hours / 4) + 0.05 * math.sin(hours * 9)
+            values = (round(one * share) for one in typical)
+            store.record(now_ms - ago_ms, dict(zip(FIELDS, values, strict=True)))
+    SampleFile(data_dir, sid).write([], store.peaks)
 
 
 def shoot_each_look(tab: Tab, folder: Path, name: str) -> None:
@@ -129,6 +155,30 @@ def undo(tab: Tab, shoot: Shoot, shop: Shop) -> None:
     shoot("tree-history-acl")
 
 
+def backups(tab: Tab, shoot: Shoot, ensemble: Ensemble) -> None:
+    """One member's backup succeeds, and another member's backup fails."""
+    with tempfile.TemporaryDirectory() as folder:
+        for sid, target in [(1, ["--to", folder]), (2, ["--put", f"cat > {folder}/none/{{name}}"])]:
+            command = ["zkd", "backup", "--data", ensemble.servers[sid].data_dir, *target]
+            subprocess.run([sys.executable, "-m", *command], check=False, capture_output=True)
+    tab.open("backups")
+    tab.shows("Good", "Failed")
+    shoot("backups-done")
+
+
+def other_sign_ins(browser: Browser, folder: Path) -> None:
+    """The forms of a server that requires a login and has plugins for tokens."""
+    with tempfile.TemporaryDirectory() as site, mock.patch.dict(os.environ, PYTHONPATH=site):
+        Passes(Path(site), groups={})
+        with testing.server({**ON, "admin.reading.auth": "true"}, frontends=1) as server:
+            tab = Tab(browser, port_of(server), device_scale_factor=1.5)
+            tab.open("ensemble")
+            for scheme in ("pass", "digest"):
+                tab.page.get_by_label("Scheme").select_option(scheme)
+                shoot_each_look(tab, folder, f"sign-in-{scheme}")
+            tab.close()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Pictures of each page of the console.")
     parser.add_argument("folder", type=Path)
@@ -150,17 +200,26 @@ def main() -> None:
             tab.button("Sign in").click()
             shoot("sign-in")
             tab.sign_in("ops", "secret")
+            other_sign_ins(browser, arguments.folder)
             time.sleep(max(0, warm - time.monotonic()))
             tree_tools(tab, shoot)
             pages(tab, shoot, shop)
             undo(tab, shoot, shop)
+            backups(tab, shoot, ensemble)
             ensemble.kill(former)
             tab.open("ensemble", range="10m")
             tab.shows("Down", "Open the runbook")
             shoot("ensemble-problem")
+            for page in ("sessions", "tenants"):
+                tab.open(page)
+                tab.shows(f"Server {former} is not included")
+                shoot(f"{page}-silent")
+            tab.open("ensemble", range="10m")
             ensemble.kill(*(set(ensemble.servers) - {former, leader}))
             tab.shows("There is no quorum", "serves no clients")
             shoot("ensemble-outage")
+            tab.open("charts")
+            shoot("charts-outage")
             ensemble.kill(leader)
             tab.shows("This server is not responding")
             shoot("server-away")
