@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from abc import ABC, abstractmethod
 from collections import deque
 from contextlib import suppress
 from threading import Event, Thread
@@ -26,25 +27,18 @@ LIST_EVERY_S: Final = 60.0
 """The list of members is read less often than their state: reading it may open a session."""
 
 
-class Members:
-    """The last known state of each member. A thread asks them, so a dead one delays nothing."""
+class Polled(ABC):
+    """Something that a thread asks the members for, so that a dead member delays nothing."""
 
-    def __init__(self, access: Access) -> None:
-        self._access = access
-        self._ensemble: Ensemble | None = None
+    def __init__(self, every_s: float) -> None:
+        self._every_s = every_s
         self._thread: Thread | None = None
-        self._ask_at = self._list_at = 0.0
-
-    @property
-    def known(self) -> list[Member]:
-        """The members; empty until they have been asked, and for a server without an ensemble."""
-        members = self._ensemble.members if self._ensemble is not None else []
-        return [one for one in members if one.line is not None]
+        self._ask_at = 0.0
 
     def refresh(self) -> None:
         """Begin to ask the members, unless that is under way or was done a moment ago."""
         if time.monotonic() >= self._ask_at and not (self._thread and self._thread.is_alive()):
-            self._ask_at = time.monotonic() + ASK_EVERY_S
+            self._ask_at = time.monotonic() + self._every_s
             self._thread = Thread(target=self._ask, daemon=True)
             self._thread.start()
 
@@ -52,6 +46,26 @@ class Members:
         """Wait for the answers to the last `refresh`."""
         if self._thread is not None:
             self._thread.join()
+
+    @abstractmethod
+    def _ask(self) -> None:
+        """Ask the members, and keep the result. The thread runs this method."""
+
+
+class Members(Polled):
+    """The last known state of each member."""
+
+    def __init__(self, access: Access) -> None:
+        super().__init__(ASK_EVERY_S)
+        self._access = access
+        self._ensemble: Ensemble | None = None
+        self._list_at = 0.0
+
+    @property
+    def known(self) -> list[Member]:
+        """The members; empty until they have been asked, and for a server without an ensemble."""
+        members = self._ensemble.members if self._ensemble is not None else []
+        return [one for one in members if one.line is not None]
 
     def _ask(self) -> None:
         with suppress(OperatorError):
@@ -64,27 +78,14 @@ class Members:
                 self._ensemble = asked_again(self._ensemble, self._access)
 
 
-class Loads:
-    """The last known load of all members. A thread asks them, so a dead one delays nothing."""
+class Loads(Polled):
+    """The last known load of all members."""
 
     def __init__(self, source: ServerReader) -> None:
+        super().__init__(LOAD_EVERY_S)
         self._source = source
-        self._thread: Thread | None = None
-        self._ask_at = 0.0
         self.known: views.Load | None = None
         """None until the members have been asked, and while the server cannot ask them."""
-
-    def refresh(self) -> None:
-        """Begin to ask the members, unless that is under way or was done a moment ago."""
-        if time.monotonic() >= self._ask_at and not (self._thread and self._thread.is_alive()):
-            self._ask_at = time.monotonic() + LOAD_EVERY_S
-            self._thread = Thread(target=self._ask, daemon=True)
-            self._thread.start()
-
-    def wait(self) -> None:
-        """Wait for the answers to the last `refresh`."""
-        if self._thread is not None:
-            self._thread.join()
 
     def _ask(self) -> None:
         found = None
