@@ -265,11 +265,13 @@ async def adopt(
                 server_hostname=host if client else None,
                 ssl_handshake_timeout=timeout_s if client else None,
             )
-    except BaseException:
+    except BaseException as error:
         if isinstance(loop, uvloop.Loop):
             sock.detach()  # uvloop has closed it, and the number may be another one's by now
         else:
             sock.close()
+        if isinstance(error, ConnectionResetError) and not error.args:  # as the loops raise it
+            error.args = ("the connection was closed during the TLS handshake",)
         raise
     if isinstance(loop, uvloop.Loop) and transport.is_closing():
         sock.detach()  # it has come to its end before uvloop took the object: as above

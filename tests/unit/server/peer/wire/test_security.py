@@ -93,6 +93,24 @@ def test_who_says_nothing_is_taken_for_a_plain_one(
     on_loop(work())
 
 
+@pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01"])
+def test_an_aborted_handshake_has_a_reason(
+    on_loop: OnLoop,  # noqa: F811
+    tls: sockets.Security,  # noqa: F811
+    sent: bytes,
+) -> None:
+    async def work() -> None:
+        loop = asyncio.get_running_loop()
+        [listener] = await sockets.bind(loop, [(LOCAL, 0)])
+        with listener, socket.create_connection(listener.getsockname()) as theirs:
+            ours, _ = await loop.sock_accept(listener)
+            theirs.sendall(sent)
+        with pytest.raises(OSError, match="closed during the TLS handshake"):
+            await sockets.adopt(loop, Made(), ours, tls, None)
+
+    on_loop(work())
+
+
 def test_a_peer_that_is_gone_when_its_certificate_is_looked_at_is_refused() -> None:
     gate = Gate(Made(), lambda certificate, address: address == LOCAL)
     transport = Gone()
