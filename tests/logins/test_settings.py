@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import tarfile
+import tempfile
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -223,6 +224,29 @@ def test_the_check_explains_settings_and_reports_the_hooks_error(tmp_path: Path)
     rows = {row["key"]: (row["value"], row["meaning"]) for row in report["keys"]}
     assert rows[f"{KEY}name"] == ("root", "The only member.")
     assert rows[f"{KEY}word.file"] == (str(site.secret), "The members' password.")
+
+
+def test_the_doctor_finds_a_secret_file_that_is_open_or_closed() -> None:
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        site = Site(Path(folder))
+        (site.folder / "data").mkdir(0o700)
+
+        def found() -> list[tuple[str, bool]]:
+            rows = json.loads(site.zkd("doctor", "files", site.config, "--json")[1])["files"]
+            return [(one["what"], one["starts"]) for one in rows if one["path"] == str(site.secret)]
+
+        site.folder.chmod(0o755)
+        assert found() == []
+        site.secret.chmod(0o644)
+        exposed = "any user on this machine can read a file that contains secrets"
+        assert found() == [(exposed, True)]
+        site.configure("authProvider.1=plugin:club")
+        assert found() == [(exposed, False)]
+        if os.geteuid() == 0:  # only root checks the files for another user
+            site.secret.chmod(0o600)
+            os.chown(site.folder / "data", 54321, 54321)
+            ((what, _),) = found()
+            assert what.endswith(f"cannot read {KEY}word.file")
 
 
 def test_an_unconfigured_plugin_is_off_unless_it_is_required(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from operator import attrgetter
@@ -64,16 +64,20 @@ class Exposure:
     """Whether a server starts in spite of it."""
 
 
+def open_secrets(files: Iterable[Path]) -> Iterator[Exposure]:
+    """Those of some files with secrets that every user may read."""
+    for file in filter(rights.open_to_others, files):
+        yield Exposure(
+            "any user on this machine can read a file that contains secrets",
+            file,
+            f"chmod o= {shlex.quote(str(file))}",
+            "if other users have had access to this machine, create a new secret",
+        )
+
+
 def readable(config: Config) -> Iterator[Exposure]:
     """Secrets and znodes that every user may read: with these a server does not start."""
-    for key in key_files(config):
-        if rights.open_to_others(key):
-            yield Exposure(
-                "any user on this machine can read a file that contains secrets",
-                key,
-                f"chmod o= {shlex.quote(str(key))}",
-                "if other users have had access to this machine, create a new secret",
-            )
+    yield from open_secrets(key_files(config))
     for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
         found = open_state(folder)
         if found is not None:

@@ -12,6 +12,7 @@ from zkd.base.errors import OperatorError
 from zkd.client.server_status import ServerStatus, inquire
 from zkd.client.target import Target
 from zkd.config import Config, exposures
+from zkd.diagnosis.plugin_files import wrong_plugin_files
 from zkd.diagnosis.readings import ServerReader
 from zkd.local import data_folders
 from zkd.local.server_files import require_folders
@@ -91,7 +92,8 @@ def wrong_permissions(server: Config) -> list[exposures.Exposure]:
     OperatorError."""
     require_folders(server)
     exposed = [*exposures.readable(server), *exposures.writable(server)]
-    return [*exposed, *data_folders.foreign(server), *closed_files(server)]
+    closed = [*data_folders.foreign(server), *closed_files(server)]
+    return [*exposed, *closed, *wrong_plugin_files(server)]
 
 
 def file_object(one: exposures.Exposure) -> dict[str, object]:

@@ -1,4 +1,4 @@
-"""The check of plugins and their settings for `zkd config check`.
+"""The check of plugins and their settings for `zkd config check` and `zkd doctor`.
 
 It imports the third-party plugins that the configuration uses. Root often runs it, so it calls
 only hooks that have no reason to create files: the hooks of auth plugins, and of plugins that
@@ -8,11 +8,12 @@ declare their settings.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from importlib.metadata import entry_points
+from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
+from typing import NamedTuple
 
 from zkd.config import default_acls
 from zkd.config.findings import Finding, Level
@@ -23,6 +24,15 @@ from zkd.plugins.api import ENTRY_POINT_GROUP, KINDS, Config, settings
 from zkd.plugins.auth import AuthRegistry
 from zkd.tree import acl as acls
 from zkd.tree.errors import Undecided
+
+
+class NamedFile(NamedTuple):
+    """A file that a plugin's setting names."""
+
+    plugin: str
+    key: str
+    path: Path
+    is_secret: bool
 
 
 @dataclass(slots=True)
@@ -39,13 +49,9 @@ def check_plugins(config: Config, enforced: Sequence[str] = ()) -> Checked:
 
     `enforced` are the schemes of which a client needs one.
     """
-    logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # the findings say it all
     points = list(entry_points(group=ENTRY_POINT_GROUP))
-    foreign = [point for point in points if not loader.source_of(point).shipped]
-    plugins = loader.gather(
-        config, KINDS, foreign, calls=lambda plugin, declares: declares or plugin.kind == "auth"
-    )
-    plugins.close()
+    foreign = _foreign(points)
+    plugins = _gather(config, foreign, with_hooks=True)
     checked = Checked(list(loader.unclaimed(config, points)))
     checked.findings += unknown_schemes(config, {one.item.scheme for one in plugins.auth})
     required = loader.required_auth(config)
@@ -73,10 +79,35 @@ def check_plugins(config: Config, enforced: Sequence[str] = ()) -> Checked:
         for key, one in declared.by_key(declarations).items():
             is_secret = one.secret and not declared.names_file(key, one)
             checked.keys[f"plugin.{name}.{key}"] = PluginKey(one.help, is_secret, name in reloading)
-        if not loader.is_off(config, name, declarations):
-            files = declared.files(settings(config, name), declarations)
-            checked.files += [(f"plugin.{name}.{key}", path) for key, _, path in files]
+    checked.files += [(one.key, one.path) for one in _files(config, plugins)]
     return checked
+
+
+def named_files(config: Config) -> list[NamedFile]:
+    """The files that the settings of the plugins in use name. No hook is called."""
+    foreign = _foreign(entry_points(group=ENTRY_POINT_GROUP))
+    return list(_files(config, _gather(config, foreign, with_hooks=False)))
+
+
+def _foreign(points: Iterable[EntryPoint]) -> list[EntryPoint]:
+    return [point for point in points if not loader.source_of(point).shipped]
+
+
+def _gather(config: Config, points: list[EntryPoint], *, with_hooks: bool) -> loader.PluginSet:
+    logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # the findings say it all
+
+    def calls(plugin: loader.Installed, declares: bool) -> bool:
+        return with_hooks and (declares or plugin.kind == "auth")
+
+    with closing(loader.gather(config, KINDS, points, calls=calls)) as plugins:
+        return plugins
+
+
+def _files(config: Config, plugins: loader.PluginSet) -> Iterator[NamedFile]:
+    for name, declarations in plugins.declared.items():
+        if not loader.is_off(config, name, declarations):
+            for key, setting, path in declared.files(settings(config, name), declarations):
+                yield NamedFile(name, f"plugin.{name}.{key}", path, setting.secret)
 
 
 def _invalid_default_acls(config: Config) -> Iterator[Finding]:
