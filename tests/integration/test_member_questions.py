@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kazoo.exceptions import InvalidACLError
+from kazoo.security import make_acl
 
 from tests.harness import admin
 from tests.harness.ensemble import Ensemble
@@ -75,6 +77,17 @@ def test_every_member_gets_all_answers(servers: dict[int, Server]) -> None:
     for server in servers.values():
         assert "election.refused" not in server.log.read_text()
         assert "election.duplicate_id" not in server.log.read_text()
+
+
+def test_the_leader_logs_a_scheme_that_it_lacks_once(three: Ensemble) -> None:
+    client, log = three.client(3), three.servers[three.leader()].log
+    for _ in range(2):
+        with pytest.raises(InvalidACLError):
+            client.create("/ldap", acl=[make_acl("ldap", "ann", all=True)])
+    with pytest.raises(InvalidACLError):
+        client.create("/other", acl=[make_acl("other", "ann", all=True)])
+    until(lambda: "auth.unknown_scheme scheme=other" in log.read_text(), why=log.read_text)
+    assert log.read_text().count("auth.unknown_scheme scheme=ldap") == 1
 
 
 def test_facts_lead_to_each_console(servers: dict[int, Server]) -> None:

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from zkd import logs
-from zkd.plugins.auth import AuthRegistry
 from zkd.server.peer.frontends import FrontEnds
 from zkd.server.peer.metrics import PeerMetrics
 from zkd.server.peer.storage_link import StorageLink
+from zkd.server.peer.unknown_schemes import WarningRegistry
 from zkd.server.peer.validator import Validator
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class Parts:
         self.name = child.name
         self.log = logs.get(child.name)
         plugins = child.plugins.load("peer")
-        registry = AuthRegistry(plugins, config.raw)
+        registry = WarningRegistry(plugins, config.raw, self.log)
         self.bus = child.join_bus()
         self.metrics = PeerMetrics(
             child, self.log, sessions, tree=lambda: self.validator.tree, held=held
