@@ -19,6 +19,7 @@ from kazoo.security import make_digest_acl_credential
 from playwright.sync_api import Browser, expect
 
 from tests.console.browser import Tab, chromium
+from tests.harness import wire
 from tests.harness.admin import ON, port_of
 from tests.harness.console_api import Api
 from tests.harness.ensemble import Ensemble
@@ -31,7 +32,8 @@ USERS = {1: "ann", 2: "bob", 3: "cem"}
 """The user who is connected to each member."""
 SETTINGS = {
     **ON, "console.write": "true", "flush.interval": "50ms", "frontends": 1, "slow.request.ms": 0,
-    "reconfigEnabled": "true", "standaloneEnabled": "false",
+    "reconfigEnabled": "true", "standaloneEnabled": "false", "audit.enable": "true",
+    "audit.sinks": "json", "localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true",
     "DigestAuthenticationProvider.superDigest": make_digest_acl_credential("root", "secret"),
 }  # fmt: skip
 
@@ -147,11 +149,54 @@ def test_sessions_are_sorted_and_lead_to_their_server(scene: Scene, tabs: dict[i
     tab.press(tab.button("Sign in"))
     tab.sign_in("ops", "secret")
     tab.open("sessions", id=scene.session(2))
-    tab.shows("bob", "/config", "/locks/own-2/lock-", "open the console of server 2")
-    expect(tab.button("Close session")).to_have_count(0)
-    operator = scene.apis[1].user("digest ops:secret")
-    route = f"/sessions/{scene.session(2)}"
-    until(lambda: "connected to server 2." in operator.send("DELETE", route).json["error"])
+    tab.shows("bob", "/config", "/locks/own-2/lock-")
+
+
+def test_a_session_is_closed_at_any_member(scene: Scene, tabs: dict[int, Tab]) -> None:
+    tab, servers = tabs[1], scene.ensemble.servers
+    leader = scene.ensemble.leader()
+    pairs = (2, 1), (leader, leader % 3 + 1), (leader % 3 + 1, leader)
+    for number, (sid, asked) in enumerate(pairs):
+        with wire.Client(servers[sid].port, timeout_ms=30_000) as client:
+            client.ask(wire.CREATE, wire.create("/held", b"", wire.OPEN, 1))
+            session, api = client.session.session, scene.apis[asked]
+            route = f"/sessions/{session:#x}"
+            until(lambda api=api, route=route: api.get(route, members="all")["connected"])
+            assert api.code("DELETE", route) == "login_required"
+            if number == 0:
+                tab.open("sessions", id=hex(session))
+                tab.press(tab.button("Close session"))
+                tab.press(
+                    tab.page.get_by_role("dialog").get_by_role("button", name="Close session")
+                )
+                tab.shows("The session is closed")
+            else:
+                assert api.user("digest ops:secret").code("DELETE", route) == "ok"
+            assert client.receive() is None
+        scene.clients[asked].sync("/")
+        assert scene.clients[asked].exists("/held") is None
+        audit = servers[asked].data_dir / "zookeeper_audit.json"
+        until(lambda audit=audit, session=session: any(
+            all(word in line for word in ("console_close_session", '"ops', hex(session), "success"))
+            for line in audit.read_text().splitlines()
+        ))  # fmt: skip
+
+
+def test_a_local_session_leads_to_the_console_of_its_member(
+    scene: Scene, tabs: dict[int, Tab]
+) -> None:
+    tab = tabs[1]
+    with wire.Client(scene.ensemble.servers[2].port, timeout_ms=30_000) as client:
+        tab.open("sessions", id=hex(client.session.session))
+        tab.press(tab.button("Close session"))
+        dialog = tab.page.get_by_role("dialog")
+        tab.press(dialog.get_by_role("button", name="Close session"))
+        expect(dialog).to_contain_text("Only server 2 can close this session")
+        tab.press(dialog.get_by_role("button", name="Cancel"))
+        expect(tab.link("Open server 2")).to_have_attribute(
+            "href", re.compile(f":{scene.apis[2].port}/console/.*{client.session.session:#x}")
+        )
+        client.ask(wire.PING)
 
 
 def test_the_load_and_the_events_of_all_members_are_shown(tabs: dict[int, Tab]) -> None:

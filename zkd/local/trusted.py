@@ -26,11 +26,24 @@ PING_XID: Final = -2
 PINGS_EACH_TIMEOUT: Final = 4
 
 
+class SessionRefused(OperatorError):
+    """The session has ended, is local to another member, or has another password."""
+
+
 class TrustedSession:
     """One session. Every failure raises OperatorError with the advice `mend`."""
 
-    def __init__(self, runtime_dir: Path, timeout_ms: int, within_s: float, mend: str = "") -> None:
-        """`timeout_ms` is the session timeout, and `within_s` the longest wait for a reply."""
+    def __init__(
+        self,
+        runtime_dir: Path,
+        timeout_ms: int,
+        within_s: float,
+        mend: str = "",
+        *,
+        resumed: tuple[int, bytes] = (0, bytes(16)),
+    ) -> None:
+        """`timeout_ms` is the session timeout, and `within_s` the longest wait for a reply.
+        `resumed` has the ID and the password of an existing session, which then moves here."""
         self.zxid = 0
         """The zxid of the last reply: the server has applied everything up to it."""
         self._mend = mend
@@ -41,8 +54,10 @@ class TrustedSession:
         self._socket.settimeout(within_s)
         self._replies = self._socket.makefile("rb")
         try:
-            self._send(ConnectRequest(0, 0, timeout_ms, 0, bytes(16), False).encode())
+            self._send(ConnectRequest(0, 0, timeout_ms, *resumed, False).encode())
             self._timeout_ms = ConnectResponse.from_bytes(self._frame()).timeOut
+            if self._timeout_ms <= 0:
+                raise SessionRefused("the ensemble has refused the session", "this server", mend)
         except OperatorError:
             self.close()
             raise

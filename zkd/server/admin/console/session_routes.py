@@ -6,19 +6,25 @@ import base64
 import json
 import time
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any, Final
 
+from zkd.base.errors import OperatorError
 from zkd.base.units import hexadecimal
 from zkd.bus.queries import CloseSession, Ephemerals
+from zkd.config import Config
 from zkd.jute.names import op_name
+from zkd.jute.protocol import Op
 from zkd.local import views
+from zkd.local.trusted import SessionRefused, TrustedSession
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.asking import all_members, chosen_members, member_fields
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
-from zkd.status.connections import ORDERS, Paging
+from zkd.server.admin.console.write_routes import refusal
+from zkd.status.connections import ORDERS, Connection, Paging
+from zkd.zab.sessions import password_of
 
 PAGE_MAX: Final = 1000
 PATHS_MAX: Final = 1000
@@ -103,12 +109,12 @@ def _stored_timeout(call: Call, session: int, *, must_exist: bool) -> int | None
 
 
 def close(call: Call) -> Json:
-    """End a session that is connected to this server, and wait until it has ended."""
+    """End a session that is connected to any member, and wait until it has ended."""
     frontends, wanted = call.console.frontends, call.hexadecimal("id")
     reasons = [one for one in frontends.ask_all(CloseSession(wanted)) if one is not None]
     if not reasons:
-        raise _not_here(call, wanted)
-    if all(reasons):
+        _close_from_here(call, wanted, _connection_elsewhere(call, wanted))
+    elif all(reasons):
         raise ApiError("refused", f"The session cannot be closed now: {reasons[0]}.")
     deadline = time.monotonic() + CLOSED_WITHIN_S
     while frontends.sessions([wanted]) or frontends.ask_one(Ephemerals(wanted, 0))[0]:
@@ -118,17 +124,47 @@ def close(call: Call) -> Json:
     return {"id": hexadecimal(wanted)}
 
 
-def _not_here(call: Call, session: int) -> ApiError:
-    """The refusal to close a session of another member. Members only answer each other's questions,
-    so `console.write` and the audit log of each member govern its own clients."""
-    row = views.connections(all_members(call), [session], ["address"]).by_session.get(session)
-    if row is not None:
-        text = "This session is connected to server {}. Close it in that server's console."
-        return ApiError("refused", text.format(row["server"]))
+def _connection_elsewhere(call: Call, session: int) -> Connection:
+    """The connection of a session at another member. Raises ApiError if no member reports one."""
+    found = views.connections(all_members(call), [session], ["timeout_ms"])
+    if session in found.by_session:
+        return found.by_session[session]
     has_ephemerals = call.console.frontends.ask_one(Ephemerals(session, 0))[0]
     _stored_timeout(call, session, must_exist=not has_ephemerals)
-    text = (
-        "This session is not connected to this server. Close it in the console of the server "
-        "that its client is connected to, or wait until it expires."
-    )
-    return ApiError("refused", text)
+    where = " to a server that has answered" if found.replies.silent else ""
+    text = f"This session is not connected{where}. It expires unless its client is heard from."
+    raise ApiError("refused", text)
+
+
+def _close_from_here(call: Call, session: int, connection: Connection) -> None:
+    """Move a session to this server as its client could, and close it as the caller. The other
+    member gets no order, because the election port only answers questions."""
+    resumed = session, password_of(session, _session_key(call.config))
+    sockets, timeout_ms = call.console.site.runtime_dir(), connection["timeout_ms"]
+    try:
+        moved = TrustedSession(sockets, timeout_ms, CLOSED_WITHIN_S, resumed=resumed)
+        with closing(moved):
+            moved.act_for(call.origin.address or "0.0.0.0", call.port, call.caller.identities)
+            moved.request(Op.CLOSE_SESSION, b"")
+            if err := moved.reply()[0]:
+                raise refusal(err)
+    except SessionRefused:
+        text = (
+            f"Only server {connection['server']} can close this session: it is a local session, "
+            "or the members' session keys differ. Close it in that server's console."
+        )
+        raise ApiError("refused", text) from None
+    except OperatorError:
+        text = (
+            "The session may still be open: this server is not accepting writes, or the client "
+            "has reconnected. Try again."
+        )
+        raise ApiError("unavailable", text) from None
+
+
+def _session_key(config: Config) -> bytes | None:
+    """The key of a member's session passwords (zkd/server/peer/session_passwords.py)."""
+    try:
+        return config.session_key.read_bytes().strip() if "session.key" in config.raw else None
+    except OSError as error:
+        raise ApiError("unavailable", f"session.key cannot be read: {error.strerror}.") from None

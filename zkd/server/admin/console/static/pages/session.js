@@ -64,22 +64,30 @@ function Elsewhere({ id, server, overview }) {
   const open = url && html`<a class="button" href=${url + link("sessions", { id })}>Open server ${server}</a>`;
   return html`
     <${Notice} title="To close this session, open the console of server ${server}" action=${open}>
-      A member closes only the sessions of its own clients.
+      This server cannot close it.
     <//>
   `;
 }
 
 function Open({ id, me, overview }) {
   const [step, setStep] = useState("open");
+  const [refused, setRefused] = useState(false);
   const route = `sessions/${id}`;
   const result = useLoad(id, () => send("GET", route, { members: "all" }), { every: step === "closed" ? null : 3000 });
   const session = result.data;
-  const close = () => send("DELETE", route).then(() => setStep("closed"));
+  const close = () =>
+    send("DELETE", route).then(
+      () => setStep("closed"),
+      (error) => {
+        setRefused(error.code === "refused");
+        throw error;
+      },
+    );
   const mayClose = me.may_close_sessions && session?.connected && step !== "closed";
-  const closable = mayClose && session.server === me.server_id;
+  const onlyElsewhere = mayClose && refused && session.server !== me.server_id;
   const actions = html`
     <a class="button" href=${link("sessions")}>All sessions</a>
-    ${closable && html`<button type="button" class="button risky" onClick=${() => setStep("asking")}>Close session</button>`}
+    ${mayClose && html`<button type="button" class="button risky" onClick=${() => setStep("asking")}>Close session</button>`}
   `;
   return html`
     <${Page} title="Session ${id}" heading=${html`Session <span class="mono">${id}</span>`} actions=${actions}>
@@ -88,7 +96,7 @@ function Open({ id, me, overview }) {
           ? html`<${Notice} tone="good" role="status" title="The session is closed">Its ephemeral znodes were deleted.<//>`
           : html`<${Loaded} result=${result}>${(data) => html`<${Details} session=${data} />`}<//>`
       }
-      ${mayClose && !closable && html`<${Elsewhere} id=${id} server=${session.server} overview=${overview} />`}
+      ${onlyElsewhere && html`<${Elsewhere} id=${id} server=${session.server} overview=${overview} />`}
       ${
         step === "asking" &&
         session &&
