@@ -7,8 +7,11 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
+from pathlib import Path
 from typing import Final
+
+import apsw
 
 from zkd.archive.callers import (
     JOURNAL,
@@ -21,6 +24,9 @@ from zkd.archive.callers import (
     read_reached,
 )
 from zkd.archive.store import FolderStore
+from zkd.base.errors import OperatorError
+from zkd.storage.files import HISTORY_NAME, find_log
+from zkd.storage.log import LogReader
 
 CALLERS_MAX: Final = 500_000
 """The oldest callers are forgotten beyond this number, which is reached only while no segment can
@@ -155,3 +161,15 @@ class CallerJournal:
                 self._append(meanwhile, reached_line(self.reached))
         finally:
             self._meanwhile = None
+
+
+def end_callers_of_last_run(data_dir: Path, log_dir: Path) -> None:
+    """End the callers that a crash has left open, at the end of the log. A member does this before
+    it synchronises, because their sessions may have written through other members meanwhile."""
+    journal = CallerJournal(FolderStore(data_dir / HISTORY_NAME))
+    if any(caller.last == OPEN for caller in journal.known()):
+        with (
+            suppress(OperatorError, OSError, apsw.Error),  # storage reports what is wrong
+            closing(LogReader(find_log(log_dir), cache_bytes=0)) as log,
+        ):
+            journal.end_orphans((), log.last())

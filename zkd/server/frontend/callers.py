@@ -1,8 +1,11 @@
 """Reports to the admin process who sends writes, for the history (zkd/archive/callers.py).
 
 A connection is reported when its first write is applied, again when it writes with other
-identities, and at its end. A login waits for the writes before it, so the identities that a
-connection has when a write is applied are those with which it was sent.
+identities, and at its end. Its report also ends when its session writes elsewhere, because the
+connection may be half-open for long after its client has moved.
+
+A login waits for the writes before it, so the identities that a connection has when a write is
+applied are those with which it was sent.
 """
 
 from __future__ import annotations
@@ -14,7 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.bus.messages import CALLERS
 from zkd.bus.sockets import Outbox
-from zkd.bus.txns import CONN, EFFECTS, ZXID
+from zkd.bus.txns import BODY, CONN, EFFECTS, ZXID
+from zkd.jute.codec import LONG
 from zkd.server.frontend import states
 from zkd.server.frontend.client import Client
 from zkd.tree.acl import UNDECIDED
@@ -60,6 +64,8 @@ class CallerReports:
         self._auth = auth
         self._open: dict[int, Report] = {}
         """The last report of each connection that has one, by its number."""
+        self.writers: dict[bytes, Client] = {}
+        """These connections by their sessions, encoded as a transaction's body begins."""
         self._left: dict[int, Report] = {}
         """The same of ended connections whose writes may still be applied; a first zxid of 0 means
         that none has been."""
@@ -89,7 +95,15 @@ class CallerReports:
             self._end(client.number, txn[ZXID] - 1)
             client.reported = client.identities
             self._open[client.number] = report = self._report(client, txn[ZXID])
+            self.writers[LONG.pack(client.session)] = client
             self._send(report)
+
+    def wrote_elsewhere(self, txn: tuple[Any, ...]) -> None:
+        """A transaction is applied of a session in `writers` that its connection has not sent."""
+        if _changes_znodes(txn):
+            client = self.writers[txn[BODY][: LONG.size]]
+            self._end(client.number, txn[ZXID] - 1)
+            client.reported = False
 
     def disconnected(self, client: Client, applied: int) -> None:
         """A connection ends when the transactions up to `applied` are applied."""
@@ -117,6 +131,9 @@ class CallerReports:
         known = self._open.pop(number, None)
         if known is None:
             return None
+        session = LONG.pack(known[0])
+        if (writer := self.writers.get(session)) is not None and writer.number == number:
+            del self.writers[session]
         report = (known[0], known[1], last, *known[3:])
         self._ended.append(report)
         self._send(report)

@@ -54,7 +54,7 @@ from zkd.bus.messages import (
 )
 from zkd.bus.questions import Questions
 from zkd.bus.sockets import Outbox
-from zkd.bus.txns import CONN, EFFECTS, LIFE, ZXID
+from zkd.bus.txns import BODY, CONN, EFFECTS, LIFE, ZXID
 from zkd.config.derived import grant_length_s
 from zkd.jute.protocol import Err
 from zkd.metrics.descriptors import Reserve
@@ -151,6 +151,7 @@ class FrontEnd:
         self.commit_metrics = CommitMetrics(metrics.registry, sampling=config.metrics_sampling)
         self.audit = audit.begin(child, log, metrics.registry, auth, plugins)
         self.callers = CallerReports(config, child.life, loop, auth)
+        self._writers: dict[bytes, Client] = self.callers.writers
         self.replica = replica = Replica(
             config,
             auth,
@@ -398,6 +399,10 @@ class FrontEnd:
             self.callers.wrote_later(txn)
             if self.audit is not None:
                 self.audit.completed_later(txn)
+        elif self._writers:
+            body: bytes = txn[BODY]
+            if body[:8] in self._writers:
+                self.callers.wrote_elsewhere(txn)
         if effects and effects[-1][0] >= fx.QUOTA:
             self._follow_sessions(txn)
 

@@ -115,6 +115,10 @@ class Supervisor:
             worker = Worker(f"frontend {i + 1}", index=i, listener=plain, secure_listener=secure)
             self.workers.append(worker)
         self.sockets.make()  # not before: a server that is refused a port leaves none
+        if self.config.distributed:
+            from zkd.server.admin.callers import end_callers_of_last_run
+
+            end_callers_of_last_run(self.config.data_dir, self.config.data_log_dir)
         admin = Worker("admin", admin_listeners=client_ports.listen_for_admin(self.config))
         self.workers += [Worker("storage"), Worker("peer"), admin]
         self._catch_signals()
