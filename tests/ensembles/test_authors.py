@@ -9,6 +9,7 @@ import signal
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import pytest
 from kazoo.client import KazooClient
 
 from tests.contract import record
@@ -23,9 +24,16 @@ from tests.harness.authors import (
     wait_until_shown,
     wait_until_stored,
 )
+from tests.harness.ensemble import Ensemble
 from tests.harness.mixed_ensemble import QUICK, MixedEnsemble, ensemble
+from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from zkd import cli
+from zkd.archive.filed_callers import segment_files
+from zkd.archive.store import FolderStore
+from zkd.local import authors as lookup
+from zkd.local import members as questions
+from zkd.storage.log import MAX_ZXID
 
 __all__ = ["pytestmark"]
 
@@ -40,6 +48,10 @@ def run(kinds: str, work: Callable[[MixedEnsemble], Awaitable[None]], *observers
 
 def data(members: MixedEnsemble, sid: int) -> Path:
     return members.member_folder(sid) / "data"
+
+
+def filed(history: Path) -> list:
+    return segment_files(FolderStore(history), [(0, MAX_ZXID)])
 
 
 def connect(members: MixedEnsemble, sid: int) -> wire.Client:
@@ -214,3 +226,85 @@ def test_a_backup_has_the_authors_of_the_last_second(tmp_path):
         assert authors.items() <= shown(tmp_path / "backup").items()
 
     run("ZZZ", work)
+
+
+def test_a_member_with_a_short_history_does_not_hide_older_authors():
+    async def work(members):
+        history = data(members, 3) / "history"
+
+        def write_and_file(path):
+            author = write(members, 2, path)
+            wait_until_stored(data(members, 3), author)
+            with connect(members, 2) as client:
+                zxid = int.from_bytes(client.call(wire.EXISTS, wire.text(path) + b"\0")[1][:8])
+            # A new admin process writes a segment at once.
+            os.kill(members.servers[3].processes()["admin"], signal.SIGKILL)
+            until(lambda: any(file.last >= zxid for file in filed(history)))
+            return author
+
+        await members.start_led_by(3)
+        wait_until_stored(data(members, 1), write(members, 2, "/first"))
+        await members.stop(1)
+        old = write_and_file("/old")
+        older = filed(history)
+        new = write_and_file("/new")
+        await members.stop(2)
+        for file in older:
+            (history / file.name).unlink()
+        await members.start(1)
+        wait_until_stored(data(members, 1), new)
+        assert stored(data(members, 1))["/old"] is None
+        await members.start(2)
+        wait_until_stored(data(members, 1), old)
+
+    run("ZZZ", work)
+
+
+def test_a_half_open_connection_is_not_the_author_of_writes_elsewhere(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with Ensemble(2, 1) as ensemble:
+        servers, leader = ensemble.servers, ensemble.leader()
+        old, other = 3, 3 - leader
+        servers[other].stop()
+        servers[other]._settings["history.retain"] = "off"
+        ensemble.start(other)
+        ensemble.all_serve()
+        with wire.Client(servers[old].port, source="127.0.0.7") as first:
+            create(first, "/before")
+            session = {"session": first.session.session, "password": first.session.password}
+            with wire.Client(servers[other].port, source="127.0.0.8", **session) as second:
+                create(second, "/elsewhere")
+            with wire.Client(servers[old].port, source="127.0.0.9") as third:
+                create(third, "/last")
+            known = {"/before": ("127.0.0.7", "", old), "/last": ("127.0.0.9", "", old)}
+            for sid in (old, leader):
+                wait_until_stored(servers[sid].data_dir, known)
+                assert stored(servers[sid].data_dir)["/elsewhere"] is None
+                assert "which has no record" in shown(servers[sid].data_dir)["/elsewhere"]
+
+        # The same holds for a connection that has ended in a crash.
+        with wire.Client(servers[old].port, source="127.0.0.7") as client:
+            create(client, "/crashes")
+            known["/crashes"] = ("127.0.0.7", "", old)
+            wait_until_stored(servers[old].data_dir, known)
+            ensemble.kill(old)
+            with moved(client, servers[other].port, "127.0.0.8") as client:
+                create(client, "/meanwhile")
+        ensemble.start(old)
+        ensemble.all_serve()
+        with wire.Client(servers[old].port, source="127.0.0.9") as client:
+            create(client, "/again")
+        for sid in (old, leader):
+            wait_until_stored(servers[sid].data_dir, known | {"/again": ("127.0.0.9", "", old)})
+            assert stored(servers[sid].data_dir)["/meanwhile"] is None
+
+        # A frozen admin process is asked for the first batch only.
+        asked, asking = [], questions.asking
+        monkeypatch.setattr(lookup, "HELD_CHANGES", 1)
+        monkeypatch.setattr(
+            questions, "asking", lambda *all_: asked.append(all_[1]) or asking(*all_)
+        )
+        with still(servers[other], "admin"):
+            assert len(shown(servers[other].data_dir)) == 6
+        assert sum("admin" in one for one in asked) == 1

@@ -33,9 +33,13 @@ NOT_RECORDED: Final = "The client was not recorded."
 # -- single changes ------------------------------------------------------------------------------
 
 
-def with_authors(changes: Iterable[HistoryEntry], config: Config) -> Iterator[HistoryEntry]:
+def with_authors(
+    changes: Iterable[HistoryEntry], config: Config, late: set[str] | None = None
+) -> Iterator[HistoryEntry]:
     """Yield the changes of a server's history. Each one that a client has made gets `caller` or
-    `author_unknown`. The members are asked only if a caller is missing."""
+    `author_unknown`. The members are asked only if a caller is missing. A command that calls
+    this function repeatedly passes the same `late` (see `members.ask`)."""
+    late = set() if late is None else late
     held: list[HistoryEntry] = []
     size = 0
     for change in changes:
@@ -45,21 +49,22 @@ def with_authors(changes: Iterable[HistoryEntry], config: Config) -> Iterator[Hi
         held.append(change)
         size += change.size or 0
         if len(held) >= HELD_CHANGES or size >= HELD_BYTES:
-            yield from _completed(held, config)
+            yield from _completed(held, config, late)
             held, size = [], 0
     if held:
-        yield from _completed(held, config)
+        yield from _completed(held, config, late)
 
 
 def _lacks_author(change: HistoryEntry) -> bool:
     return change.caller is None and not change.by_server
 
 
-def _completed(changes: list[HistoryEntry], config: Config) -> list[HistoryEntry]:
+def _completed(changes: list[HistoryEntry], config: Config, late: set[str]) -> list[HistoryEntry]:
     lacking = list(filter(_lacks_author, changes))
     wanted = sorted({(one.zxid, one.header.session) for one in lacking})
     try:
-        replies = members.ask(folder_of_server(config), AUTHORS, {"transactions": wanted})
+        question = {"transactions": wanted}
+        replies = members.ask(folder_of_server(config), AUTHORS, question, late=late)
     except (OperatorError, OSError):
         why = "This server does not run or respond, so the other members were not asked."
         for change in lacking:
@@ -87,7 +92,8 @@ def why_unknown(session: int, zxid: int, replies: Replies) -> str:
     everyone = sorted({*replies.answers, *replies.silent})
     opener = session >> 56 & 0xFF
     home = next((sid for sid in everyone if sid & 0xFF == opener), None)
-    if everyone == [replies.own_id] and (home is not None or not replies.own_id):
+    is_about_itself = home is not None or not replies.own_id or bool(replies.silent)
+    if everyone == [replies.own_id] and is_about_itself:  # an earlier release names no members
         return f"This server {obstacles[replies.own_id]}." if obstacles else NOT_RECORDED
     opened = f"The session was opened on server {opener if home is None else home}"
     if home is None:
@@ -116,22 +122,23 @@ def range_question(after: Mapping[int, int], others: int, upto: int) -> dict[str
     return {"after": after, "others": others, "upto": upto}
 
 
-def read_ranges(replies: Replies) -> tuple[Callers, dict[int, int]]:
-    """Join the answers to the topic CALLERS: all callers, and by server ID the zxid up to which
-    they are complete. If an answer was cut, the next question has to continue there."""
+def callers_of(replies: Replies) -> Callers:
+    """All callers in the answers to the topic CALLERS."""
     callers = Callers()
-    reached: dict[int, int] = {}
-    cuts: list[tuple[int, int]] = []
     for answer in replies.answers.values():
         for page in answer["pages"]:
             callers.widen(map(Caller.of, page["callers"]))
-            server, upto = int(page["server"]), int(page["upto"])
-            reached[server] = max(reached.get(server, 0), upto)
-            if page["cut"]:
-                cuts.append((server, upto))
-    for server, upto in cuts:
-        reached[server] = min(reached[server], upto)
-    return callers, reached
+    return callers
+
+
+def ranges_of(replies: Replies) -> dict[int, list[tuple[int, int]]]:
+    """By server ID: the ranges of zxids, each as `after` and `upto`, in which the answers to the
+    topic CALLERS have all of that server's callers."""
+    ranges: dict[int, list[tuple[int, int]]] = {}
+    for answer in replies.answers.values():
+        for page in answer["pages"]:
+            ranges.setdefault(page["server"], []).append((page["after"], page["upto"]))
+    return ranges
 
 
 def newest_callers(config: Config) -> list[Caller]:
@@ -143,5 +150,5 @@ def newest_callers(config: Config) -> list[Caller]:
     if reached and config.history_retain:
         question = range_question(reached, max(reached.values()), MAX_ZXID)
         with suppress(OperatorError, OSError):
-            known.widen(read_ranges(members.ask(folder_of_server(config), CALLERS, question))[0])
+            known.widen(callers_of(members.ask(folder_of_server(config), CALLERS, question)))
     return list(known)

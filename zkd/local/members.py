@@ -3,7 +3,8 @@
     ask --> admin process: the own answer
         --> peer --> election port of each other member --> its admin process
 
-zkd/server/admin/member_answers.py has the topics. A standalone server is its only member.
+zkd/server/admin/member_answers.py has the topics, and member_shapes.py the shapes of their answers.
+A standalone server is its only member.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from zkd.base.errors import OperatorError
 from zkd.bus.queries import AskMembers, Reply
 from zkd.jute.codec import Malformed
 from zkd.jute.member_questions import TIMEOUT_S_MAX, Silence, pack_question, read_answer
+from zkd.local.member_shapes import fault_of
 from zkd.local.processes import asking, living, not_running
 
 __all__ = ["Replies", "Silence", "ask"]
@@ -56,6 +58,7 @@ def ask(
     *,
     timeout_s: float = TIMEOUT_S,
     only: Collection[int] | None = None,
+    late: set[str] | None = None,
 ) -> Replies:
     """Ask all members, or the members in `only`, and wait for their answers. Any thread may call
     this function, except the main thread of the admin process.
@@ -63,6 +66,9 @@ def ask(
     `sockets` is `Target.sockets` in a command, and `Site.runtime_dir()` in the admin process.
     Arguments and answers pass through JSON, also for the own server: tuples become lists, and keys
     become strings. Raises OperatorError if the server is not running, or does not respond at all.
+
+    A command that asks repeatedly passes the same set as `late`. The local processes that miss the
+    timeout are added to it, and the processes in it are not asked.
     """
     try:
         body = pack_question(topic, arguments, compress=False)
@@ -73,17 +79,36 @@ def ask(
     lives = {name: life for name, life in living(sockets).items() if name in ("admin", "peer")}
     if not lives:
         raise not_running(sockets)
-    try:
-        with asking(sockets, lives, query) as wait:
-            found = wait(timeout_s, {"admin"})
-            is_alone = found.get("admin", {}).get("members") == []
-            found = found if is_alone else wait(timeout_s + SLACK_S, {"peer"})
-    except (OSError, ZMQError) as error:
-        raise OperatorError(f"the server cannot be asked: {error}", str(sockets)) from None
+    late = set() if late is None else late
+    lives = {name: life for name, life in lives.items() if name not in late}
+    found = _wait(sockets, lives, query) if lives else {}
+    late.update(lives.keys() - found.keys())
     if not found:
         mend = "see the server's log; try again if a process has just restarted"
         raise OperatorError("no response from: admin, peer", str(sockets), mend)
-    return _replies(found.get("admin"), found.get("peer"), query)
+    return checked(_replies(found.get("admin"), found.get("peer"), query), topic, arguments)
+
+
+def checked(replies: Replies, topic: str, arguments: Any) -> Replies:
+    """The replies with a silence in the place of each answer that lacks the shape of its topic."""
+    answers, silent = {}, dict(replies.silent)
+    for sid, answer in replies.answers.items():
+        if fault := fault_of(topic, arguments, answer):
+            silent[sid] = _invalid(fault)
+        else:
+            answers[sid] = answer
+    return Replies(replies.own_id, answers, dict(sorted(silent.items())))
+
+
+def _wait(sockets: Path, lives: dict[str, int], query: AskMembers) -> dict[str, Reply]:
+    """The replies of the local processes that respond in time, by their names."""
+    try:
+        with asking(sockets, lives, query) as wait:
+            found = wait(query.timeout_s, {"admin"})
+            is_alone = found.get("admin", {}).get("members") == []
+            return found if is_alone else wait(query.timeout_s + SLACK_S, {"peer"})
+    except (OSError, ZMQError) as error:
+        raise OperatorError(f"the server cannot be asked: {error}", str(sockets)) from None
 
 
 def _replies(admin: Reply | None, peer: Reply | None, query: AskMembers) -> Replies:
@@ -112,4 +137,8 @@ def _read(body: bytes) -> Any:
     try:
         return read_answer(body)
     except Malformed as error:
-        return Silence("error", f"its answer is invalid: {error}")
+        return _invalid(error)
+
+
+def _invalid(why: object) -> Silence:
+    return Silence("error", f"its answer is invalid: {why}")

@@ -141,7 +141,7 @@ def _sources(
         if history.VIEW.name in views:
             found = stack.enter_context(target.history())
             server = None if target.stored else target.files
-            sources[history.VIEW.name] = partial(history.rows, found, server)
+            sources[history.VIEW.name] = partial(history.rows, found, server, set())
         if znodes.NAME in views or sessions.VIEW.name in views:
             if target.stored:
                 mend = "specify a server's CONFIG or dataDir; a backup has only the history view"

@@ -79,10 +79,14 @@ VIEW: Final = View(
 
 
 def rows(
-    history: History, server: Config | None, conditions: Sequence[Condition], used: frozenset[str]
+    history: History,
+    server: Config | None,
+    late: set[str],
+    conditions: Sequence[Condition],
+    used: frozenset[str],
 ) -> Iterator[Row]:
     """At least the changes that meet the conditions, the oldest first. `server` is asked for
-    missing authors; it is None for a backup."""
+    missing authors; it is None for a backup. All searches of a command share `late`."""
     zxids = bounds(conditions, "zxid")
     times = bounds([*conditions, *in_ms(conditions, "time", "time_ms")], "time_ms")
     since, until = map(Moment, zxids, times)
@@ -93,7 +97,7 @@ def rows(
     changes: Iterable[HistoryEntry]
     changes = history.changes(path or top, recursive=not path, since=since, until=until)
     if server is not None and used & {"address", "identity"}:
-        changes = with_authors(changes, server)
+        changes = with_authors(changes, server, late)
     for change in changes:
         if change.zxid != zxid:
             zxid = change.zxid

@@ -15,10 +15,10 @@ from zkd.archive.segment import Segment
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import put_segment, timelines
 from zkd.config.omission import Omission
-from zkd.local.authors import NOT_RECORDED, read_ranges, why_unknown
+from zkd.local.authors import NOT_RECORDED, callers_of, ranges_of, why_unknown
 from zkd.local.members import Replies, Silence
 from zkd.server.admin import author_answers, callers
-from zkd.server.admin.author_collector import next_stored
+from zkd.server.admin.author_collector import awaited, complete_upto, next_stored
 from zkd.server.admin.callers import CallerJournal
 
 
@@ -109,14 +109,42 @@ def test_pages_bring_every_caller_and_none_beyond_the_answer(store, monkeypatch,
     assert all(known.find(10 + zxid, zxid) for zxid in (*range(1, 26), 27))
 
 
-def test_the_next_question_continues_where_any_answer_was_cut():
-    def answer(upto, *, cut):
-        return {"pages": [{"server": 2, "upto": upto, "cut": cut, "callers": [caller(1, upto)]}]}
+def test_the_pages_of_all_members_are_joined():
+    def answer(after, upto):
+        return {
+            "pages": [{"server": 2, "after": after, "upto": upto, "callers": [caller(1, upto)]}]
+        }
 
-    whole = {2: answer(9, cut=False), 3: answer(5, cut=False)}
-    known, reached = read_ranges(Replies(1, whole))
-    assert (list(known), reached) == ([caller(1, 9)], {2: 9})
-    assert read_ranges(Replies(1, whole | {4: answer(3, cut=True)}))[1] == {2: 3}
+    replies = Replies(1, {2: answer(0, 9), 3: answer(3, 5)})
+    assert (list(callers_of(replies)), ranges_of(replies)) == (
+        [caller(1, 9)],
+        {2: [(0, 9), (3, 5)]},
+    )
+
+
+@pytest.mark.parametrize(
+    ("asked", "wanted"),
+    [((0, 99), (10, 30)), ((15, 25), (15, 25)), ((30, 99), (50, 99)), ((30, 40), (40, 40))],
+)
+def test_a_page_covers_only_what_its_member_has_kept(asked, wanted):
+    assert author_answers.first_run([(50, OPEN), (18, 30), (10, 20)], *asked) == wanted
+
+
+@pytest.mark.parametrize(
+    ("ranges", "silent", "wanted"),
+    [
+        ([(0, 5), (4, 9)], {2: "timeout"}, 9),
+        ([(0, 3), (6, 9)], {}, 3),
+        ([(6, 9)], {}, 9),
+        ([(6, 9)], {2: "timeout"}, 0),
+        ([(6, 9)], {2: "older"}, 0),
+        ([(6, 9)], {4: "unreachable"}, 0),
+        ([(6, 9)], {4: "older", 5: "apache"}, 9),
+    ],
+)
+def test_a_gap_is_skipped_only_if_nobody_can_fill_it(ranges, silent, wanted):
+    waits = awaited(2, {sid: Silence(reason, "") for sid, reason in silent.items()})
+    assert complete_upto(0, ranges, awaited=waits) == wanted
 
 
 @pytest.mark.parametrize(("zxid", "wanted"), [(0, 10), (15, 15), (20, 50), (60, 60)])
@@ -135,6 +163,10 @@ OPENED = "The session was opened on server 2, which "
         (
             Replies(0, {0: FINE | {"records": False}}),
             "This server records no clients (history.retain=off).",
+        ),
+        (
+            Replies(1, {}, {1: Silence("older", "")}),
+            "This server runs an earlier release of zkd and does not share its clients.",
         ),
         (Replies(1, {1: FINE, 3: FINE}), OPENED + "is no longer a member."),
         (Replies(1, {1: FINE, 2: FINE}), OPENED + "has no record of the client."),

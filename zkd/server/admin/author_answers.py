@@ -18,6 +18,7 @@ from zkd.archive.server import FEW_CALLERS
 from zkd.archive.store import FolderStore
 from zkd.bus.queries import Reply, Statistics
 from zkd.local.processes import living
+from zkd.server.admin.author_collector import next_stored
 from zkd.server.admin.member_state import MemberState
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.log import MAX_ZXID, LogReader, count_between
@@ -44,12 +45,33 @@ def callers(state: MemberState, question: Any) -> dict[str, Any]:
     }
     known = _unfiled(state, reports, min((after for after, _ in ranges.values()), default=MAX_ZXID))
     store = FolderStore(config.data_dir / HISTORY_NAME)
+    kept = _kept(store, config.data_log_dir) if ranges else []
     pages = []
-    for server, (after, upto) in ranges.items():
+    for server, (after, asked_upto) in ranges.items():
+        begin, upto = first_run(kept, after, asked_upto)
         unfiled = [one for one in known if one.server == server and one.last > after]
         unfiled = _of_writers(certain_callers(unfiled, upto), after, upto, config.data_log_dir)
-        pages.append(page(store, unfiled, server, after, upto))
+        pages.append(page(store, unfiled, server, begin, upto))
     return {"pages": pages}
+
+
+def _kept(store: FolderStore, log_dir: Path) -> list[tuple[int, int]]:
+    """The ranges of zxids for which this member keeps callers: its segments, and its log after
+    them. The log may reach back further, but callers leave with their segments."""
+    with closing(LogReader(find_log(log_dir), cache_bytes=0)) as log:
+        purged_to = log.meta().purged_to
+    filed = [(one.after, one.last) for one in segment_files(store, [(0, MAX_ZXID)])]
+    return [*filed, (max([purged_to, *(last for _, last in filed)]), MAX_ZXID)]
+
+
+def first_run(kept: list[tuple[int, int]], after: int, upto: int) -> tuple[int, int]:
+    """The first part of a range that the `kept` ranges cover without a gap. If there is none, the
+    result is the empty range at `upto`."""
+    begin = end = next_stored(kept, after, upto)
+    for first, last in sorted(kept):
+        if first <= end:
+            end = max(end, last)
+    return begin, min(end, upto)
 
 
 def page(
@@ -69,12 +91,7 @@ def page(
     beginnings = sorted(one.first for one in found if one.first > after)
     if len(beginnings) > PAGE_CALLERS:
         end = min(end, beginnings[PAGE_CALLERS - 1])
-    return {
-        "server": server,
-        "upto": end,
-        "cut": end < upto,
-        "callers": certain_callers(found, end),
-    }
+    return {"server": server, "after": after, "upto": end, "callers": certain_callers(found, end)}
 
 
 def authors(state: MemberState, question: Any) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -19,7 +19,8 @@ from zkd.archive.filed_callers import segment_files
 from zkd.archive.store import FolderStore
 from zkd.base.errors import OperatorError
 from zkd.local import members
-from zkd.local.authors import CALLERS, range_question, read_ranges
+from zkd.local.authors import CALLERS, callers_of, range_question, ranges_of
+from zkd.local.members import Silence
 from zkd.logs.format import trace
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.log import LogReader
@@ -44,6 +45,8 @@ class AuthorCollector:
         self._config, self._log, self._recorder = config, log, recorder
         self._sockets = sockets
         self._silent: set[int] = set()
+        self._unfinished: set[int] = set()
+        """The former members of which the last round has brought more, so the next one may too."""
         self._asked = (-1, 0.0)
         """The zxid up to which the last round has asked, and its monotonic time."""
         self._round = threading.Lock()
@@ -87,7 +90,7 @@ class AuthorCollector:
         if reached != recorder.callers.reached:  # an older copy may have replaced the log
             recorder.callers.learn((), reached)
         asked = config.membership.servers.keys() - {config.my_id}
-        behind = {sid for sid in asked if reached.get(sid, 0) < needed}
+        behind = {sid for sid in asked | self._unfinished if reached.get(sid, 0) < needed}
         is_repeat = self._asked[0] >= needed and time.monotonic() < self._asked[1] + RETRY_S
         if not behind or (is_repeat and behind <= self._silent):
             return
@@ -97,9 +100,15 @@ class AuthorCollector:
         question = range_question(after, others, upto)
         replies = members.ask(self._sockets(), CALLERS, question, only=asked)
         self._silent, self._asked = set(replies.silent), (upto, time.monotonic())
-        callers, ends = read_ranges(replies)
-        ranges = [(after.get(sid, others), end) for sid, end in ends.items()]
-        recorder.learn(callers, ranges, dict.fromkeys(replies.answers, others) | after | ends)
+        ranges = ranges_of(replies)
+        ends = {
+            sid: complete_upto(after.get(sid, others), found, awaited=awaited(sid, replies.silent))
+            for sid, found in ranges.items()
+        }
+        self._unfinished = {sid for sid in ends.keys() - asked if ends[sid] > reached.get(sid, 0)}
+        spans = [(after.get(sid, others), end) for sid in ranges for _, end in ranges[sid]]
+        reached = dict.fromkeys(replies.answers, others) | after | ends
+        recorder.learn(callers_of(replies), spans, reached)
 
     def _stored(self, upto: int) -> list[tuple[int, int]]:
         """The ranges of the transactions that this member has, each as `after` and `upto`."""
@@ -113,3 +122,23 @@ def next_stored(stored: list[tuple[int, int]], zxid: int, upto: int) -> int:
     """Skip from a zxid to the next of some ranges, or to `upto`. A member needs no callers for the
     time before its history, or for a gap."""
     return min([upto, *(max(zxid, after) for after, last in stored if last > zxid)])
+
+
+def awaited(server: int, silent: Mapping[int, Silence]) -> bool:
+    """Whether a silent member may still deliver callers of this server. Apache ZooKeeper has no
+    callers, and an earlier release has only its own."""
+    return any(
+        why.reason != "apache" and (why.reason != "older" or sid == server)
+        for sid, why in silent.items()
+    )
+
+
+def complete_upto(zxid: int, ranges: list[tuple[int, int]], *, awaited: bool) -> int:
+    """Continue from a zxid through the ranges that follow it without a gap. A gap before the first
+    range is skipped, unless a member is `awaited` that may fill it."""
+    if not awaited:
+        zxid = max(zxid, min(ranges)[0])
+    for after, upto in sorted(ranges):
+        if after <= zxid:
+            zxid = max(zxid, upto)
+    return zxid

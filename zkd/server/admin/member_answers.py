@@ -5,7 +5,8 @@ from JSON, and returns what can be written as JSON. It only reads, returns no se
 ask other members. ACLs are applied by the member that has asked. OperatorError, ApiError and
 TimeoutError become a `Silence` with their text; any other exception is also logged.
 
-Members of different releases ask each other, so arguments and answers may only grow.
+Members of different releases ask each other, so arguments and answers may only grow. Each answer
+has its shape in zkd/local/member_shapes.py.
 """
 
 from __future__ import annotations

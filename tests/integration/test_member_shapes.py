@@ -1,0 +1,148 @@
+"""An answer of another shape counts as a silence, and every other answer can be read."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.harness.waiting import WITHIN_S, until
+from zkd import testing
+from zkd.archive.callers import Caller
+from zkd.config import load
+from zkd.diagnosis.member_reports import problems_in
+from zkd.local import authors, views
+from zkd.local.member_shapes import BY_ARGUMENTS, SHAPES
+from zkd.local.members import Replies, Silence, ask, checked
+from zkd.local.processes import folder_of_server
+from zkd.server.admin.console import backup_routes, ensemble_routes, tenant_routes
+from zkd.server.admin.member_answers import TOPICS
+from zkd.status.connections import ORDERS, Paging
+from zkd.status.contacts import Contacts, absent_since_ms
+from zkd.status.events import text_without_paths
+
+OTHER_VALUES = (None, True, -1, 1 << 70, 1.5, float("inf"), "x", [], [1], {}, {"later": 1})
+SETTINGS = {"tenant.shop.paths": "/shop", "tenant.shop.bytes": 1000, "slow.request.ms": 0}
+
+
+@pytest.fixture(scope="module")
+def served() -> Iterator[tuple[Path, int, int]]:
+    """The sockets of a server, and the zxid and the session of a write."""
+    with testing.server(SETTINGS) as server:
+        client = server.client()
+        client.add_auth("digest", "ops:secret")
+        client.create("/shop", bytes(950))
+        zxid = client.get("/shop", watch=lambda _: None)[1].czxid
+        sockets = folder_of_server(load(None, {"dataDir": str(server.data_dir)}))
+        yield sockets, zxid, client.client_id[0]
+
+
+def variants(value: Any) -> Iterator[Any]:
+    """The value with one part replaced or removed. Of a list only the first items are varied."""
+    yield from OTHER_VALUES
+    if isinstance(value, dict):
+        for name, part in value.items():
+            yield {other: value[other] for other in value if other != name}
+            yield from (value | {name: one} for one in variants(part))
+    elif isinstance(value, list) and value:
+        yield value[1:]
+        for at in range(1 if isinstance(value[0], dict) else len(value)):
+            yield from ([*value[:at], one, *value[at + 1 :]] for one in variants(value[at]))
+
+
+def read_authors(asker: views.Ask, zxid: int, session: int) -> None:
+    replies = asker("authors", {"transactions": [[zxid, session]]})
+    for answer in replies.answers.values():
+        list(map(Caller.of, answer["callers"]))
+    authors.why_unknown(session, zxid, replies)
+
+
+def read_callers(asker: views.Ask, zxid: int, _: int) -> None:
+    replies = asker("callers", authors.range_question({}, 0, zxid))
+    authors.callers_of(replies)
+    for ranges in authors.ranges_of(replies).values():
+        sorted(ranges)
+
+
+def read_facts(asker: views.Ask, *_: int) -> None:
+    replies = asker("facts", {"problems": True})
+    ensemble_routes.with_own_report({}, 2, replies, has_leader=True)
+    for answer in replies.answers.values():
+        set(answer["client_addresses"]) | {one.page for one in problems_in(answer)}
+
+
+def read_contacts(asker: views.Ask, *_: int) -> None:
+    answers = asker("contacts", {}).answers
+    absent_since_ms(3, {sid: Contacts.of_object(one) for sid, one in answers.items()})
+
+
+def read_backups(asker: views.Ask, *_: int) -> None:
+    for answer in asker("backups", {}).answers.values():
+        backup_routes.shown(answer, shows_errors=False)
+
+
+def read_page(asker: views.Ask, *_: int) -> None:
+    rows = views.session_page(asker, Paging(10)).rows
+    for order in ORDERS:
+        Paging(10, order=order).cut(rows)
+
+
+def read_events(asker: views.Ask, *_: int) -> None:
+    for _, event in views.timeline(asker, 0, None).events:
+        text_without_paths(event)
+
+
+READERS: dict[str, Callable[[views.Ask, int, int], object]] = {
+    "authors": read_authors,
+    "callers": read_callers,
+    "facts": read_facts,
+    "contacts": read_contacts,
+    "backups": read_backups,
+    "session_page": read_page,
+    "events": read_events,
+    "id": lambda asker, *_: asker("id", {}),
+    "tenants": lambda asker, *_: tenant_routes.joined(asker("tenants", {}).answers),
+    "connections": lambda asker, _, session: views.connections(asker, [session], watch_paths=9),
+    "top": lambda asker, *_: views.load(asker, 20, with_events=True),
+    "slow_requests": lambda asker, *_: views.slow_requests(asker, 20),
+}
+
+
+def test_every_topic_has_a_shape_and_a_reader() -> None:
+    assert TOPICS.keys() == SHAPES.keys() | BY_ARGUMENTS.keys() == READERS.keys()
+
+
+@pytest.mark.parametrize("topic", READERS)
+def test_no_answer_breaks_its_reader(served: tuple[Path, int, int], topic: str) -> None:
+    sockets, *write = served
+    real: list[Any] = []
+
+    def ask_server(_: str, arguments: Any) -> Replies:
+        def replies() -> Replies:
+            return ask(sockets, topic, arguments, timeout_s=WITHIN_S)
+
+        real.append(until(lambda: replies().answers, why=replies)[0])
+        return Replies()
+
+    READERS[topic](ask_server, *write)
+    (answer,) = real
+    silent = []
+    for variant in variants(answer):
+
+        def ask_both(_: str, arguments: Any, variant: Any = variant) -> Replies:
+            replies = checked(Replies(1, {1: answer, 2: variant}), topic, arguments)
+            assert 1 in replies.answers
+            silent.extend(one.reason for one in replies.silent.values())
+            return replies
+
+        READERS[topic](ask_both, *write)
+    assert set(silent) == {"error"}
+
+
+def test_the_silence_says_what_is_wrong_and_new_fields_are_not() -> None:
+    fine = {"callers": [], "applied": 1, "records": True, "of a later release": {}}
+    replies = checked(Replies(1, {1: fine, 2: fine | {"callers": [[1]]}}), "authors", {})
+    text = "its answer is invalid: authors.callers[0] does not have 6 items"
+    assert replies == Replies(1, {1: fine}, {2: Silence("error", text)})
