@@ -7,6 +7,7 @@ import gzip
 import json
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -377,11 +378,14 @@ def test_another_member_is_asked_on_its_client_port(writable: Server) -> None:
     assert "zkd" in facts[1]["version"]
 
 
-def test_in_an_ensemble() -> None:
+def test_in_an_ensemble(tmp_path: Path) -> None:
     def codes() -> list[str]:
         return [one["code"] for one in leader.get("/overview")["problems"]]
 
-    with ensemble(3, settings=QUICK | {"console.write": "true", "frontends": 1}) as three:
+    (key := tmp_path / "key").touch(0o600)
+    key.write_text("the same key on all members\n")
+    settings = QUICK | {"console.write": "true", "frontends": 1, "session.key": str(key)}
+    with ensemble(3, settings=settings) as three:
         leads = three.leader()
         one, other = (member for member in three.members.values() if member is not leads)
         leader, follower = (Api(port_of(member)).user(ROOT) for member in (leads, one))
@@ -392,10 +396,14 @@ def test_in_an_ensemble() -> None:
         assert follower.code("POST", "/znode", {"data": "aGk="}, path="/made") == "ok"
         assert client.get("/made")[0] == b"hi"
         session = f"/sessions/{hex(client.client_id[0])}"
-        until(lambda: leader.code("DELETE", session) == "refused")
         assert not leader.get(session)["connected"]
         assert follower.code("DELETE", session) == "ok"
         until(lambda: leader.code("GET", "/znode", path="/mine") == "no_node")
+        client = one.client()
+        client.create("/theirs", ephemeral=True)
+        session = f"/sessions/{hex(client.client_id[0])}"
+        until(lambda: leader.code("DELETE", session) == "ok")
+        assert leader.code("GET", "/znode", path="/theirs") == "no_node"
         other.stop()
         until(lambda: {"quorum_at_risk", "member_down"} <= set(codes()))
         one.stop()
