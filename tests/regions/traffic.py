@@ -14,9 +14,9 @@ from tests.regions.values import json_values, random_values
 
 TREE_BYTES = 100_000_000
 """The sum of all values in the tree."""
-STREAMED, SINGLE = 5000, 200
-"""The number of writes that are sent 100 at a time, and one at a time."""
-SINGLE_PAUSE_S = 0.02
+PACES = {"streamed": (5000, 0.0), "one at a time": (1000, 0.02), "far apart": (200, 0.1)}
+"""The number of writes, and the pause after each. Without a pause, UNDER_WAY are sent at a time."""
+IDLE_S = 20.0
 UNDER_WAY = 100
 LEADER, OBSERVER = 3, 4
 WITHIN_S = 600.0
@@ -24,6 +24,7 @@ SETTINGS = {"initLimit": "150"}
 """Apache ZooKeeper needs an initLimit that covers the whole transfer."""
 TARGETS = {
     "JSON: bytes per write, streamed": ("a third", lambda zkd, apache: zkd <= apache / 3),
+    "JSON: bytes per write, one at a time": ("a third", lambda zkd, apache: zkd <= apache / 3),
     "JSON: seconds from empty": ("half", lambda zkd, apache: zkd <= apache / 2),
 }
 
@@ -71,28 +72,39 @@ def fill(members: MixedEnsemble, values: Iterator[bytes], size: int) -> int:
     return count
 
 
+def idle_bytes_per_s(line: RegionLine) -> float:
+    """The traffic of heartbeats and keep-alive probes. The first period is for earlier work."""
+    time.sleep(IDLE_S)
+    before = line.carried()
+    time.sleep(IDLE_S)
+    return (line.carried() - before) / IDLE_S
+
+
 def bytes_per_write(
     members: MixedEnsemble, line: RegionLine, values: Iterator[bytes], nodes: int
 ) -> dict[str, float]:
-    """Set values at home, and count the bytes on the line until the observer has them."""
-    figures = {}
-    for name, count in (("streamed", STREAMED), ("one at a time", SINGLE)):
+    """Set values at home, and count the bytes on the line until the observer has them. The bytes
+    that an idle ensemble sends in the same time are a figure of their own, and are subtracted."""
+    idle = idle_bytes_per_s(line)
+    figures: dict[str, float] = {"bytes per second, idle": round(idle)}
+    for name, (count, pause_s) in PACES.items():
         written = [(path_of(n * 7919 % nodes), next(values)) for n in range(count)]
         requests = [(wire.SET_DATA, wire.set_data(path, value, -1)) for path, value in written]
         with connect(members, LEADER) as home, connect(members, OBSERVER) as away:
-            before = line.carried()
-            if count == STREAMED:
+            before, began = line.carried(), time.monotonic()
+            if not pause_s:
                 write(home, requests)
             else:
                 for request in requests:
                     home.ask(*request)
-                    time.sleep(SINGLE_PAUSE_S)
+                    time.sleep(pause_s)
             path, value = written[-1]
             while not away.ask(wire.GET_DATA, wire.watched(path)).data.startswith(
                 wire.buffer(value)
             ):
                 time.sleep(0.01)
-            figures[f"bytes per write, {name}"] = round((line.carried() - before) / count)
+            carried = line.carried() - before - idle * (time.monotonic() - began)
+            figures[f"bytes per write, {name}"] = round(carried / count)
             home.close()
             away.close()
         figures.setdefault("bytes per value", sum(len(value) for _, value in written) // count)

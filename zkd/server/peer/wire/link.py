@@ -14,7 +14,8 @@ want to read, was itself writing by a producer, or stood still, does not count.
 
 After `compress` both directions are frames (compression.py). In a round of the loop a link
 compresses about COMPRESS_BYTES, however large an item is and however often it is flushed, and
-inflates about WRITE_BYTES. The rest waits for the next round.
+inflates about WRITE_BYTES. The rest waits for the next round. With `linger`, small writes also wait
+for each other (linger.py).
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from zkd.jute import quorum
 from zkd.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.jute.quorum import Kind, Packet, PacketDecoder
 from zkd.server.peer.wire.compression import Deflater, Inflater, stored
+from zkd.server.peer.wire.linger import Linger
 from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
 from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
 
@@ -156,6 +158,10 @@ class Link(asyncio.Protocol):
         self._inflater: Inflater | None = None
         self._inflating = False
         """A call of `_inflate` is scheduled."""
+        self.linger: Linger | None = None
+        """The rule by which a compressed link delays small writes."""
+        self._lingering = False
+        """A call of `_lingered` is scheduled."""
 
     def compress(self, counted: Callable[[int, int], None]) -> None:
         """Use frames in both directions from now on; nothing may be queued. `counted` gets the
@@ -227,13 +233,28 @@ class Link(asyncio.Protocol):
         if transport is None or self.closed or not self.ready.done():
             return
         if self._deflater is not None:
-            self._flush_compressed(transport, self._deflater, COMPRESS_BYTES)
+            if not self._lingers():
+                self._flush_compressed(transport, self._deflater, COMPRESS_BYTES)
             return
         while self._queue and self._producing is None and not self._write_paused:
             data = self._next_batch()
             if data:
                 self._queued -= len(data)
                 transport.write(data)
+
+    def _lingers(self) -> bool:
+        """Whether the queue has to wait. If so, a flush is scheduled."""
+        if self.linger is None or not self._queue:
+            return False
+        wait_s = self.linger.wait_s(self._queued, self.loop.time())
+        if wait_s and not self._lingering:
+            self._lingering = True
+            self.loop.call_later(wait_s, self._lingered)
+        return wait_s > 0
+
+    def _lingered(self) -> None:
+        self._lingering = False
+        self.flush()
 
     def _flush_compressed(
         self, transport: asyncio.Transport, deflater: Deflater, limit: int
@@ -549,6 +570,8 @@ class Link(asyncio.Protocol):
             self._transport.pause_reading()
         if packets:
             self.traffic.count(packets)
+            if self.linger is not None:
+                self.linger.received(packets, self.loop.time())
             self.events.on_packets(self, packets)
         else:
             self.unfinished = True

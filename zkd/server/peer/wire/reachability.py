@@ -20,6 +20,8 @@ TCP_INFO_BYTES: Final = 60
 _INFO: Final = Struct("=2xBB40xI8xI")
 """tcpi_retransmits, tcpi_probes; ms since tcpi_last_data_sent, tcpi_last_ack_recv
 (include/uapi/linux/tcp.h)."""
+_MIN_RTT: Final = Struct("=148xI")
+"""tcpi_min_rtt, in microseconds; all ones before the first measurement."""
 UNDER_WAY_MS: Final = 200
 """The answer to what was sent so recently may still come."""
 _PROBING: Final = (
@@ -75,6 +77,16 @@ def silent_ms(sock: socket.socket) -> int:
     """For how long the kernel at the other end has acknowledged nothing."""
     *_, silent = _INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO_BYTES))
     return int(silent)
+
+
+def round_trip_s(sock: socket.socket | None) -> float:
+    """The shortest round trip that the kernel has recently measured; 0 if it has none."""
+    try:
+        info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MIN_RTT.size) if sock else b""
+    except OSError:
+        return 0.0
+    (microseconds,) = _MIN_RTT.unpack(info.ljust(_MIN_RTT.size, b"\0"))
+    return 0.0 if microseconds == 0xFFFFFFFF else float(microseconds) / 1e6
 
 
 class Connection(Protocol):

@@ -24,8 +24,10 @@ from zkd.jute.codec import Malformed
 from zkd.jute.quorum import Kind, LearnerInfo, Packet, encode, name
 from zkd.server.peer.wire import snapshot_spool
 from zkd.server.peer.wire.history import PurgeHolds
+from zkd.server.peer.wire.linger import Linger
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.progress import PROGRESS_S
+from zkd.server.peer.wire.reachability import round_trip_s
 from zkd.server.peer.wire.remote_packets import COMPRESSION, PARTS, Position, Terms
 from zkd.server.peer.wire.snapshot_parts import Assembly
 from zkd.server.peer.wire.snapshots import Received
@@ -59,6 +61,8 @@ class _Opening:
     leads: bool
     sid: int | None = None
     """The server at the other end."""
+    observes: bool = False
+    """Whether the server at the other end has connected as an observer."""
     offered: int = 0
     terms: Terms | None = None
     """The answer in ACKEPOCH."""
@@ -140,6 +144,7 @@ class Remote:
             info = LearnerInfo(None) if kind == Kind.SIDE else LearnerInfo.read(data)
             if info.sid is not None and info.identity and self._settings.is_remote(info.sid):
                 opening.sid, opening.offered = info.sid, self._features
+                opening.observes = kind == Kind.OBSERVER_INFO
             else:
                 del self.opening[link]
             return packets
@@ -155,6 +160,8 @@ class Remote:
         others = [packet for packet in packets if packet[0] != Kind.SNAP_PROGRESS]
         if others:  # the ACK of NEWLEADER; the core refuses any other packet
             self._spools.delivered(opening.sid, link)
+            if opening.observes:
+                link.linger = Linger(round_trip_s(link.socket()))
             del self.opening[link]
         else:
             link.progressed()

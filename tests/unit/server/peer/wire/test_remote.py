@@ -98,7 +98,7 @@ class Two:
     def __init__(self, leader: Side, learner: Side, listener: LearnerListener) -> None:
         self.leader, self.learner, self.listener = leader, learner, listener
 
-    async def shake_hands(self, sid: int = FAR, identity: bytes = b"{}", *, knows: bool = True):
+    async def shake_hands(self, sid=FAR, identity=b"{}", *, knows=True, kind=Kind.OBSERVER_INFO):
         """`knows`: the learner knows the terms."""
         leader, learner, loop = self.leader, self.learner, asyncio.get_running_loop()
         for side in (leader, learner):
@@ -106,7 +106,7 @@ class Two:
         self.up = await connect(loop, self.listener.listening, LinkSettings(), learner, within_s=5)
         if knows:
             learner.remote.opened(self.up, 1)
-        self.up.send(encode(Kind.OBSERVER_INFO, 0, LearnerInfo(sid, identity=identity).encode()))
+        self.up.send(encode(kind, 0, LearnerInfo(sid, identity=identity).encode()))
         await until(lambda: leader.packets)
         self.down = leader.learners[-1]
         leader.greet(self.down, Kind.LEADER_INFO, VERSION)
@@ -188,11 +188,12 @@ def transfers(tmp_path: Path):
     ("learner", "offer", "answer"),
     [
         ({}, PARTS | COMPRESSION, PARTS | COMPRESSION),
+        ({"kind": Kind.FOLLOWER_INFO}, PARTS | COMPRESSION, PARTS | COMPRESSION),
         ({"sid": NEAR}, 0, 0),
         ({"identity": b""}, 0, 0),
         ({"knows": False}, PARTS | COMPRESSION, 0),
     ],
-    ids=["remote", "same region", "Apache ZooKeeper", "an earlier release"],
+    ids=["remote", "remote voter", "same region", "Apache ZooKeeper", "an earlier release"],
 )
 def test_only_a_remote_zkd_changes_the_protocol(tmp_path: Path, learner, offer, answer) -> None:
     async def work() -> None:
@@ -206,6 +207,7 @@ def test_only_a_remote_zkd_changes_the_protocol(tmp_path: Path, learner, offer, 
             await until(lambda: both.leader.packets[2:] == [(Kind.ACK, 7, None, None)])
             assert not both.leader.remote.opening
             assert not both.learner.remote.opening
+            assert (both.down.linger is None, both.up.linger) == (bool(learner), None)
 
     run("uvloop", work())
 
