@@ -31,8 +31,10 @@ from tests.harness.waiting import until
 from zkd import cli
 from zkd.archive.filed_callers import segment_files
 from zkd.archive.store import FolderStore
+from zkd.config import load
 from zkd.local import authors as lookup
 from zkd.local import members as questions
+from zkd.server.admin.author_collector import distant
 from zkd.storage.log import MAX_ZXID
 
 __all__ = ["pytestmark"]
@@ -63,6 +65,19 @@ def write(members: MixedEnsemble, sid: int, path: str) -> dict:
     with connect(members, sid) as client:
         create(client, path)
     return {path: (f"127.0.1.{sid}", "", sid)}
+
+
+def test_an_observer_in_another_region_exchanges_authors():
+    async def work(members):
+        await members.start()
+        for sid, far in ((1, {4}), (3, {4}), (4, {1, 2, 3})):
+            assert distant(load(members.member_folder(sid) / "zoo.cfg")) == far
+        for turn in range(2):  # the second turn falls between two rounds across the line
+            authors = write(members, 1, f"/home{turn}") | write(members, 4, f"/away{turn}")
+            for sid in (1, 2, 3, 4):
+                wait_until_stored(data(members, sid), authors)
+
+    run("ZZZZ", work, 4, **{"region.home": "1,2", "region.third": "3", "region.away": "4"})
 
 
 def test_a_session_that_moves_to_apache_zookeeper_does_not_keep_its_address():

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
     from zkd.server.admin.history import Recorder
 
 EVERY_S: Final = 1.0
+DISTANT_EVERY_S: Final = 10.0
+"""The period for `distant` members. A round causes more traffic than several writes."""
 RETRY_S: Final = 5.0
 """Without new transactions, silent members are asked again after this time."""
 
@@ -49,6 +51,7 @@ class AuthorCollector:
         """The former members of which the last round has brought more, so the next one may too."""
         self._asked = (-1, 0.0)
         """The zxid up to which the last round has asked, and its monotonic time."""
+        self._distant_due = 0.0
         self._round = threading.Lock()
         self._woken = threading.Event()
         self.wake = self._woken.set
@@ -62,16 +65,18 @@ class AuthorCollector:
 
     def run(self) -> None:
         """Collect until `stop`."""
+        is_woken = False
         while not self._ending:
-            self.collect(self._recorder.committed)
-            self._woken.wait(EVERY_S)
+            near_only = not is_woken and time.monotonic() < self._distant_due
+            self.collect(self._recorder.committed, near_only=near_only)
+            is_woken = self._woken.wait(EVERY_S)
             self._woken.clear()
 
-    def collect(self, needed: int) -> None:
+    def collect(self, needed: int, *, near_only: bool = False) -> None:
         """Do one round, unless the callers up to this zxid are here. Errors are logged."""
         try:
             with self._round:
-                self._collect(needed)
+                self._collect(needed, distant(self._config) if near_only else set())
             self._reported = ""
         except Exception as error:  # noqa: BLE001  the thread's main loop
             what = getattr(error, "what", repr(error))
@@ -81,7 +86,7 @@ class AuthorCollector:
                 more: dict[str, Any] = {} if expected else {"trace": trace(error)}
                 self._log.warning("history.no_authors", reason=str(error), **more)
 
-    def _collect(self, needed: int) -> None:
+    def _collect(self, needed: int, left_out: set[int]) -> None:
         config, recorder = self._config, self._recorder
         upto = recorder.committed
         if config.standalone or not config.history_retain or upto < 0:
@@ -89,7 +94,7 @@ class AuthorCollector:
         reached = {sid: min(zxid, upto) for sid, zxid in recorder.callers.reached.items()}
         if reached != recorder.callers.reached:  # an older copy may have replaced the log
             recorder.callers.learn((), reached)
-        asked = config.membership.servers.keys() - {config.my_id}
+        asked = config.membership.servers.keys() - {config.my_id} - left_out
         behind = {sid for sid in asked | self._unfinished if reached.get(sid, 0) < needed}
         is_repeat = self._asked[0] >= needed and time.monotonic() < self._asked[1] + RETRY_S
         if not behind or (is_repeat and behind <= self._silent):
@@ -100,12 +105,19 @@ class AuthorCollector:
         question = range_question(after, others, upto)
         replies = members.ask(self._sockets(), CALLERS, question, only=asked)
         self._silent, self._asked = set(replies.silent), (upto, time.monotonic())
+        if not left_out:
+            self._distant_due = time.monotonic() + DISTANT_EVERY_S
         ranges = ranges_of(replies)
         ends = {
-            sid: complete_upto(after.get(sid, others), found, awaited=awaited(sid, replies.silent))
+            sid: complete_upto(
+                after.get(sid, others),
+                found,
+                awaited=bool(left_out) or awaited(sid, replies.silent),
+            )
             for sid, found in ranges.items()
         }
-        self._unfinished = {sid for sid in ends.keys() - asked if ends[sid] > reached.get(sid, 0)}
+        former = ends.keys() - asked - left_out
+        self._unfinished = {sid for sid in former if ends[sid] > reached.get(sid, 0)}
         spans = [(after.get(sid, others), end) for sid in ranges for _, end in ranges[sid]]
         reached = dict.fromkeys(replies.answers, others) | after | ends
         recorder.learn(callers_of(replies), spans, reached)
@@ -116,6 +128,16 @@ class AuthorCollector:
             logged = log.meta().purged_to, upto
         store = FolderStore(self._config.data_dir / HISTORY_NAME)
         return [logged, *((one.after, one.last) for one in segment_files(store, [(0, upto)]))]
+
+
+def distant(config: Config) -> set[int]:
+    """The members of other regions, except the voters if this member is a voter too."""
+    own, voters = config.my_id or 0, {line.id for line in config.membership.voters()}
+    return {
+        sid
+        for sid in config.membership.servers
+        if config.region_of(sid) != config.region_of(own) and not {sid, own} <= voters
+    }
 
 
 def next_stored(stored: list[tuple[int, int]], zxid: int, upto: int) -> int:
