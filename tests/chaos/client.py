@@ -4,15 +4,16 @@ It knows one server or several. Each try to connect goes to the next one: it mov
 its session when the one it was at is gone.
 
 It behaves as a real client must: it comes back with its session, password and the last zxid it was
-told, sets its watches again before anything else, pings, and drops a connection that is silent for
-two thirds of the session timeout. It never repeats a request: one whose connection is lost stays
-unanswered in the history.
+told, logs in and sets its watches again before anything else, pings, and drops a connection that is
+silent for two thirds of the session timeout. It never repeats a request: one whose connection is
+lost stays unanswered in the history. If its session has expired, it opens a new one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import ssl
 import struct
 import time
 from collections import deque
@@ -24,6 +25,8 @@ from tests.chaos.history import Event, History, Kind, Mark, Note, Op, State
 from tests.harness import wire
 
 RETRY_S = 0.02
+CREATOR: tuple[wire.Acl, ...] = ((31, "auth", ""),)
+"""All permissions for the logins of the client that creates the znode, and none for others."""
 Filler = Callable[[Op, wire.Reply], Op]
 
 
@@ -73,7 +76,14 @@ class Client:
         addresses: Sequence[tuple[str, int]],
         history: History,
         timeout_ms: int,
+        *,
+        tls: ssl.SSLContext | None = None,
+        login: tuple[str, bytes] | None = None,
     ) -> None:
+        """`login`: a scheme and a credential. Only that login may use the znodes of this client."""
+        self.tls = tls
+        self._login = login
+        self._acl = CREATOR if login else wire.OPEN
         self.number = number
         self.addresses = addresses
         self.at = addresses[number % len(addresses)]
@@ -157,7 +167,7 @@ class Client:
         self._tries += 1
         async with asyncio.timeout(self._patience_s):
             transport, connection = await loop.create_connection(
-                lambda: _Connection(self._frame, self._broken), *self.at
+                lambda: _Connection(self._frame, self._broken), *self.at, ssl=self.tls
             )
             self._connection = connection
             self.local_port = transport.get_extra_info("sockname")[1]
@@ -196,6 +206,8 @@ class Client:
         self.timeout_ms, self.session = found.timeout_ms, found.session
         self.password = found.password
         self._mark(Note.ATTACHED)
+        if self._login:
+            self._write(wire.request(wire.AUTH_XID, wire.AUTH, wire.auth(*self._login)))
         if any(self._watched.values()):
             data, children = map(sorted, self._watched.values())
             body = wire.set_watches(self.zxid, (data, (), children))
@@ -242,6 +254,9 @@ class Client:
             kind, _, path = wire.event(answer.body)
             self._watched.get(kind, set()).discard(path)
             self.history.events.append(Event(self.number, path, kind, self.history.tick()))
+        elif answer.xid == wire.AUTH_XID:
+            if answer.err:
+                self._broken(f"the login was refused with error {answer.err}")
         elif answer.xid in (wire.PING_XID, wire.SET_WATCHES_XID):
             self.zxid = max(self.zxid, answer.zxid)
         else:
@@ -322,7 +337,7 @@ class Client:
             return replace(op, created=wire.Body(answer.body).string())
 
         flags = wire.SEQUENTIAL * sequential | wire.EPHEMERAL * ephemeral
-        body = wire.create(path, value.encode(), wire.OPEN, flags)
+        body = wire.create(path, value.encode(), self._acl, flags)
         return await self._call(
             Kind.CREATE, path, wire.CREATE, body, fill, sequential=sequential, ephemeral=ephemeral
         )
@@ -338,7 +353,7 @@ class Client:
 
     async def create_all(self, paths: Iterable[str]) -> Op:
         """Create many nodes in one transaction, which is in no way checked."""
-        body = wire.multi((wire.CREATE, wire.create(path, b"", wire.OPEN, 0)) for path in paths)
+        body = wire.multi((wire.CREATE, wire.create(path, b"", self._acl, 0)) for path in paths)
         return await self._call(Kind.MULTI, "", wire.MULTI, body, lambda op, _: op)
 
     async def list(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import ssl
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
@@ -21,6 +22,7 @@ OWN_NODES_MAX = 12
 SETUP_CLIENT = 1_000_000
 VISITORS = 100_000
 CREATES_AT_ONCE = 500
+Worker = Callable[[Client], Coroutine[None, None, None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +50,9 @@ class Load:
     stopping: bool = False
     quiet: bool = False
     """While True no new operation begins."""
+    tls: ssl.SSLContext | None = None
+    login: tuple[str, bytes] | None = field(default=None, repr=False)
+    """A scheme and a credential for every connection. Only that login may use the znodes."""
 
     def __post_init__(self) -> None:
         self.random = random.Random(self.seed)
@@ -68,14 +73,20 @@ class Load:
         return f"{client.number}.{self._unique}"
 
     def client(self, number: int) -> Client:
-        return Client(number, self.addresses, self.history, self.shape.timeout_ms)
+        history = History() if number == SETUP_CLIENT else self.history
+        timeout_ms = self.shape.timeout_ms
+        return Client(number, self.addresses, history, timeout_ms, tls=self.tls, login=self.login)
+
+    def permanent(self) -> tuple[str, ...]:
+        """The folders and registers, parents first."""
+        folders = (self.sequential, self.ephemeral, self.large)
+        return (self.top, *folders, *self.registers, *self.group)
 
     async def set_up(self) -> None:
         """Make the folders and registers; these operations are in no history."""
-        client = Client(SETUP_CLIENT, self.addresses, History(), self.shape.timeout_ms)
+        client = self.client(SETUP_CLIENT)
         await client.start()
-        folders = (self.sequential, self.ephemeral, self.large)
-        for path in (self.top, *folders, *self.registers, *self.group):
+        for path in self.permanent():
             while (await client.create(path)).returned is None:
                 pass
         paths = [f"{self.large}/{name}" for name in sorted(self.crowd)]
@@ -94,13 +105,16 @@ class Load:
 
     def work(self) -> None:
         """Set the clients' workers to work."""
-        kinds: list[Callable[[Client], Coroutine[None, None, None]]] = [
+        for client in self.clients:
+            self._workers += [asyncio.create_task(kind(client)) for kind in self.workers()]
+        self._workers.append(asyncio.create_task(self._visits()))
+
+    def workers(self) -> list[Worker]:
+        """What each client does, all at the same time."""
+        return [
             self._setter, self._setter, self._reader, self._reader, self._creator,
             self._multi_setter, self._lister, self._crowder,
         ]  # fmt: skip
-        for client in self.clients:
-            self._workers += [asyncio.create_task(kind(client)) for kind in kinds]
-        self._workers.append(asyncio.create_task(self._visits()))
 
     async def finish(self, within_s: float) -> None:
         """Let the workers end their present operations; TimeoutError if they cannot."""

@@ -23,7 +23,7 @@ from tests.chaos.checker import Violation
 from tests.chaos.client import Client
 from tests.chaos.harness import Outcome
 from tests.chaos.history import History, Mark, Note
-from tests.chaos.load import Load, Shape
+from tests.chaos.load import SETUP_CLIENT, Load, Shape
 from tests.ensembles.judge import judge
 from tests.harness.mixed_ensemble import MixedEnsemble
 
@@ -43,7 +43,8 @@ class EnsembleLoad(Load):
 
     def client(self, number: int) -> Client:
         client = super().client(number)
-        client.gate = self._gate
+        if number != SETUP_CLIENT:
+            client.gate = self._gate
         return client
 
     def stay_away(self) -> None:
