@@ -18,7 +18,8 @@ from zkd.config.omission import Omission
 from zkd.local.authors import NOT_RECORDED, callers_of, ranges_of, why_unknown
 from zkd.local.members import Replies, Silence
 from zkd.server.admin import author_answers, callers
-from zkd.server.admin.author_collector import awaited, complete_upto, next_stored
+from zkd.server.admin.author_collector import next_stored
+from zkd.server.admin.author_progress import Progress
 from zkd.server.admin.callers import CallerJournal
 
 
@@ -143,8 +144,20 @@ def test_a_page_covers_only_what_its_member_has_kept(asked, wanted):
     ],
 )
 def test_a_gap_is_skipped_only_if_nobody_can_fill_it(ranges, silent, wanted):
-    waits = awaited(2, {sid: Silence(reason, "") for sid, reason in silent.items()})
-    assert complete_upto(0, ranges, awaited=waits) == wanted
+    silences = {sid: Silence(reason, "") for sid, reason in silent.items()}
+    assert Progress().advance({2: 0}, {2: 0}, {2: ranges}, silences, set()) == {2: wanted}
+
+
+def test_a_gap_that_is_waited_for_does_not_hold_up_later_pages():
+    progress, dead = Progress(), {3: Silence("unreachable", "")}
+    assert progress.advance({2: 5}, {2: 5}, {2: [(10, 20)]}, {}, {4}) == {2: 5}, "4 was not asked"
+    assert progress.ahead == {}
+    assert progress.advance({2: 5}, {2: 5}, {2: [(10, 20)]}, dead, set()) == {2: 5}
+    assert progress.advance({2: 5}, progress.ahead, {2: [(20, 30)]}, {}, {3}) == {2: 5}
+    assert progress.ahead == {2: 30}
+    assert progress.advance({2: 5}, progress.ahead, {2: [(30, 40)]}, {}, set()) == {2: 5}
+    assert progress.ahead == {}, "3 has answered, so the next round asks for the gap"
+    assert progress.advance({2: 5}, {2: 5}, {2: [(5, 12), (10, 20)]}, {}, set()) == {2: 20}
 
 
 @pytest.mark.parametrize(("zxid", "wanted"), [(0, 10), (15, 15), (20, 50), (60, 60)])

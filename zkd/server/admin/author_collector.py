@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -20,8 +20,8 @@ from zkd.archive.store import FolderStore
 from zkd.base.errors import OperatorError
 from zkd.local import members
 from zkd.local.authors import CALLERS, callers_of, range_question, ranges_of
-from zkd.local.members import Silence
 from zkd.logs.format import trace
+from zkd.server.admin.author_progress import Progress
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.log import LogReader
 
@@ -48,7 +48,8 @@ class AuthorCollector:
         self._sockets = sockets
         self._silent: set[int] = set()
         self._unfinished: set[int] = set()
-        """The former members of which the last round has brought more, so the next one may too."""
+        """The former members whose position has just changed. Each needs another round."""
+        self._progress = Progress()
         self._asked = (-1, 0.0)
         """The zxid up to which the last round has asked, and its monotonic time."""
         self._distant_due = 0.0
@@ -95,32 +96,27 @@ class AuthorCollector:
         if reached != recorder.callers.reached:  # an older copy may have replaced the log
             recorder.callers.learn((), reached)
         asked = config.membership.servers.keys() - {config.my_id} - left_out
-        behind = {sid for sid in asked | self._unfinished if reached.get(sid, 0) < needed}
+        copied = reached | self._progress.ahead
+        behind = {sid for sid in asked | self._unfinished if copied.get(sid, 0) < needed}
         is_repeat = self._asked[0] >= needed and time.monotonic() < self._asked[1] + RETRY_S
         if not behind or (is_repeat and behind <= self._silent):
             return
         stored = self._stored(upto)
         others = next_stored(stored, 0, upto)
-        after = {sid: next_stored(stored, zxid, upto) for sid, zxid in reached.items()}
+        after = {sid: next_stored(stored, zxid, upto) for sid, zxid in copied.items()}
         question = range_question(after, others, upto)
         replies = members.ask(self._sockets(), CALLERS, question, only=asked)
         self._silent, self._asked = set(replies.silent), (upto, time.monotonic())
         if not left_out:
             self._distant_due = time.monotonic() + DISTANT_EVERY_S
-        ranges = ranges_of(replies)
-        ends = {
-            sid: complete_upto(
-                after.get(sid, others),
-                found,
-                awaited=bool(left_out) or awaited(sid, replies.silent),
-            )
-            for sid, found in ranges.items()
-        }
-        former = ends.keys() - asked - left_out
-        self._unfinished = {sid for sid in former if ends[sid] > reached.get(sid, 0)}
-        spans = [(after.get(sid, others), end) for sid in ranges for _, end in ranges[sid]]
-        reached = dict.fromkeys(replies.answers, others) | after | ends
-        recorder.learn(callers_of(replies), spans, reached)
+        pages = ranges_of(replies)
+        after = dict.fromkeys([*replies.answers, *pages], others) | after
+        progress, self._progress = self._progress, Progress()  # an error must not skip pages
+        reached = progress.advance(after | reached, after, pages, replies.silent, left_out)
+        recorder.learn(callers_of(replies), [one for own in pages.values() for one in own], reached)
+        self._progress = progress
+        moved = {sid for sid, zxid in (reached | progress.ahead).items() if zxid != after[sid]}
+        self._unfinished = moved - asked - left_out
 
     def _stored(self, upto: int) -> list[tuple[int, int]]:
         """The ranges of the transactions that this member has, each as `after` and `upto`."""
@@ -144,23 +140,3 @@ def next_stored(stored: list[tuple[int, int]], zxid: int, upto: int) -> int:
     """Skip from a zxid to the next of some ranges, or to `upto`. A member needs no callers for the
     time before its history, or for a gap."""
     return min([upto, *(max(zxid, after) for after, last in stored if last > zxid)])
-
-
-def awaited(server: int, silent: Mapping[int, Silence]) -> bool:
-    """Whether a silent member may still deliver callers of this server. Apache ZooKeeper has no
-    callers, and an earlier release has only its own."""
-    return any(
-        why.reason != "apache" and (why.reason != "older" or sid == server)
-        for sid, why in silent.items()
-    )
-
-
-def complete_upto(zxid: int, ranges: list[tuple[int, int]], *, awaited: bool) -> int:
-    """Continue from a zxid through the ranges that follow it without a gap. A gap before the first
-    range is skipped, unless a member is `awaited` that may fill it."""
-    if not awaited:
-        zxid = max(zxid, min(ranges)[0])
-    for after, upto in sorted(ranges):
-        if after <= zxid:
-            zxid = max(zxid, upto)
-    return zxid
