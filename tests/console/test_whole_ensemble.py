@@ -191,7 +191,7 @@ def test_a_local_session_leads_to_the_console_of_its_member(
         tab.press(tab.button("Close session"))
         dialog = tab.page.get_by_role("dialog")
         tab.press(dialog.get_by_role("button", name="Close session"))
-        expect(dialog).to_contain_text("Only server 2 can close this session")
+        expect(dialog).to_contain_text("Use the console of server 2")
         tab.press(dialog.get_by_role("button", name="Cancel"))
         expect(tab.link("Open server 2")).to_have_attribute(
             "href", re.compile(f":{scene.apis[2].port}/console/.*{client.session.session:#x}")

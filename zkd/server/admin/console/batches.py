@@ -46,11 +46,12 @@ class Writer:
         """The number of finished writes."""
         self.vanished = 0
         """The number of deletes in `done` whose znodes were already gone."""
+        self.written: set[str] = set()
+        """The paths of the writes that the server has accepted."""
         self._call = call
         self._session = session
         self._writes = writes
         self._seen = seen
-        self._written: set[str] = set()
 
     def batches(self, most: int) -> Iterator[list[Write]]:
         """Groups of at most `most` writes for `send`. No multi can contain a setACL."""
@@ -70,7 +71,7 @@ class Writer:
             except ApiError as error:
                 if error.code != "no_node" or not tries_left:
                     raise
-        self._written.update(path for path, _ in batch)
+        self.written.update(path for path, _ in remaining)
         self.done += len(batch)
         self.vanished += len(batch) - len(remaining)
 
@@ -83,7 +84,7 @@ class Writer:
             seen = self._seen[path]
             if long_at(node.stat, CZXID) != long_at(seen, CZXID):
                 raise outdated(path, "created")
-            if long_at(node.stat, MZXID) != long_at(seen, MZXID) and path not in self._written:
+            if long_at(node.stat, MZXID) != long_at(seen, MZXID) and path not in self.written:
                 raise outdated(path, "changed")
         return [write for write in batch if write[0] in present or write[1].type != Op.DELETE]
 

@@ -89,8 +89,7 @@ def _carry_out(call: Call, wish: Wish, plan: UserPlan, stack: ExitStack) -> None
 
     def set_counters() -> None:
         """Only where the leader has accepted a write of the caller."""
-        paths = {write.path for write in plan.writes[: writer.done]}
-        paths |= {parent_and_name(path)[0] for path in paths}
+        paths = writer.written | {parent_and_name(path)[0] for path in writer.written}
         parts = (part for part in plan.counters if rewrite.path_of(part) in paths)
         if trusted is not None:
             rewriting.write(trusted, parts, call.config.jute_maxbuffer)

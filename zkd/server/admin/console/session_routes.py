@@ -150,8 +150,8 @@ def _close_from_here(call: Call, session: int, connection: Connection) -> None:
                 raise refusal(err)
     except SessionRefused:
         text = (
-            f"Only server {connection['server']} can close this session: it is a local session, "
-            "or the members' session keys differ. Close it in that server's console."
+            "This server cannot close the session: it is a local session, it has just ended, or "
+            f"session.key has changed. Use the console of server {connection['server']}."
         )
         raise ApiError("refused", text) from None
     except OperatorError:
