@@ -21,6 +21,7 @@ from collections.abc import Callable
 from pathlib import Path
 from unittest import mock
 
+from kazoo.security import make_digest_acl_credential
 from playwright.sync_api import Browser
 
 from tests.console.browser import Tab, chromium
@@ -36,6 +37,7 @@ from zkd.server.admin.console.sample_store import FIELDS, GAP_MS, MINUTE_MS, Sam
 SETTINGS = {**ON, "console.write": "true", "slow.request.ms": 100, "tickTime": 1000}
 SETTINGS |= {"tenant.shop.paths": "/shop", "tenant.shop.znodes": 50_000}
 SETTINGS |= {"tenant.shop.bytes": "2MB", "tenant.shop.watches": 200}
+SETTINGS |= {"role.monitor": f"digest:{make_digest_acl_credential('ops', 'secret')}"}
 LOOKS = [("phone", 390, "light"), ("dark", 1360, "dark"), ("light", 1360, "light")]
 """The name, the width in pixels and the theme of each picture of a page."""
 HEIGHT = 860
@@ -208,7 +210,7 @@ def main() -> None:
             backups(tab, shoot, ensemble)
             ensemble.kill(former)
             tab.open("ensemble", range="10m")
-            tab.shows("Down", "Open the runbook")
+            tab.shows("Down", "since", "Open the runbook")
             shoot("ensemble-problem")
             for page in ("sessions", "tenants"):
                 tab.open(page)

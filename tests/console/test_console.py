@@ -397,6 +397,8 @@ def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
             expect(own.page.locator("html")).to_have_attribute("data-theme", theme)
             assert own.page.evaluate(findings) == [], (own.page.url, theme)
             assert own.page.evaluate("document.documentElement.scrollWidth") <= size["width"]
+            for current in own.page.locator(".side [aria-current]").all():
+                expect(current).to_be_in_viewport()
 
     tab.page.evaluate(axe)
     for page, parameters, text in views(alice):

@@ -152,6 +152,7 @@ def test_backups_go_from_the_commands_to_a_result(
     tab.page.reload()
     tab.shows("The last backup of this server failed", "no success yet", "1 file")
     assert "unmounted" not in tab.page.content()
+    expect(tab.main).not_to_contain_text("`")
     (own,) = api.user("digest ops:secret").get("/backups")["members"]
     assert "unmounted" in own["backup"]["error"]
 

@@ -63,7 +63,18 @@ function Navigation({ page, problems }) {
       }
     </a>
   `;
-  return html`<nav aria-label="Pages">${PAGES.map(item)}</nav>`;
+  // On a phone the bar scrolls sideways.
+  const bar = useRef();
+  useLayoutEffect(() => {
+    const reveal = ([{ target }]) => {
+      const current = target.querySelector("[aria-current]");
+      if (current) target.scrollLeft = current.offsetLeft - (target.clientWidth - current.offsetWidth) / 2;
+    };
+    const resizing = new ResizeObserver(reveal);
+    resizing.observe(bar.current);
+    return () => resizing.disconnect();
+  }, [page]);
+  return html`<nav aria-label="Pages" ref=${bar}>${PAGES.map(item)}</nav>`;
 }
 
 /** Returns the tone and the label of the dot that says whether this server serves clients. */

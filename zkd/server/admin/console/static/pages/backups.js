@@ -75,11 +75,14 @@ const LOCAL = [
   { title: "History reaches back", kind: "double", cell: history },
 ];
 
-/** Returns what is wrong on a member, as [title, text] pairs. */
+/** Returns what is wrong on a member, as [title, content] pairs. */
 function faults(member) {
   const { backup, verification, snapshots, history } = member;
   const who = name(member);
-  const why = ({ error }, command) => error ?? `Run \`${command}\` there to see why, or sign in with role.backup.`;
+  const why = ({ error }, command) =>
+    error
+      ? html`<span class="fault"><${Text} value=${error} lines /></span>`
+      : html`Run <code>${command}</code> there to see why, or sign in with <code>role.backup</code>.`;
   const lacks = ({ shortfall_seconds }) => `${seconds(shortfall_seconds)} of its period cannot be restored.`;
   return [
     backup?.failed && [`The last backup of ${who} failed`, why(backup, "zkd backup")],
@@ -109,7 +112,7 @@ function Setup({ complete }) {
 function Overview({ members, silent_members }) {
   const runbook = html`<a class="button" href=${link("runbooks", { name: "backup-fails" })}>Open the runbook</a>`;
   const fault = ([title, text]) =>
-    html`<${Notice} tone="warning" title=${title} action=${runbook}><${Text} value=${text} /><//>`;
+    html`<${Notice} tone="warning" title=${title} action=${runbook}>${text}<//>`;
   const table = (label, columns) =>
     html`<${Table} label=${label} columns=${columns} rows=${members} rowKey=${({ id }) => id} />`;
   const known = members.some(({ destination, backup, verification }) => destination || backup || verification);

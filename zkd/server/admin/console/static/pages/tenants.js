@@ -30,7 +30,7 @@ function perServer(field, limit) {
   return ({ members }) => {
     const [busiest] = members.toSorted((one, other) => share(other) - share(one) || other[field] - one[field]);
     const total = sum(members, field);
-    const note = members.length > 1 && total > 0 && `on ${servers([busiest.id])}, ${count(total)} in all`;
+    const note = members.length > 1 && total > 0 && `on ${servers([busiest.id])} · ${count(total)} in all`;
     return html`<${Usage} used=${busiest[field]} limit=${busiest[limit]} note=${note} />`;
   };
 }

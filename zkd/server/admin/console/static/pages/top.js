@@ -14,7 +14,7 @@ const BELOW = "Longer paths are counted under this path: see pathStats.maxDepth.
 const path = (entry) =>
   html`<${PathLink} path=${entry.path} />${entry.subtree && html` <span class="muted" title=${BELOW}>and below</span>`}`;
 const servers = (ids) =>
-  ids?.length > 0 && html` <span class="servers note">${ids.length > 1 ? "servers" : "server"} ${ids.join(", ")}</span>`;
+  ids?.length > 0 && html` <span class="servers note">${ids.length > 1 ? "servers" : "server"} ${ids.toSorted((one, other) => one - other).join(", ")}</span>`;
 const client = (entry) => html`<${SessionLink} id=${entry.session} /> <${Client} ...${entry} />`;
 const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(entry.per_s) };
 const size = (entry) =>

@@ -1,5 +1,6 @@
 // The members that a page has asked without getting an answer.
 
+import { capital } from "../lib/format.js";
 import { html } from "../lib/libraries.js";
 import { Notice } from "./layout.js";
 import { Text } from "./text.js";
@@ -17,6 +18,7 @@ export function Silent({ members, outcome = "not included" }) {
   if (!members?.length) return null;
   const tone = members.every((one) => EXPECTED.includes(one.reason)) ? "info" : "warning";
   const title = `${names(members.map((one) => one.id))} ${members.length === 1 ? "is" : "are"} ${outcome}`;
-  const line = (one) => html`<div key=${one.id}>Server ${one.id}: <${Text} value=${one.text} /></div>`;
+  const line = (one) =>
+    html`<div key=${one.id}><${Text} value=${members.length === 1 ? capital(one.text) : `Server ${one.id}: ${one.text}`} /></div>`;
   return html`<${Notice} tone=${tone} title=${title}>${members.map(line)}<//>`;
 }

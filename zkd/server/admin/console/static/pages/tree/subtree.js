@@ -54,7 +54,7 @@ function Export({ path, onClose }) {
   const summary = ({ znodes, left_out, masked }) => html`
     <p>The file has ${plural(znodes, "znode")} with data and ACLs (${bytes(file.size)}). <code>zkd subtree import</code> reads it.</p>
     <${Some} some=${left_out} title="${plural(left_out.count, "znode")} left out">
-      You may not read these znodes. Everything below them is left out too.
+      The file lacks what you may not read, and everything below it.
     <//>
     <${Some} some=${masked} title="${plural(masked.count, "ACL")} without digest hashes">
       You lack the admin permission there. After an import, these digest entries match nobody.
