@@ -230,6 +230,5 @@ class Asking:
 
 def _plain(error: OSError) -> str:
     """The text of an error without the numbers of the system."""
-    if (error.errno or 0) > 0:
-        return os.strerror(error.errno or 0).lower()
-    return re.sub(r"\[Errno -?\d+\] ", "", str(error))
+    text = re.sub(r"\[Errno (\d+)\][^;]*", lambda m: os.strerror(int(m[1])).lower(), str(error))
+    return re.sub(r"\[Errno -\d+\] ", "", text)

@@ -95,7 +95,8 @@ def test_a_member_is_asked_again_as_soon_as_it_is_back(on_loop: OnLoop) -> None:
             await group.stop(2)
             assert (await slow).reason == "unreachable"
             silence = await ask(line)
-            assert (silence.reason, "Errno" in silence.text) == ("unreachable", False)
+            assert silence.reason == "unreachable"
+            assert silence.text.endswith(": connection refused")
             (await group.start(2)).admit_asker = member.askers.admit
             assert await ask(line) == BODY.decode()
 
