@@ -90,7 +90,7 @@ def bytes_per_write(
     for name, (count, pause_s) in PACES.items():
         written = [(path_of(n * 7919 % nodes), next(values)) for n in range(count)]
         requests = [(wire.SET_DATA, wire.set_data(path, value, -1)) for path, value in written]
-        with connect(members, LEADER) as home, connect(members, OBSERVER) as away:
+        with connect(members, LEADER) as home:
             before, began = line.carried(), time.monotonic()
             if not pause_s:
                 write(home, requests)
@@ -98,15 +98,13 @@ def bytes_per_write(
                 for request in requests:
                     home.ask(*request)
                     time.sleep(pause_s)
-            path, value = written[-1]
-            while not away.ask(wire.GET_DATA, wire.watched(path)).data.startswith(
-                wire.buffer(value)
-            ):
-                time.sleep(0.01)
-            carried = line.carried() - before - idle * (time.monotonic() - began)
-            figures[f"bytes per write, {name}"] = round(carried / count)
             home.close()
+        with connect(members, OBSERVER) as away:  # its session follows the writes in the stream
+            path, value = written[-1]
+            assert away.ask(wire.GET_DATA, wire.watched(path)).data.startswith(wire.buffer(value))
+            carried = line.carried() - before - idle * (time.monotonic() - began)
             away.close()
+        figures[f"bytes per write, {name}"] = round(carried / count)
         figures.setdefault("bytes per value", sum(len(value) for _, value in written) // count)
     return figures
 
