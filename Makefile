@@ -68,7 +68,7 @@ announce:
 	@[ "$$ZKD_COMPILE" = 0 ] || ! $(call outdated,$(VENV)/.compiled,hatch_build.py $(COMPILED)) || \
 	    echo "- compiles the modules that serve requests: about 3 minutes"
 	@[ -e $(DOWNLOADED) ] || \
-	    echo "- downloads jars and a Go module into $(dir $(DOWNLOADED)): 1 to 2 minutes"
+	    echo "- downloads jars and Go modules into $(dir $(DOWNLOADED)): 1 to 2 minutes"
 	@echo "- runs the tests: about 28 minutes (make quick: 2 minutes)"
 
 test: announce $(VENV)/.ldap $(VENV)/.compiled system

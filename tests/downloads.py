@@ -11,17 +11,19 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.applications.kafka import cluster as kafka
 from tests.clients import builds
 from tests.harness.maven import BuildFailed
+from tests.nemesis import linearizability
 
 
 def main() -> None:
     """Go compiles while Maven waits for the network."""
     with ThreadPoolExecutor(1) as beside:
-        go = beside.submit(builds.go_client)
+        go = [beside.submit(build) for build in (builds.go_client, linearizability.program)]
         for version in builds.JAVA_CLIENTS:
             builds.java_client(version)
         builds.curator()
         kafka.install()
-        go.result()
+        for built in go:
+            built.result()
 
 
 if __name__ == "__main__":

@@ -31,8 +31,10 @@ contents (`contents`)
     this reply did not show and that is not newer than its zxid.)
 multis (`multis`)
     All registers of one multi have its value with one mzxid.
+conditions (`conditions`)
+    A set that requires a version takes effect on that version only, and is not refused on it.
 answers (`answers`)
-    No operation is refused, and every message is well formed.
+    No other operation is refused, and every message is well formed.
 """
 
 from __future__ import annotations
@@ -46,6 +48,7 @@ from math import inf
 from typing import TypeVar
 
 from tests.chaos.history import History, Kind, Note, Op, State
+from tests.harness.wire import BAD_VERSION
 
 CHANGED, CHILDREN_CHANGED = 3, 4
 Node = TypeVar("Node")
@@ -232,18 +235,17 @@ def nodes_of(
     """Folder -> name that was asked for -> what `begin` makes of the node's create; None leaves it
     out. `end` is called with a node and each operation that has deleted it, or may have."""
     nodes: dict[str, dict[str, Node]] = defaultdict(dict)
-    by_path: dict[str, Node] = {}
     by_session: dict[int, list[Node]] = defaultdict(list)
     for op in history.ops:
         if op.kind is Kind.CREATE and (node := begin(op)) is not None:
             nodes[folder_of(op.path)][op.path.rpartition("/")[2]] = node
-            if op.created:
-                by_path[op.created] = node
             if op.ephemeral:
                 by_session[op.session].append(node)
     for op in history.ops:
         if op.kind is Kind.DELETE and not op.err:
-            end(by_path[op.path], op)
+            folder, _, name = op.path.rpartition("/")
+            if (node := nodes[folder].get(name) or nodes[folder].get(name[:-10])) is not None:
+                end(node, op)
         elif op.kind is Kind.CLOSE:
             for node in by_session[op.session]:
                 end(node, op)
@@ -554,10 +556,35 @@ def _last_of_groups(history: History, groups: set[tuple[str, ...]]) -> Iterator[
             yield Violation("multis", f"torn: {text}", told_at(found[-1][0]))
 
 
+def conditions(history: History) -> Iterator[Violation]:
+    """See the module's docstring: conditions."""
+    conditional = [op for op in history.ops if op.expected >= 0]
+    paths = {op.path for op in conditional}
+    writers = {(op.path, op.states[0].value): op for op in history.ops
+               if op.kind is Kind.SET and op.path in paths}  # fmt: skip
+    first: dict[tuple[str, int], tuple[Op, State]] = {}
+    for op in in_order(history):
+        if op.path in paths and op.answered:
+            for state in op.states:
+                first.setdefault((op.path, state.version), (op, state))
+    for (path, version), (op, state) in first.items():
+        writer = writers.get((path, state.value))
+        if writer is not None and writer.expected not in (-1, version - 1):
+            text = f"{describe(writer)} required version {writer.expected}, and made {version}"
+            yield Violation("conditions", text, told_at(op))
+    for op in conditional:
+        required, following = (first.get((op.path, op.expected + n)) for n in (0, 1))
+        if op.err == BAD_VERSION and required and following and told_at(required[0]) < op.called:
+            writer = writers.get((op.path, following[1].value))
+            if writer is not None and writer.called > told_at(op):
+                text = f"{describe(op)} was refused, but the version was {op.expected}"
+                yield Violation("conditions", text, told_at(op))
+
+
 def answers(history: History) -> Iterator[Violation]:
     """See the module's docstring: answers."""
     for op in history.ops:
-        if op.err:
+        if op.err and not (op.err == BAD_VERSION and op.expected >= 0):
             yield Violation("answers", f"{describe(op)}: error {op.err}", told_at(op))
     for mark in history.marks:
         if mark.note is Note.BROKEN:
@@ -572,6 +599,7 @@ CHECKS: dict[str, Check] = {
     "watches": watches,
     "contents": contents,
     "multis": multis,
+    "conditions": conditions,
     "answers": answers,
 }
 

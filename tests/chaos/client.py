@@ -30,6 +30,12 @@ CREATOR: tuple[wire.Acl, ...] = ((31, "auth", ""),)
 Filler = Callable[[Op, wire.Reply], Op]
 
 
+def is_lost(op: Op) -> bool:
+    """Whether an operation has failed with its connection or its session, so that another try may
+    succeed."""
+    return op.returned is None or op.err in (wire.SESSION_EXPIRED, wire.SESSION_MOVED)
+
+
 class _Connection(asyncio.Protocol):
     """One TCP connection: cuts frames, hands them on in order, notes silence."""
 
@@ -40,6 +46,18 @@ class _Connection(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.heard = time.monotonic()
+        self._unsent: list[bytes] = []
+
+    def send(self, payload: bytes) -> None:
+        """Send a frame, together with all others of this turn of the loop."""
+        if not self._unsent:
+            asyncio.get_running_loop().call_soon(self._flush)
+        self._unsent.append(wire.frame(payload))
+
+    def _flush(self) -> None:
+        if self.transport is not None and not self.transport.is_closing():
+            self.transport.write(b"".join(self._unsent))
+        self._unsent.clear()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
@@ -91,6 +109,8 @@ class Client:
         self.gate = asyncio.Event()
         """While it is closed, the client does not connect."""
         self.gate.set()
+        self.silent = False
+        """While it is True, this client alone does not connect."""
         self._tries = number
         self.history = history
         self.timeout_ms = timeout_ms
@@ -99,6 +119,8 @@ class Client:
         self.zxid = 0
         self.local_port = 0
         self.attached = asyncio.Event()
+        self.notified = asyncio.Event()
+        """Is set by every watch event."""
         self.answers = 0
         """How many operations were answered, in all."""
         self._xid = 0
@@ -148,7 +170,8 @@ class Client:
         while not self._closing:
             await self.gate.wait()
             try:
-                await self._live()
+                if not self.silent:
+                    await self._live()
             except (OSError, TimeoutError, wire.Malformed):
                 pass
             finally:
@@ -198,10 +221,7 @@ class Client:
         if len(found.password) != wire.PASSWORD_BYTES or len(found.rest) > 1:
             raise wire.Malformed(f"a connect response of {len(payload)} bytes")
         if found.timeout_ms == 0:
-            self._mark(Note.EXPIRED)
-            self.session, self.password = 0, bytes(wire.PASSWORD_BYTES)
-            for paths in self._watched.values():
-                paths.clear()
+            self._expired()
             raise ConnectionResetError("the session has expired")
         self.timeout_ms, self.session = found.timeout_ms, found.session
         self.password = found.password
@@ -213,6 +233,12 @@ class Client:
             body = wire.set_watches(self.zxid, (data, (), children))
             self._write(wire.request(wire.SET_WATCHES_XID, wire.SET_WATCHES, body))
         self.attached.set()
+
+    def _expired(self) -> None:
+        self._mark(Note.EXPIRED)
+        self.session, self.password = 0, bytes(wire.PASSWORD_BYTES)
+        for paths in self._watched.values():
+            paths.clear()
 
     def _forget(self) -> None:
         """The connection is gone: what was outstanding stays unanswered."""
@@ -234,12 +260,20 @@ class Client:
 
     def _mark(self, note: Note, text: str = "") -> None:
         tick, now = self.history.tick(), time.monotonic()
-        self.history.marks.append(Mark(note, tick, now, self.number, self.session, text))
+        mark = Mark(note, tick, now, self.number, self.session, text, self.timeout_ms / 1000)
+        self.history.marks.append(mark)
+
+    def watches(self, folder: str) -> bool:
+        """Whether the client waits for an event about the children of a znode."""
+        return folder in self._watched[wire.CHILDREN_CHANGED]
+
+    def holds(self, lock: str) -> None:
+        """Record that the client has acquired a lock with this znode."""
+        self._mark(Note.LOCKED, lock)
 
     def _write(self, request: bytes) -> None:
-        transport = self._connection.transport if self._connection is not None else None
-        if transport is not None and not transport.is_closing():
-            transport.write(wire.frame(request))
+        if self._connection is not None:
+            self._connection.send(request)
 
     # -- what comes in -------------------------------------------------------------------------
 
@@ -254,6 +288,7 @@ class Client:
             kind, _, path = wire.event(answer.body)
             self._watched.get(kind, set()).discard(path)
             self.history.events.append(Event(self.number, path, kind, self.history.tick()))
+            self.notified.set()
         elif answer.xid == wire.AUTH_XID:
             if answer.err:
                 self._broken(f"the login was refused with error {answer.err}")
@@ -280,34 +315,39 @@ class Client:
         self.history.ops.append(op)
         if not future.done():
             future.set_result(op)
+        if op.err == wire.SESSION_EXPIRED:
+            self._forget()
+            self._expired()
 
     # -- operations ----------------------------------------------------------------------------
 
     async def _call(
-        self, kind: Kind, path: str, code: int, body: bytes, fill: Filler, **more: object
+        self, kind: Kind, path: str, code: int, body: bytes, fill: Filler, **more: Any
     ) -> Op:
         """Send one request as soon as there is a connection; the Op, answered or not."""
         while not self.attached.is_set():
             await self.attached.wait()
         self._xid += 1
-        op = Op(self.number, self.session, kind, path, self.history.tick())
-        op = replace(op, called_s=time.monotonic(), **more)  # type: ignore[arg-type]
+        tick, now = self.history.tick(), time.monotonic()
+        op = Op(self.number, self.session, kind, path, tick, called_s=now, **more)
         future: asyncio.Future[Op] = asyncio.get_running_loop().create_future()
         self._open.append((self._xid, op, fill, future))
         self._write(wire.request(self._xid, code, body))
         return await future
 
-    async def set(self, path: str, value: str) -> Op:
+    async def set(self, path: str, value: str, expected: int = -1) -> Op:
         def fill(op: Op, answer: wire.Reply) -> Op:
             stat = wire.Body(answer.body).stat()
             return replace(op, states=(State(path, value, stat.mzxid, stat.version),))
 
         states = (State(path, value),)
-        body = wire.set_data(path, value.encode(), -1)
-        return await self._call(Kind.SET, path, wire.SET_DATA, body, fill, states=states)
+        body = wire.set_data(path, value.encode(), expected)
+        return await self._call(
+            Kind.SET, path, wire.SET_DATA, body, fill, states=states, expected=expected
+        )
 
-    async def multi(self, paths: tuple[str, ...], value: str) -> Op:
-        """Set several registers to one value in one transaction."""
+    async def multi(self, paths: tuple[str, ...], value: str, *, guard: str = "") -> Op:
+        """Set several registers to one value in one transaction, if the znode `guard` exists."""
 
         def fill(op: Op, answer: wire.Reply) -> Op:
             stats, err = wire.Body(answer.body).multi_stats()
@@ -318,17 +358,24 @@ class Client:
 
         states = tuple(State(path, value) for path in paths)
         data = value.encode()
-        body = wire.multi((wire.SET_DATA, wire.set_data(path, data, -1)) for path in paths)
-        return await self._call(Kind.MULTI, paths[0], wire.MULTI, body, fill, states=states)
+        parts = [(wire.CHECK, wire.versioned(guard, -1))] if guard else []
+        parts += [(wire.SET_DATA, wire.set_data(path, data, -1)) for path in paths]
+        return await self._call(
+            Kind.MULTI, paths[0], wire.MULTI, wire.multi(parts), fill, states=states, guard=guard
+        )
 
-    async def get(self, path: str, *, watch: bool = False) -> Op:
+    async def get(self, path: str, *, watch: bool = False, synced: int = 0) -> Op:
+        """`synced`: see `Op.synced`."""
+
         def fill(op: Op, answer: wire.Reply) -> Op:
             body = wire.Body(answer.body)
             value, stat = body.string(), body.stat()
             return replace(op, states=(State(path, value, stat.mzxid, stat.version),))
 
         body = wire.watched(path, watch)
-        return await self._call(Kind.GET, path, wire.GET_DATA, body, fill, watch=watch)
+        return await self._call(
+            Kind.GET, path, wire.GET_DATA, body, fill, watch=watch, synced=synced
+        )
 
     async def create(
         self, path: str, value: str = "", *, sequential: bool = False, ephemeral: bool = False

@@ -70,6 +70,12 @@ class Op:
     watch: bool = False
     called_s: float = 0.0
     returned_s: float = 0.0
+    expected: int = -1
+    """The version that a SET requires; -1: any."""
+    guard: str = ""
+    """The lock znode whose existence a MULTI checks."""
+    synced: int = 0
+    """For a GET that follows the answer to a sync: the tick at which that sync was called."""
 
     @property
     def answered(self) -> bool:
@@ -99,6 +105,10 @@ class Note(StrEnum):
     EXPIRED = "expired"
     CLOSED = "closed"
     BROKEN = "broken"
+    LOCKED = "locked"
+    """The client has found its lock znode, which is the `text`, to be the first."""
+    AT_REST = "at rest"
+    """The load is over, and the sessions that have ended have had the time to expire."""
     FAULT = "fault"
     HEALED = "healed"
 
@@ -114,6 +124,8 @@ class Mark:
     client: int = -1
     session: int = 0
     text: str = ""
+    timeout_s: float = 0.0
+    """The timeout of the client's session."""
 
 
 @dataclass

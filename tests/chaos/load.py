@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import random
 import ssl
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 
-from tests.chaos.client import Client
+from tests.chaos.client import Client, is_lost
 from tests.chaos.history import History, Op
 
 REGISTERS = 8
@@ -87,12 +87,12 @@ class Load:
         client = self.client(SETUP_CLIENT)
         await client.start()
         for path in self.permanent():
-            while (await client.create(path)).returned is None:
+            while is_lost(await client.create(path)):
                 pass
         paths = [f"{self.large}/{name}" for name in sorted(self.crowd)]
         for first in range(0, len(paths), CREATES_AT_ONCE):
             some = paths[first : first + CREATES_AT_ONCE]
-            while (await client.create_all(some)).returned is None:
+            while is_lost(await client.create_all(some)):
                 pass
         await client.close()
 
@@ -139,10 +139,10 @@ class Load:
         """Every client reads every register and lists every folder, and all of it is answered."""
         for client in clients or self.clients:
             for path in (*self.registers, *self.group):
-                while (await client.get(path)).returned is None:
+                while is_lost(await client.get(path)):
                     pass
             for folder in (self.sequential, self.ephemeral, self.large):
-                while (await self._list(client, folder)).returned is None:
+                while is_lost(await self._list(client, folder)):
                     pass
 
     async def _list(self, client: Client, folder: str, *, watch: bool = False) -> Op:
@@ -180,11 +180,11 @@ class Load:
     async def _creator(self, client: Client) -> None:
         """Makes sequential nodes, removes its oldest; one in four is ephemeral and stays."""
         own: deque[str] = deque()
-        ephemerals = 0
+        ephemerals: Counter[int] = Counter()
         while not self.stopping:
             name = f"n{self.value(client)}-"
-            if ephemerals < OWN_NODES_MAX and self.random.random() < 0.25:
-                ephemerals += 1
+            if ephemerals[client.session] < OWN_NODES_MAX and self.random.random() < 0.25:
+                ephemerals[client.session] += 1
                 await client.create(f"{self.ephemeral}/{name}", sequential=True, ephemeral=True)
             else:
                 op = await client.create(f"{self.sequential}/{name}", sequential=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.harness import reference
-from tests.harness.maven import Jars, cached, download, run
+from tests.harness.maven import Jars, go_program
 
 HERE = Path(__file__).parent
 JVM = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx256m")
@@ -39,11 +39,4 @@ def java_client(version: str) -> str:
 
 def go_client() -> Path:
     """The executable of the program in go/."""
-    sources = HERE / "go"
-
-    def build(target: Path) -> None:
-        download("go", "mod", "download", cwd=sources)
-        run("go", "build", "-buildvcs=false", "-o", target / "client", cwd=sources)
-
-    inputs = b"".join(source.read_bytes() for source in sorted(sources.iterdir()))
-    return cached("go-client", inputs, build) / "client"
+    return go_program("client", HERE / "go")

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from tests.chaos import checker
@@ -36,7 +36,7 @@ class Knowledge:
 
     def before(self, op: Op) -> int:
         """What its client knew when it called."""
-        return self._own[op.client].before(op.called)
+        return max(self._own[op.client].before(op.called), self.of_all.before(op.synced))
 
 
 def zxids(history: History) -> Iterator[Violation]:
@@ -92,9 +92,22 @@ def names(history: History) -> Iterator[Violation]:
     """A listing has what its client knows to be there, and nothing it knows to be gone."""
     knowledge = Knowledge(history)
     nodes = checker.nodes_of(history, _created, _deleted)
+    listings: dict[str, list[Op]] = defaultdict(list)
     for op in in_order(history):
         if op.kind is Kind.LIST and op.answered:
-            yield from _listing(op, knowledge.before(op), nodes[op.path])
+            listings[op.path].append(op)
+    for path, ops in listings.items():
+        folder = nodes[path]
+        coming = [(node.op.called, name) for name, node in folder.items() if node.born is not None]
+        coming.sort(reverse=True)
+        alive: dict[str, _Node] = {}
+        for op in ops:
+            at = told_at(op)
+            while coming and coming[-1][0] < at:
+                name = coming.pop()[1]
+                alive[name] = folder[name]
+            alive = {name: n for name, n in alive.items() if not (n.doubt and n.doubt < at)}
+            yield from _listing(op, knowledge.before(op), folder, alive)
     yield from checker.suffixes(history)
 
 
@@ -108,7 +121,10 @@ def _deleted(node: _Node, op: Op) -> None:
         node.dead = op.zxid
 
 
-def _listing(op: Op, knows: int, folder: dict[str, _Node]) -> Iterator[Violation]:
+def _listing(
+    op: Op, knows: int, folder: dict[str, _Node], alive: dict[str, _Node]
+) -> Iterator[Violation]:
+    """`alive`: the nodes of the folder that were made, and that nobody has begun to remove."""
     at = told_at(op)
     listed: dict[str, str] = {}
     for name in op.names:
@@ -127,16 +143,17 @@ def _listing(op: Op, knows: int, folder: dict[str, _Node]) -> Iterator[Violation
             yield Violation("names", f"{describe(op)}: {name} is back from the dead", at)
         if node.born is None:
             node.born = op.zxid
-    for asked, node in folder.items():
-        due = node.born is not None and node.born <= knows
-        if due and asked not in listed and not (node.doubt and node.doubt < at):
+            alive[asked] = node
+    for asked, node in alive.items():
+        if node.born is not None and node.born <= knows and asked not in listed:
             name = node.op.created or node.op.path
             yield Violation("names", f"{describe(op)}: {name} is lost", at)
 
 
-def judge(history: History) -> list[Violation]:
-    """All violations, in the order of their ticks."""
-    found = checker.check(history, without=("zxids", "registers", "names"))
+def judge(history: History, *, without: Iterable[str] = ()) -> list[Violation]:
+    """All violations, in the order of their ticks; `without` names checks of tests.chaos.checker
+    to leave out."""
+    found = checker.check(history, without=("zxids", "registers", "names", *without))
     for rule in (zxids, registers, names):
         found += rule(history)
     return sorted(found, key=lambda v: v.tick)

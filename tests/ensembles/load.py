@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.chaos.checker import Violation
-from tests.chaos.client import Client
+from tests.chaos.client import Client, is_lost
 from tests.chaos.harness import Outcome
 from tests.chaos.history import History, Mark, Note
 from tests.chaos.load import SETUP_CLIENT, Load, Shape
@@ -64,7 +64,7 @@ class EnsembleLoad(Load):
 
     async def synced(self, client: Client) -> None:
         """From now on what the client reads shows all that anybody was told before this call."""
-        while (await client.sync(self.top)).returned is None:
+        while is_lost(await client.sync(self.top)):
             pass
 
     def note(self, text: str) -> None:
@@ -93,7 +93,7 @@ class EnsembleLoad(Load):
         return longest
 
     async def _one_write(self, client: Client) -> None:
-        while (await client.set(self.registers[0], self.value(client))).returned is None:
+        while is_lost(await client.set(self.registers[0], self.value(client))):
             pass
 
     async def come_to_rest(self, within_s: float = SERVED_WITHIN_S) -> None:

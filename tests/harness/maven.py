@@ -84,6 +84,17 @@ def _elements(coordinates: str) -> str:
     return "".join(f"<{tag}>{value}</{tag}>" for tag, value in named)
 
 
+def go_program(name: str, sources: Path) -> Path:
+    """The executable of the Go module in a directory. Raises BuildFailed."""
+
+    def build(target: Path) -> None:
+        download("go", "mod", "download", cwd=sources)
+        run("go", "build", "-buildvcs=false", "-o", target / name, cwd=sources)
+
+    inputs = b"".join(source.read_bytes() for source in sorted(sources.iterdir()))
+    return cached(f"go-{name}", inputs, build) / name
+
+
 def cached(name: str, inputs: bytes, build: Callable[[Path], None]) -> Path:
     """The directory that `build` has filled for these inputs. It is complete or does not exist."""
     target = CACHE / f"{name}-{hashlib.sha256(inputs).hexdigest()[:12]}"

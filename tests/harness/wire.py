@@ -46,7 +46,7 @@ OP_NAMES: dict[int, str] = {
 
 PERSISTENT, EPHEMERAL, SEQUENTIAL = 0, 1, 2  # flags of create
 DATA_CHANGED, CHILDREN_CHANGED = 3, 4  # types of events
-NO_NODE = -101
+NO_NODE, BAD_VERSION, SESSION_EXPIRED, SESSION_MOVED = -101, -103, -112, -118
 PASSWORD_BYTES = 16
 
 
@@ -240,7 +240,7 @@ class Body:
         return Stat(czxid, mzxid, version, owner)
 
     def multi_stats(self) -> tuple[list[Stat], int]:
-        """The stats of a multi of setData, or [] and the error that it ended with."""
+        """The stats of a multi of setData and check, or [] and the error that it ended with."""
         stats: list[Stat] = []
         error = 0
         while True:
@@ -253,7 +253,7 @@ class Body:
                 self.int_()
             elif kind == SET_DATA:
                 stats.append(self.stat())
-            else:
+            elif kind != CHECK:
                 raise Malformed(f"a result of type {kind} in a multi of setData")
 
 

@@ -1,33 +1,197 @@
-"""The load of the nemesis: the load on ensembles, with many more writes."""
+"""The load of the nemesis: the load on ensembles with many more writes, and with locks, sets that
+require a version, reads after sync, and a client that lets its sessions expire."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import time
 from dataclasses import dataclass
 
-from tests.chaos.client import Client
-from tests.chaos.load import Shape, Worker
-from tests.ensembles.load import EnsembleLoad
+from tests.chaos.client import Client, is_lost
+from tests.chaos.history import Mark, Note, Op
+from tests.chaos.load import SETUP_CLIENT, VISITORS, Shape, Worker
+from tests.ensembles.load import SERVED_WITHIN_S, EnsembleLoad
 
-SHAPE = Shape(clients=5, timeout_ms=10_000, pace_s=0.1, crowd=100)
-BURST = 16
+SHAPE = Shape(clients=5, timeout_ms=10_000, pace_s=0.15, crowd=100)
+BURST = 32
 """Writes that a client sends together. Servers commit them together, which costs far less."""
+SLEEPER = VISITORS
+"""The number of the client that falls silent while it holds the lock. Visitors follow it."""
+LOOK_AGAIN_S = 1.0
+"""A client that waits for the lock lists it this often without an event: its watch may have ended
+with its session."""
 
 
 @dataclass
 class NemesisLoad(EnsembleLoad):
-    """Each client writes about BURST times in `shape.pace_s`."""
+    """Each client sends BURST writes, and pauses for about `shape.pace_s`."""
 
     shape: Shape = SHAPE
+    short_timeout_ms: int = 3_000
+    """The session timeout of the sleeper and of the visitors, whose sessions are to expire."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.counters = (f"{self.top}/c0", f"{self.top}/c1")
+        """The registers that are set on the condition of a version."""
+        self.lock = f"{self.top}/lock"
+        self.fenced = f"{self.top}/fenced"
+        """The register that the holder of the lock writes."""
+        self.readable = (*self.registers, *self.group, *self.counters, self.fenced)
+        self._sleeper: Client | None = None
+
+    def client(self, number: int) -> Client:
+        client = super().client(number)
+        if SLEEPER <= number < SETUP_CLIENT:
+            client.timeout_ms = self.short_timeout_ms
+        return client
+
+    def permanent(self) -> tuple[str, ...]:
+        return (*super().permanent(), *self.counters, self.lock, self.fenced)
 
     def workers(self) -> list[Worker]:
-        return [
-            self._burster, self._reader, self._creator, self._multi_setter, self._lister,
-        ]  # fmt: skip
+        return [self._burster, self._counter, self._creator, self._lister, self._locker]
+
+    def work(self) -> None:
+        super().work()
+        self._sleeper = self.client(SLEEPER)
+        self._workers.append(asyncio.create_task(self._sleep_with_lock(self._sleeper)))
+
+    async def stop(self) -> None:
+        await super().stop()
+        if self._sleeper is not None:
+            await self._sleeper.stop()
+
+    async def read_after_sync(self, client: Client, path: str) -> Op:
+        """Read a register as of now; the sync instead, if that has failed."""
+        sync = await client.sync(path)
+        return await client.get(path, synced=sync.called) if sync.answered else sync
+
+    # -- registers -----------------------------------------------------------------------------
 
     async def _burster(self, client: Client) -> None:
+        """Writes, and among them a multi and reads with and without a watch or a sync."""
+        choice = self.random.choice
         while not self.stopping:
             paths = self.random.choices(self.registers, k=BURST)
-            await asyncio.gather(*(client.set(path, self.value(client)) for path in paths))
-            self.latest = paths[-1]
+            calls = [client.set(path, self.value(client)) for path in paths]
+            calls += [
+                client.multi(self.group, self.value(client)),
+                client.get(choice(self.readable), watch=True),
+                client.get(choice(self.readable)),
+                self.read_after_sync(client, choice(self.readable)),
+            ]
+            self.random.shuffle(calls)
+            await asyncio.gather(*calls)
             await self._pause()
+
+    async def _counter(self, client: Client) -> None:
+        """Reads a counter, and sets it if no other client has done so since."""
+        while not self.stopping:
+            read = await self.read_after_sync(client, self.random.choice(self.counters))
+            if read.answered:
+                await client.set(read.path, self.value(client), read.states[0].version)
+            await self._pause(2)
+
+    # -- the lock ------------------------------------------------------------------------------
+
+    async def _locker(self, client: Client) -> None:
+        while not self.stopping:
+            if lock := await self._acquire(client):
+                await self._write_fenced(client, lock)
+                await self._pause()
+                await self._write_fenced(client, lock)
+                await client.delete(lock)
+                if self.random.random() < 0.25:
+                    await self._write_fenced(client, lock)
+            await self._pause(2)
+
+    async def _acquire(self, client: Client) -> str:
+        """The recipe: create a sequential ephemeral znode, and wait until it is the first. Returns
+        its path, or "" if the attempt has failed. Removes what earlier attempts have left."""
+        own = f"l{client.number}."
+        made = await client.create(
+            f"{self.lock}/l{self.value(client)}-", sequential=True, ephemeral=True
+        )
+        name = made.created.rpartition("/")[2]
+        while made.answered and client.session == made.session and not self.stopping:
+            listing = await client.list(self.lock, watch=True)
+            if not listing.answered or client.session != made.session:
+                continue
+            if name == min(listing.names, key=lambda one: one[-10:], default=""):
+                client.holds(made.created)
+                return made.created
+            for left in sorted(listing.names - {name}):
+                if left.startswith(own):
+                    await client.delete(f"{self.lock}/{left}")
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_AGAIN_S):
+                    while client.watches(self.lock):
+                        await client.notified.wait()
+                        client.notified.clear()
+        return ""
+
+    async def _write_fenced(self, client: Client, lock: str) -> None:
+        await client.multi((self.fenced,), self.value(client), guard=lock)
+
+    async def _sleep_with_lock(self, client: Client) -> None:
+        """Writes for a while, takes the lock, is silent for less or more than its session timeout,
+        and then writes as if it still held the lock."""
+        await client.start()
+        while not self.stopping:
+            name = f"{self.ephemeral}/s{self.value(client)}-"
+            own = await client.create(name, sequential=True, ephemeral=True)
+            until = time.monotonic() + client.timeout_ms / 1000
+            while time.monotonic() < until and not self.stopping:
+                await client.set(self.registers[0], self.value(client))
+                await self._pause()
+            if lock := await self._acquire(client):
+                await self._write_fenced(client, lock)
+                await self._be_silent(client, self.random.uniform(0.2, 2.0))
+                await self._write_fenced(client, lock)
+                await client.delete(lock)
+            if own.answered and own.session == client.session:
+                await client.delete(own.created)
+        await client.close()
+
+    async def _be_silent(self, client: Client, timeouts: float) -> None:
+        until = time.monotonic() + timeouts * client.timeout_ms / 1000
+        client.silent = True
+        client.drop()
+        while time.monotonic() < until and not self.stopping:
+            await asyncio.sleep(self.shape.pace_s)
+        client.silent = False
+
+    # -- the end -------------------------------------------------------------------------------
+
+    async def come_to_rest(self, within_s: float = SERVED_WITHIN_S) -> None:
+        """End all operations under way, and give the sessions that have ended the time to expire.
+        Each client then reads all there is, and shows by a write that its session still lives."""
+        await self.finish(within_s)
+        with contextlib.suppress(TimeoutError):  # the checker names the znodes that stay
+            async with asyncio.timeout(within_s / 2):
+                await self._until_expired()
+        self.history.marks.append(Mark(Note.AT_REST, self.history.tick(), time.monotonic()))
+        await super().come_to_rest(within_s)
+        await self.served(within_s)
+
+    async def _until_expired(self) -> None:
+        owners = {op.path: op.session for op in self.history.ops if op.ephemeral}
+        client = self.clients[0]
+        while True:
+            await self.synced(client)
+            listings = [await client.list(folder) for folder in (self.ephemeral, self.lock)]
+            found = {owners.get(f"{op.path}/{name[:-10]}") for op in listings for name in op.names}
+            living = {one.session for one in self.clients}
+            if all(op.answered for op in listings) and found - {None} <= living:
+                return
+            await asyncio.sleep(self.shape.pace_s)
+
+    async def _audit(self, client: Client) -> None:
+        await super()._audit(client)
+        while is_lost(await client.list(self.lock)):
+            pass
+        for path in self.readable:
+            while is_lost(await self.read_after_sync(client, path)):
+                pass

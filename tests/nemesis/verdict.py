@@ -2,17 +2,89 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import replace
 from itertools import pairwise
+from pathlib import Path
 
+from tests.chaos import checker
 from tests.chaos.checker import Violation
-from tests.chaos.history import History
+from tests.chaos.history import History, Op
 from tests.ensembles import judge as ensembles
+from tests.harness.wire import SESSION_EXPIRED, SESSION_MOVED
+from tests.nemesis import lifetimes, linearizability, locks, records
+from zkd import config as configuration
+from zkd.archive.history import History as Archive
+from zkd.archive.store import FolderStore
+from zkd.base.errors import OperatorError
+from zkd.local.histories import backup_history, server_history
 
 
-def judge(history: History, *, allow: Collection[str] = ()) -> list[Violation]:
-    """All violations, in the order of their ticks, except those of the checks in `allow`."""
-    return [violation for violation in ensembles.judge(history) if violation.check not in allow]
+def judge(
+    history: History, *, allow: Collection[str] = (), leases: bool = False
+) -> list[Violation]:
+    """What the project's checker and Porcupine find, in the order of the ticks, except the
+    violations of the checks in `allow`. `leases`: no member is Apache ZooKeeper, so no member may
+    answer a session that has expired."""
+    found = [*by_own_checker(history, leases=leases), *linearizability.violations(history)]
+    return sorted((one for one in found if one.check not in allow), key=lambda one: one.tick)
+
+
+def by_own_checker(history: History, *, leases: bool = False) -> list[Violation]:
+    """The rules for ensembles, where sessions may expire, and the rules for locks."""
+    lives = lifetimes.lifetimes(history, leases=leases)
+    nodes = lifetimes.Ephemerals(history)
+
+    def is_explained(op: Op) -> bool:
+        """A connection attempt that a client has given up can take its session to that member."""
+        has_moved = op.err == SESSION_MOVED and lives[op.session].attachments > 1
+        return has_moved or op.err == SESSION_EXPIRED or nodes.missed_by(op) is not None
+
+    refused = [op for op in history.ops if op.err and not is_explained(op)]
+    ended = replace(history, ops=[*history.ops, *lifetimes.possible_ends(lives)])
+    return [
+        *ensembles.judge(ended, without=("sessions", "answers")),
+        *checker.answers(replace(history, ops=refused)),
+        *lifetimes.sessions(history, lives),
+        *lifetimes.ephemerals(history, lives, nodes),
+        *locks.locks(history, lives, nodes),
+        *locks.fencing(history, nodes),
+    ]
+
+
+def recorded(history: History, top: str, directory: Path, *, upto: int = 0) -> list[Violation]:
+    """Where the history in the data directory of a stopped or running member differs from what
+    clients saw below `top`. The load must have stopped. `upto` is a zxid that the member must have
+    reached; without it the member may lag."""
+    config = configuration.load(None, {"dataDir": str(directory)})
+    return _compared("history", history, top, server_history(config), upto)
+
+
+def backed_up(
+    history: History, top: str, backup_directory: Path, *, upto: int = 0
+) -> list[Violation]:
+    """The same for the transactions in a backup."""
+    return _compared("backup", history, top, _backup(backup_directory), upto)
+
+
+@contextmanager
+def _backup(directory: Path) -> Iterator[Archive]:
+    yield backup_history(FolderStore(directory))
+
+
+def _compared(
+    check: str, history: History, top: str, opening: AbstractContextManager[Archive], upto: int
+) -> list[Violation]:
+    try:
+        with opening as archive:
+            changes, spans = records.read(archive, top)
+    except OperatorError as error:
+        return [Violation(check, f"it cannot be read: {error}", 0)]
+    found = list(records.differences(history, changes, spans))
+    if (end := max((last for _, last in spans), default=0)) < upto:
+        found.append((f"it ends at 0x{end:x}, before 0x{upto:x}", 0))
+    return [Violation(check, text, tick) for text, tick in found]
 
 
 def acknowledged_writes(history: History) -> int:
