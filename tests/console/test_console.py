@@ -24,6 +24,7 @@ from playwright.sync_api import Browser, expect
 from tests.console import libraries
 from tests.console.browser import Tab, chromium
 from tests.harness.admin import ON, ask, port_of
+from tests.harness.console_api import Api
 from tests.harness.ports import free_port
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
@@ -273,6 +274,8 @@ def test_what_clients_chose_is_only_text(tab: Tab, server: testing.Server) -> No
     overseer = json.dumps({"id": f"1-{MARKUP}\u202e-n_0000000000"}).encode()
     client.create(f"{folder}/overseer_elect/leader", overseer, ephemeral=True, makepath=True)
     client.get(folder, watch=lambda event: None)
+    api = Api(port_of(server))
+    until(lambda: api.pages("/search", "matches", q="overseer_elect"))  # the page searches once
     name = f"{MARKUP}\\u202egpj.exe"
     for page, parameters, texts in [
         ("tree", {"path": folder}, [name, f"{SCRIPT}\\x1b[2J"]),

@@ -105,12 +105,16 @@ def test_charts_reach_back_a_day_with_several_times_and_whole_counts(tab: Tab) -
     tab.page.keyboard.press("ArrowRight")
     tab.shows("Reads 7.77k")
     canvas = tab.page.get_by_role("img", name="Sessions. The").locator("canvas")
-    labels = until(lambda: canvas.evaluate("(one) => one.labels ?? []"))
-    assert len([one for one in labels if re.fullmatch(r"\d\d:\d\d", one)]) >= 3
-    assert [one for one in labels if ":" not in one] == ["0", "1", "2"]
+
+    def labels(form: str) -> list[str]:
+        drawn = canvas.evaluate("(one) => one.labels ?? []")
+        return [one for one in drawn if re.fullmatch(form, one)]
+
+    until(lambda: labels("[^:]*") == ["0", "1", "2"], why=lambda: labels(".*"))
+    until(lambda: len(labels(r"\d\d:\d\d")) >= 3, why=lambda: labels(".*"))
     tab.press(tab.button("10 min"))
     tab.shows("second by second")
-    until(lambda: sum(":" in one for one in canvas.evaluate("(one) => one.labels ?? []")) >= 3)
+    until(lambda: len(labels(".*:.*")) >= 3)
 
 
 def test_samples_outlast_a_restart_which_is_a_gap(server: testing.Server) -> None:

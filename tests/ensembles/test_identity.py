@@ -78,7 +78,7 @@ def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():
         says(three, f"the data of server 1 belongs to ensemble {own}")
         until(lambda: {mode(one.port), mode(two.port)} == {"leader", "follower"})
         assert {"/new", "/foreign"} & set(seen(one.port)) == {"/new"}
-        assert "member.other_ensemble sid=3" in one.log.read_text()
+        until(lambda: "member.other_ensemble sid=3" in one.log.read_text())
         assert three.log.read_text().count("member.other_ensemble sid=1") == 1
 
 
@@ -154,7 +154,7 @@ def test_after_a_recovery_zxids_continue_and_old_members_stay_out():
         ensemble.start(2, 3)
         for old in (two, three):
             says(old, "Server 1 was restored or recovered")
-        assert "member.other_ensemble sid=2" in one.log.read_text()
+        until(lambda: "member.other_ensemble sid=2" in one.log.read_text())
 
 
 @pytest.mark.slow

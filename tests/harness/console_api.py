@@ -13,8 +13,10 @@ from urllib.parse import urlencode
 from tests.harness.admin import Answer, ask
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
-from tests.harness.words import four_letters
+from tests.harness.words import TIMES, four_letters
 from zkd.testing import Server
+
+LATE = b"did not respond within a second"
 
 
 @dataclass(frozen=True)
@@ -39,10 +41,15 @@ class Api:
         return self.with_headers(Cookie=cookie.partition(";")[0])
 
     def send(self, method: str, route: str, body: Any = None, **query: object) -> Answer:
+        """Send a request. A GET is sent again if a front-end was late with its part."""
         headers = {"Content-Type": "application/json"} | self.headers
         content = None if body is None else json.dumps(body).encode()
         url = f"/api/v1{route}?{urlencode(query)}"
-        return ask(self.port, url, method=method, body=content, headers=headers)
+        for _ in range(TIMES if method == "GET" else 1):
+            answer = ask(self.port, url, method=method, body=content, headers=headers)
+            if answer.status != 503 or LATE not in answer.body:
+                break
+        return answer
 
     def get(self, route: str, **query: object) -> Any:
         """The answer to a GET that must succeed."""

@@ -294,8 +294,8 @@ def test_a_sink_that_blocks_and_one_that_raises_hold_up_nobody(plugins: PluginFo
 def test_a_sink_that_is_missing_is_said_and_clients_are_served() -> None:
     with zkd_server({**AUDIT, "audit.impl.class": "plugin:nowhere"}) as server:
         server.client().create("/a")
-        assert "audit.off" in server.log.read_text()
-        assert "audit.nowhere" in server.log.read_text()
+        until(lambda: "audit.off" in server.log.read_text())
+        until(lambda: "audit.nowhere" in server.log.read_text())
 
 
 def paths(server: Server, operation: str) -> list[str]:

@@ -80,8 +80,9 @@ def test_the_shell_command_reaches_a_stopped_member(tmp_path: Path, run_zkd) -> 
         client = ensemble.client(taker, auth_data=[("digest", "ops:secret")])
         client.create("/shop/a", b"1", makepath=True)
         client.delete("/shop", recursive=True)
-        config, reader = tmp_path / f"{asked}.cfg", ensemble.client(asked)
-        reader.sync("/")
+        client.create("/deleted")
+        config = tmp_path / f"{asked}.cfg"
+        until(lambda: "/deleted" in shown(config))  # a member's log can be behind its clients' tree
         deletion = run_zkd("history", "/shop/a", config, "--json", "--op", "delete")[1]
         zxid = json.loads(deletion.splitlines()[0])["zxid"]
         status, printed = run_zkd("restore", config, "--before", zxid, "--path", "/shop")
@@ -91,7 +92,7 @@ def test_the_shell_command_reaches_a_stopped_member(tmp_path: Path, run_zkd) -> 
         wait_until_stored(servers[taker].data_dir, {"/shop": ("", "zkd restore", asked)})
 
         client.create("/last")
-        reader.sync("/")
+        until(lambda: "/last" in shown(config))
         wait_until_stored(
             servers[taker].data_dir, last := {"/last": ("127.0.0.1", "digest:ops", taker)}
         )

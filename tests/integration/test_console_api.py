@@ -247,11 +247,11 @@ def test_what_an_acl_hides_is_in_no_answer(api: Api, writable: Server, alice: Ka
     alice.get("/vault/Hidden-1", watch=lambda event: None)
     owner, session = api.user(ALICE), f"/sessions/{hex(alice.client_id[0])}"
     until(lambda: len(owner.pages("/search", "matches", q="hidden", limit=1)) == 2)
-    assert len(owner.get("/search", q="vault/hidden-1/", path="/vault")["matches"]) == 1
+    assert len(owner.pages("/search", "matches", q="vault/hidden-1/", path="/vault")) == 1
     assert "/vault/Hidden-1" in owner.get(session)["watch_paths"]
     until(lambda: "/vault/Hidden-1" in str(owner.get("/slow")))
     until(lambda: "/vault/Hidden-1" in str(owner.get("/top")))
-    assert "/vault/Hidden-1" in str(owner.get("/locks"))
+    until(lambda: "/vault/Hidden-1" in str(owner.get("/locks")))
     for other in (api, api.user(BOB)):
         for route in ("/znode", "/children", "/subtree", "/history", "/search", "/locks"):
             assert other.code("GET", route, path="/vault", q="h") == "no_auth"

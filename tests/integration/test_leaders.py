@@ -47,12 +47,27 @@ def named(locks):
     }
 
 
+def paths(locks, top=""):
+    return [one["path"] for one in locks if one["path"].startswith(top)]
+
+
+def until_listed(api, wanted):
+    """The first list of all locks that is wanted. The console reads the tree file, which is a
+    moment behind, and cuts a search that takes longer than a second."""
+
+    def look():
+        answer = api.get("/locks")
+        return wanted(answer["locks"]) and answer
+
+    return until(look, why=lambda: api.get("/locks"))
+
+
 def test_the_command_and_the_console_show_each_leader_once(server, owner, run_zkd):
     def command(*arguments):
         return json.loads(run_zkd("locks", "--json", *arguments)[1])["locks"]
 
     api = Api(port_of(server))
-    until(lambda: named(api.get("/locks")["locks"]) == EXPECTED, why=lambda: api.get("/locks"))
+    until_listed(api, lambda locks: named(locks) == EXPECTED)
     locks = command("-R", "/", server.hosts)
     assert named(locks) == EXPECTED
     for lock in (one for one in locks if not one["part_of"]):
@@ -73,9 +88,9 @@ def test_the_command_and_the_console_show_each_leader_once(server, owner, run_zk
 def test_programs_still_find_the_queue_of_a_solr_election(server, owner, run_zkd):
     queue, leader = "/solr/overseer_elect/election", "/solr/overseer_elect/leader"
     api = Api(port_of(server))
-    until(lambda: named(api.get("/locks")["locks"]) == EXPECTED)
+    shown = until_listed(api, lambda locks: named(locks) == EXPECTED and queue in paths(locks))
     printed = json.loads(run_zkd("locks", "--json", "-R", "/solr", server.hosts)[1])
-    for answer in (printed, api.get("/locks")):
+    for answer in (printed, shown):
         (lock,) = (one for one in answer["locks"] if one["path"] == queue)
         assert (lock["recipe"], lock["part_of"]) == ("lock or election", leader)
         assert (len(lock["holders"]), len(lock["waiters"])) == (1, 2)
@@ -103,8 +118,9 @@ def test_many_leaders_cost_no_round_trips_and_hide_no_lock(server, owner, run_zk
     creation.commit()
     owner.create("/many/far/below/the/leaders/lock-", ephemeral=True, sequence=True, makepath=True)
     api = Api(port_of(server))
-    until(lambda: "/many/far/below/the/leaders" in [x["path"] for x in api.get("/locks")["locks"]])
-    assert api.get("/locks")["truncated"]
+    assert until_listed(api, lambda locks: "/many/far/below/the/leaders" in paths(locks))[
+        "truncated"
+    ]
     owner.delete("/many", recursive=True)
 
 
@@ -117,8 +133,9 @@ def test_the_command_and_the_console_list_the_same_locks(server, owner, run_zkd)
         owner.create(path, b"host-1", ephemeral=True, sequence=True, makepath=True)
     owner.create("/same/job/owner", ephemeral=True)
     api = Api(port_of(server))
-    until(lambda: api.get("/subtree", path="/same/job")["znodes"] == 4)
-    shown = [one for one in api.get("/locks")["locks"] if one["path"].startswith("/same")]
+    until(lambda: api.get("/search", path="/same/job", q="owner")["matches"])  # the last write
+    answer = until_listed(api, lambda locks: paths(locks, "/same") == listed)
+    shown = [one for one in answer["locks"] if one["path"].startswith("/same")]
     printed = json.loads(run_zkd("locks", "--json", "-R", "/same", server.hosts)[1])["locks"]
     for locks in (shown, printed):
         assert [one["path"] for one in locks] == listed
@@ -134,7 +151,7 @@ def test_the_name_of_a_leader_stays_text(server, owner, run_zkd):
     assert text.startswith("/odd/overseer_elect/leader: Solr overseer: \\x1b[2J?, 0 waiting\n")
     assert "\x1b" not in text
     api = Api(port_of(server))
-    until(lambda: ("Solr overseer", "\x1b[2J?", []) in named(api.get("/locks")["locks"]).values())
+    until_listed(api, lambda locks: ("Solr overseer", "\x1b[2J?", []) in named(locks).values())
     owner.delete("/odd", recursive=True)
 
 
@@ -142,7 +159,7 @@ def test_acls_hide_members(server, owner, run_zkd):
     api, master = Api(port_of(server)), "/closed/hbase/master"
     plant(owner, "hbase", "/closed")
     whole = LEADERS["hbase"]["/hbase/master"]
-    until(lambda: named(api.get("/locks")["locks"]).get(master) == whole)
+    until_listed(api, lambda locks: named(locks).get(master) == whole)
 
     owner.set_acls("/closed/hbase/backup-masters", ALICE_ONLY)
     assert named(api.get("/locks", path=master)["locks"]) == {master: (*whole[:2], [])}
@@ -153,7 +170,7 @@ def test_acls_hide_members(server, owner, run_zkd):
     owner.set_acls(master, ALICE_ONLY)
     assert master not in named(api.get("/locks")["locks"])
     assert api.code("GET", "/locks", path=master) != "ok"
-    assert named(api.user("digest alice:a").get("/locks")["locks"])[master] == whole
+    until_listed(api.user("digest alice:a"), lambda locks: named(locks).get(master) == whole)
     status, text = run_zkd("locks", "-R", "/closed", server.hosts)
     assert (status, whole[1] in text) == (2, False)
     owner.delete("/closed", recursive=True)

@@ -78,7 +78,7 @@ def test_one_connection_too_many_is_refused_and_the_reason_logged(
     with testing.server({**QUICK, "frontends": "2", **settings}) as server:
         clients = [wire.Client(server.port) for _ in range(3)]
         until(lambda: _refused(server))
-        assert told in server.log.read_text()
+        until(lambda: told in server.log.read_text())
         for client in clients:
             assert client.round_trip_s() < 5
         clients[0].close()
@@ -106,7 +106,7 @@ def test_new_sessions_beyond_the_bucket_of_tokens_are_dropped() -> None:
         for _ in range(3):
             assert _refused(server)
         assert metric(server.port, "connection_drop_count") == 3
-        assert "connection.throttled" in server.log.read_text()
+        until(lambda: "connection.throttled" in server.log.read_text())
         for client in clients:
             client.close()
 
@@ -288,7 +288,7 @@ def test_large_requests_in_flight_have_a_limit_and_small_ones_pass() -> None:
         assert answers(large, 2) == [0, 0]
         assert answers(small, 5) == [0] * 5
         assert version(server, "/other") == 0
-        assert "request.large" in server.log.read_text()
+        until(lambda: "request.large" in server.log.read_text())
         assert metric(server.port, "large_requests_rejected") == 1
         large.send(*sets("/large", 2, bytes(11_000)))
         assert answers(large, 2) == [0, 0], "what is answered is given back"
@@ -414,5 +414,5 @@ def test_new_connections_of_one_address_have_a_rate() -> None:
             outcomes.append(connection.receive() is not None)
             connection.drop()
         assert outcomes == [True] * 5 + [False] * 5
-        assert "address.connections.rate" in server.log.read_text()
+        until(lambda: "address.connections.rate" in server.log.read_text())
         wire.Client(server.port).close()

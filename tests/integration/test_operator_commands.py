@@ -135,7 +135,7 @@ def test_shed_clients_keep_their_sessions_and_come_back(tmp_path: Path, run_zkd:
             back.drop()
         for client in clients:
             client.drop()
-        assert "clients.shed" in server.log.read_text()
+        until(lambda: "clients.shed" in server.log.read_text())
 
 
 def _is_closed(client: wire.Client) -> bool:

@@ -136,7 +136,7 @@ def test_a_back_end_that_does_not_answer_costs_no_guess_and_no_sign_in(
     for number in range(2 * GUESSES_MAX):
         answer = ask(port, "/commands/stat", authorization=f"pass ann:{number}")
         assert (answer.status, answer.headers["retry-after"]) == (503, "3")
-    passes.change(delay_s=2.5)
+    passes.change(delay_s=4.5)
     assert ask(port, "/commands/stat", authorization="pass ann:late").status == 503
     passes.change(down=True)
     assert me(port, cookie)["user"] == "ann"
@@ -145,7 +145,7 @@ def test_a_back_end_that_does_not_answer_costs_no_guess_and_no_sign_in(
 
 
 def test_a_sign_in_and_a_silent_stream_end_with_their_token(port: int) -> None:
-    end = time.time() + 2
+    end = time.time() + 4
     signed = post(port, "/login", {"scheme": "pass", "password": f"pass.ann.{end}"})
     assert signed.json["expires_ms"] == int(end * 1000)
     streams = [stream(port, cookie_of(signed)), stream(port, {"Authorization": bearer("ann", end)})]

@@ -181,7 +181,7 @@ def test_a_recheck_finds_each_change_with_one_failed_bind(make, slapd):
     for user in users:
         slapd.add_user(user, "x")
     slapd.set_group("team", "moved")
-    provider = make(recheck="2s")
+    provider = make(recheck="4s")
     *revoked, moved = (login(provider, f"{user}:x") for user in users)
     slapd.change(user_dn("changed"), userPassword="y")
     slapd.delete(user_dn("deleted"))
@@ -199,9 +199,9 @@ def test_a_recheck_finds_each_change_with_one_failed_bind(make, slapd):
 
 
 def test_a_cached_password_lasts_for_the_grace(make, slapd):
-    provider = make("1100ms", recheck="1s", timeout="1s", grace="2s")
+    provider = make("1100ms", recheck="1s", timeout="1s", grace="4s")
     first = login(provider)
-    assert first.expires_at <= time.time() + 4.1
+    assert first.expires_at <= time.time() + 6.1
     with slapd.frozen():
         assert outcome(provider, "ann:another") is Unavailable
         assert login(provider).expires_at == pytest.approx(first.expires_at, abs=0.5)

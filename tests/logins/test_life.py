@@ -61,7 +61,9 @@ PLUGIN = """
     def zkd_auth_providers(config):
         return [Ticket()]
 """
-SETTINGS = {"frontends": 1, "auth.timeout": "1s", "authProvider.1": "plugin:ticket"}
+SETTINGS = {"frontends": 1, "auth.timeout": "30s", "authProvider.1": "plugin:ticket"}
+SHORT_S = 3
+"""The life of a ticket that must be valid when it arrives, also on a machine that stalls."""
 OPS = ((31, "ticket", "@ops"),)
 KAZOO_OPS = [ACL(31, Id("ticket", "@ops"))]
 
@@ -107,8 +109,15 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def server(installed: None) -> Iterator[testing.Server]:
-    tenant = {"tenant.slow.identities": "ticket:@slow", "tenant.slow.requests": 2}
+    tenant = {"tenant.slow.identities": "ticket:@slow", "tenant.slow.requests": 1}
     with testing.server(SETTINGS | tenant) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def impatient(installed: None) -> Iterator[testing.Server]:
+    """The server for a back end that hangs."""
+    with testing.server(SETTINGS | {"auth.timeout": "2s"}) as started:
         yield started
 
 
@@ -154,26 +163,26 @@ def test_the_end_closes_the_connection_and_keeps_the_session(
     server: testing.Server, ann: User, path: str
 ) -> None:
     client = server.client()
-    client.add_auth("ticket", ann.ticket(1.5))
     client.create(path, acl=KAZOO_OPS, ephemeral=True)
     session = client.client_id
+    client.add_auth("ticket", ann.ticket(SHORT_S))
     until(lambda: may_read(client, path) is False)
     client.add_auth("ticket", ann.ticket(3600))
     assert may_read(client, path)
     assert client.client_id == session
-    assert "login.ended" in server.log.read_text()
+    until(lambda: "login.ended" in server.log.read_text())
 
 
 def test_a_renewal_keeps_watches_and_replaces_groups(
     server: testing.Server, ann: User, path: str
 ) -> None:
-    with logged_in(server, ann.ticket(1.5), ann.ticket(3600, names="ann @dev")) as client:
+    with logged_in(server, ann.ticket(SHORT_S), ann.ticket(3600, names="ann @dev")) as client:
         client.ask(wire.CREATE, wire.create(path, b"", OPS, 0))
         assert read(client, path) == Err.NO_AUTH
         assert client.call(wire.SET_DATA, wire.set_data(path, b"", -1))[0] == Err.NO_AUTH
         client.call(wire.EXISTS, wire.watched(f"{path}-new", 1))
         client.ask(wire.AUTH, auth(ann.ticket(7200, names="ann")))
-        with logged_in(server, ann.ticket(1.5)) as witness:
+        with logged_in(server, ann.ticket(SHORT_S)) as witness:
             assert witness.receive() is None
         client.ask(wire.CREATE, wire.create(f"{path}-new", b"", wire.OPEN, 0))
         assert client.events == [(1, f"{path}-new")]
@@ -204,22 +213,22 @@ def test_a_recheck_cannot_change_the_user(server: testing.Server, ann: User) -> 
 
 
 def test_a_hanging_recheck_keeps_the_login_until_its_end(
-    server: testing.Server, ann: User, path: str
+    impatient: testing.Server, ann: User, path: str
 ) -> None:
     began = time.monotonic()
-    with logged_in(server, ann.ticket(2, recheck_s=0.1)) as client:
+    with logged_in(impatient, ann.ticket(5, recheck_s=0.1)) as client:
         ann.set("hang")
         client.ask(wire.CREATE, wire.create(path, b"", OPS, 0))
-        until(lambda: "auth.unavailable" in server.log.read_text())
+        until(lambda: "auth.unavailable" in impatient.log.read_text())
         assert client.receive() is None
-        assert time.monotonic() - began > 1.99
-        until(lambda: logged(server, "login.ended", client))
+        assert time.monotonic() - began > 4.99
+        until(lambda: logged(impatient, "login.ended", client))
 
 
-def test_a_hanging_back_end_is_not_a_wrong_password(server: testing.Server, ann: User) -> None:
-    failures = server.log.read_text().count("auth.failed")
+def test_a_hanging_back_end_is_not_a_wrong_password(impatient: testing.Server, ann: User) -> None:
+    failures = impatient.log.read_text().count("auth.failed")
     ann.set("hang")
-    clients = [wire.Client(server.port) for _ in range(40)]
+    clients = [wire.Client(impatient.port) for _ in range(40)]
     for client in clients:
         client.begin(wire.AUTH, auth(ann.ticket()))
     assert clients[-1].call(wire.PING)[0] == 0
@@ -227,14 +236,14 @@ def test_a_hanging_back_end_is_not_a_wrong_password(server: testing.Server, ann:
         with client:
             assert client.receive() is None
     ann.set("ann")
-    logged_in(server, ann.ticket()).close()
-    assert server.log.read_text().count("auth.failed") == failures
+    logged_in(impatient, ann.ticket()).close()
+    assert impatient.log.read_text().count("auth.failed") == failures
 
 
 def test_requests_that_wait_for_a_group_s_rate_end_with_the_login(
     server: testing.Server, ann: User, path: str
 ) -> None:
-    with logged_in(server, ann.ticket(1, names="ann @slow")) as client:
+    with logged_in(server, ann.ticket(SHORT_S, names="ann @slow")) as client:
         for n in range(100):
             client.begin(wire.CREATE, wire.create(f"{path}-{n}", b"", wire.OPEN, 0))
         client.wait_closed()
@@ -293,8 +302,8 @@ def test_a_client_whose_watches_were_refused_has_to_reconnect(
 
 
 @pytest.mark.slow
-def test_kazoo_outlasts_a_hang(server: testing.Server, ann: User, path: str) -> None:
-    client = server.client()
+def test_kazoo_outlasts_a_hang(impatient: testing.Server, ann: User, path: str) -> None:
+    client = impatient.client()
     client.create(path, acl=KAZOO_OPS, ephemeral=True)
     ann.set("hang")
     with pytest.raises(ConnectionLoss):

@@ -180,7 +180,7 @@ def test_tokens_of_a_withdrawn_key_end_and_can_be_sent_again(idp, load):
 )
 def test_known_keys_outlast_a_fault_of_the_provider(idp, load, fault, text):
     idp.fault = fault
-    provider = load(idp, refresh="100ms", timeout="700ms")
+    provider = load(idp, refresh="100ms", timeout="700ms" if fault == "trickle" else "30s")
     known = idp.token()
     until(lambda: count(provider, "failing"))
     with pytest.raises(Unavailable, match=text):

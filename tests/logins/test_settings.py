@@ -276,17 +276,17 @@ def test_a_reload_reaches_every_process_also_if_only_a_secret_file_has_changed(
 def test_restarted_processes_have_the_reloaded_settings_and_counters_stay(served: Site) -> None:
     served.configure(name="bob")
     assert json.loads(served.reload()[1]) == {"changed": [f"{KEY}name"], "needs_restart": []}
-    assert until(lambda: served.metric("zkd_club_providers")) == len(EVERYWHERE)
+    until(lambda: served.metric("zkd_club_providers") == len(EVERYWHERE))
     before = served.metric("zkd_club_logins_total")
     assert before is not None
     assert served.accepts(f"bob:{WORD}")
-    assert served.metric("zkd_club_logins_total") == before + 1
+    until(lambda: served.metric("zkd_club_logins_total") == before + 1)
     for name, pid in processes(served.pid).items():
         if name.startswith("frontend"):
             os.kill(pid, signal.SIGKILL)
     until(lambda: served.log.read_text().count("process.died") == 2)
     assert served.accepts(f"bob:{WORD}")
-    assert served.metric("zkd_club_logins_total") == before + 2
+    until(lambda: served.metric("zkd_club_logins_total") == before + 2)
     assert "club_misnamed" not in served.get(served.scrape, "/metrics")
 
 
@@ -308,7 +308,7 @@ def test_a_reload_that_fails_in_one_process_changes_nothing(served: Site) -> Non
 def test_a_secret_from_a_file_appears_nowhere(served: Site) -> None:
     assert not served.accepts("crash")
     assert not served.accepts("ann:wrong")
-    assert "cannot use ***" in served.log.read_text()
+    until(lambda: "cannot use ***" in served.log.read_text())
     for login in ("crash", "ann:wrong", f"ann:{WORD}"):
         for path in ("/commands/system_properties", "/commands/snapshot?streaming=false"):
             assert WORD not in served.get(served.admin, path, login)
