@@ -21,7 +21,7 @@ from tests.harness import wire
 from tests.harness.admin import ON, ask, port_of
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
-from tests.integration.test_change_stream import Listener
+from tests.integration.test_change_stream import Listener, began
 from zkd import testing
 from zkd.archive.packing import unpacked
 from zkd.storage.files import find_log
@@ -112,8 +112,7 @@ def test_no_file_of_the_history_has_a_value(server: testing.Server) -> None:
 
 @pytest.mark.zookeeper(OMIT | STREAM)
 def test_the_change_stream_neither_sends_nor_stores_a_value(zookeeper: testing.Server) -> None:
-    port, client = port_of(zookeeper), zookeeper.client()
-    until(lambda: ask(port, "/changes?path=relative").status == 400)  # the stream has begun
+    port, client = began(zookeeper), zookeeper.client()
     after = client.set("/", b"").mzxid
     multi = client.transaction()
     multi.create("/token", SECRET, ephemeral=True)

@@ -21,7 +21,7 @@ from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.plugins import PluginFolder
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
-from tests.integration.test_change_stream import Listener
+from tests.integration.test_change_stream import Listener, began
 from zkd import testing
 from zkd.jute.protocol import Err, Op
 
@@ -85,6 +85,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 @pytest.fixture(scope="module")
 def server(installed: None) -> Iterator[testing.Server]:
     with testing.server(SETTINGS | WEB | {"flush.interval": 10}) as started:
+        began(started)
         yield started
 
 
