@@ -145,6 +145,9 @@ repetitions: $(VENV)/.dev $(VENV)/.compiled system
 	    tests/integration/test_apache_peers.py tests/integration/test_checks_by_root.py \
 	    tests/integration/test_duplicate_id.py tests/integration/test_ensemble_changes.py \
 	    tests/integration/test_ensemble_disk_full.py tests/integration/test_ensemble_roles.py \
+	    tests/integration/test_pipelined_requests.py tests/integration/test_subtree.py \
+	    tests/integration/test_sample_configurations.py tests/applications/test_kafka.py \
+	    tests/bench tests/conformance tests/elections tests/fuzz \
 	    $(PYTEST_ARGS)
 
 # Every kind of crash, fifty times each: docs/development/chaos.md.

@@ -2,21 +2,24 @@
 
 from dataclasses import replace
 
+import pytest
+
 from tests.applications import kafka
 from tests.applications.kafka.cluster import Cluster
 from tests.applications.stage import perform
 from tests.harness.mixed_ensemble import ZKD
 from tests.harness.servers import folder_for
+from tests.harness.variants import slow
 
 
-def play(stage):
-    cluster = Cluster(stage, {"zookeeper.session.timeout.ms": 10_000})
-    kafka.disturb_ensemble(cluster)
-    cluster.kill_controller()
-    cluster.verify()
+@pytest.mark.parametrize(("restarts", "faults"), [(False, 1), slow(True, 4)])
+def test_kafka_keeps_what_it_acknowledged_when_servers_and_its_controller_fail(restarts, faults):
+    def play(stage):
+        cluster = Cluster(stage, {"zookeeper.session.timeout.ms": 10_000})
+        kafka.disturb_ensemble(cluster, restarts=restarts)
+        cluster.kill_controller()
+        cluster.verify()
 
-
-def test_kafka_keeps_what_it_acknowledged_when_servers_and_its_controller_fail():
     with folder_for("kafka") as directory:
         stage = perform(replace(kafka.RUNS[0], play=play), ZKD, directory)
-    assert stage.checked["topics"] == 10  # the load's, two for each of four faults, and one more
+    assert stage.checked["topics"] == 2 + 2 * faults  # the load's, two for each fault, one more

@@ -97,13 +97,14 @@ def test_death_of_the_supervisor_leaves_no_orphans() -> None:
         assert_kept(scenario(server, [KillSupervisor()] * ROUNDS), ROUNDS)
 
 
+@pytest.mark.slow
 def test_death_with_one_front_end() -> None:
     faults: list[Fault] = [Kill("frontend 1"), Kill("peer"), Kill("storage"), KillAll()]
     with zkd(frontends=1) as server:
         assert_kept(scenario(server, faults), len(faults))
 
 
-@pytest.mark.parametrize("name", ["", "storage", "peer"])
+@pytest.mark.parametrize("name", ["", slow("storage"), "peer"])
 def test_no_session_expires_by_the_server_s_own_stall(name: str) -> None:
     """Stopped for longer than the session timeout: the time is given back. (That timeout is what
     this process itself may be held up for without any fault of the server's.)"""

@@ -75,14 +75,14 @@ class Client:
         await self.process.communicate()
 
 
-def transcripts(kind: str, directory: Path) -> dict[str, list[str]]:
-    """What each client prints with three servers of this kind."""
+def transcripts(kind: str, directory: Path, names: Sequence[str]) -> dict[str, list[str]]:
+    """What each of these clients prints with three servers of this kind."""
     (directory / "jaas.conf").write_text(JAAS)
     (directory / "hosts").write_text(HOSTS)
     jaas = {"java.security.auth.login.config": str(directory / "jaas.conf")}
     members = Members(directory, kind * 3, settings=SETTINGS | jaas)
     hosts = ",".join(f"{host}:{port}" for host, port in members.addresses())
-    commands = {name: _command(name, hosts, directory) for name in CLIENTS}
+    commands = {name: _command(name, hosts, directory) for name in names}
     return asyncio.run(_play(members, commands))
 
 

@@ -14,6 +14,7 @@ import re
 import shutil
 import threading
 from collections.abc import Iterator
+from itertools import cycle, islice
 from pathlib import Path
 
 import pytest
@@ -27,6 +28,7 @@ from tests.harness.admin import ON, ask, port_of
 from tests.harness.console_api import Api
 from tests.harness.ports import free_port
 from tests.harness.process_tree import still
+from tests.harness.variants import slow
 from tests.harness.waiting import until
 from zkd import testing
 
@@ -383,9 +385,12 @@ def views(alice: KazooClient) -> list[tuple[str, dict[str, str], str]]:
     ]
 
 
+@pytest.mark.parametrize("first", [0, slow(1)])
 def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
-    tab: Tab, alice: KazooClient, modules: Path, visitor: Tab
+    tab: Tab, alice: KazooClient, modules: Path, visitor: Tab, first: int
 ) -> None:
+    """The two looks alternate from page to page, so the two variants check each page in both."""
+    looks = islice(cycle([("dark", PHONE), ("light", DESKTOP)]), first, None)
     axe = (modules / "axe-core/axe.min.js").read_text()
     findings = """async () => {
         const { violations } = await axe.run({ resultTypes: ["violations"], preload: false });
@@ -394,14 +399,15 @@ def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
     }"""
 
     def check(own: Tab) -> None:
-        for theme, size in [("dark", PHONE), ("light", DESKTOP)]:
-            own.page.set_viewport_size(size)
-            own.page.emulate_media(color_scheme=theme)
-            expect(own.page.locator("html")).to_have_attribute("data-theme", theme)
-            assert own.page.evaluate(findings) == [], (own.page.url, theme)
-            assert own.page.evaluate("document.documentElement.scrollWidth") <= size["width"]
-            for current in own.page.locator(".side [aria-current]").all():
-                expect(current).to_be_in_viewport()
+        theme, size = next(looks)
+        own.page.set_viewport_size(size)
+        own.page.emulate_media(color_scheme=theme)
+        expect(own.page.locator("html")).to_have_attribute("data-theme", theme)
+        assert own.page.evaluate(findings) == [], (own.page.url, theme)
+        assert own.page.evaluate("document.documentElement.scrollWidth") <= size["width"]
+        for current in own.page.locator(".side [aria-current]").all():
+            expect(current).to_be_in_viewport()
+        own.page.set_viewport_size(DESKTOP)
 
     tab.page.evaluate(axe)
     for page, parameters, text in views(alice):

@@ -8,6 +8,7 @@ from tests.elections.table import table
 from tests.elections.trial import connect, trial
 from tests.harness import wire
 from tests.harness.servers import folder_for
+from tests.harness.variants import slow
 
 SHAPE = Shape(clients=9, pause_s=0.1)
 
@@ -22,7 +23,9 @@ def running():
         yield running
 
 
-@pytest.mark.parametrize("name", ["handover", "kill", "remove", "leader-storage", "follower-peer"])
+@pytest.mark.parametrize(
+    "name", ["handover", "kill", "remove", slow("leader-storage"), slow("follower-peer")]
+)
 def test_clients_of_surviving_servers_notice_nothing(running, name):
     done = running.play(KINDS[name])
     assert not done.faults, "\n".join([*done.details, running.members.tails()])
@@ -40,6 +43,7 @@ def test_planted_duplicates_are_found(running):
     assert running.play(Kind("planted", plant)).faults == {"Writes twice": 2}
 
 
+@pytest.mark.slow
 def test_without_the_wait_every_client_notices_a_handover():
     with (
         folder_for("elections") as directory,

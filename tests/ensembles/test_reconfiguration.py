@@ -25,6 +25,7 @@ from tests.harness.ensemble import RETRY, Ensemble, Writer, lines, member
 from tests.harness.ports import free_port
 from tests.harness.servers import folder_for
 from tests.harness.trees import CONFIG
+from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import mode
 
@@ -251,7 +252,7 @@ class Growing(Dynamic):
         return leader
 
 
-@cases("ZAZA", "AZAZ", "AAAA", slow=["ZAZA"])
+@cases("ZAZA", "AZAZ", "AAAA", slow=["ZAZA", "AZAZ"])
 def test_apaches_shell_changes_mixed_ensembles(kinds: str) -> None:
     """Typed at a follower of either kind, under a leader of either kind."""
     need(kinds)
@@ -329,20 +330,21 @@ async def with_members(kinds: str, work: Callable[[Growing], Awaitable[None]]) -
             await members.close()
 
 
-def test_an_ensemble_of_one_grows_to_five_and_shrinks_again() -> None:
+@pytest.mark.parametrize("size", [3, slow(5)])
+def test_an_ensemble_of_one_grows_and_shrinks_again(size: int) -> None:
     """Under load: what its clients see is checked from the first to the last member."""
 
     async def work(members: Growing) -> None:
         members.known = 1
         await members.start(1)
         async with clients(members, at=[1]) as load:
-            for sid in (2, 3, 4, 5):
+            for sid in range(2, size + 1):
                 members.known = sid
                 await members.start(sid)
                 await members.change(members.line(sid), None, 1)
                 load.note(f"{sid} has joined")
                 await load.served()
-            for sid in (5, 4, 3, 2):
+            for sid in range(size, 1, -1):
                 await members.change(None, str(sid), 1)
                 load.note(f"{sid} has left")
                 await members.stop(sid)
@@ -351,4 +353,4 @@ def test_an_ensemble_of_one_grows_to_five_and_shrinks_again() -> None:
         lines = [line for line in members.shown(1)[0] if line.startswith("server.")]
         assert lines == [members.line(1)]
 
-    asyncio.run(with_members("ZZZZZ", work))
+    asyncio.run(with_members("Z" * size, work))

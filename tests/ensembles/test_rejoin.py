@@ -78,7 +78,7 @@ def test_a_member_that_was_killed_comes_back_by_diff(kinds: str) -> None:
     asyncio.run(work())
 
 
-@cases("AAA", "ZAA", "AAZ", "ZAZ", "ZZZ", slow=("ZAA", "ZAZ", "ZZZ"))
+@cases("AAA", "ZAA", "AAZ", "ZAZ", "ZZZ", slow=("ZAA", "AAZ", "ZAZ"))
 def test_a_member_that_is_too_far_behind_comes_back_by_snap(kinds: str) -> None:
     need(kinds)
 

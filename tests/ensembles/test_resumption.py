@@ -9,16 +9,18 @@ import contextlib
 import os
 import signal
 import threading
+import time
 
 import pytest
 from click.testing import CliRunner
 
 from tests.ensembles.scenes import cases, need
 from tests.harness import wire
-from tests.harness.ensemble import Ensemble
+from tests.harness.ensemble import WRITER_PAUSE_S, Ensemble
 from tests.harness.mixed_ensemble import BlockingEnsemble
 from tests.harness.ports import free_port
 from tests.harness.process_tree import still
+from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.wired import wired
 from tests.harness.words import four_letters, metric, mode
@@ -70,20 +72,23 @@ def names(count):
 
 
 class Pipeline(threading.Thread):
-    """Keeps creates, syncs and reads in flight below a parent of its own, which it watches."""
+    """Keeps creates, syncs and reads in flight below a parent of its own, which it watches. It
+    pauses between two rounds, except during `goes_on`."""
 
     def __init__(self, port, parent):
         super().__init__(daemon=True)
         self.client, self.parent = connect(port), parent
         self.client.ask(wire.CREATE, wire.create(parent, b"", wire.OPEN, 0))
         self.client.ask(wire.ADD_WATCH, wire.text(parent) + RECURSIVE)
-        self.done, self.ending, self.failure = 0, False, None
+        self.done, self.wanted, self.ending, self.failure = 0, 0, False, None
         self.start()
 
     def run(self):
         try:
             while not self.ending:
                 self._round()
+                if self.done >= self.wanted:
+                    time.sleep(WRITER_PAUSE_S)
         except (AssertionError, OSError, wire.ServerSilent) as error:
             self.failure = error
 
@@ -102,8 +107,8 @@ class Pipeline(threading.Thread):
         assert len(wire.Body(reply_to(client, read).body).strings()) == self.done
 
     def goes_on(self):
-        wanted = self.done + 15
-        until(lambda: self.failure or self.done >= wanted)
+        self.wanted = self.done + 15
+        until(lambda: self.failure or self.done >= self.wanted)
         assert self.failure is None
 
     def check(self):
@@ -161,8 +166,13 @@ def test_connections_outlast_a_move_of_the_leader(members):
             go_on()
 
 
-@pytest.mark.parametrize("process", ["peer", "storage"])
-@pytest.mark.parametrize("role", ["leader", "follower", "observer"])
+@pytest.mark.parametrize(
+    ("role", "process"),
+    [
+        *(("leader", "peer"), ("leader", "storage"), ("follower", "peer")),
+        *(slow("follower", "storage"), slow("observer", "peer"), ("observer", "storage")),
+    ],
+)
 def test_connections_outlast_the_restart_of_a_process(members, role, process):
     members.all_serve()
     sid = next(sid for sid, what in members.modes().items() if what == role)
@@ -213,7 +223,7 @@ def test_writes_in_flight_on_a_broken_link_are_answered_or_sent_again():
         assert children(other, "/a") == names(4)
 
 
-@pytest.mark.parametrize("limit", [pytest.param(1000, marks=pytest.mark.slow), 4])
+@pytest.mark.parametrize("limit", [slow(1000), 4])
 def test_the_writes_of_a_client_that_has_moved_are_not_sent_again(limit):
     """Beyond the limit its connection is not read, and so its end is not read either."""
     with wired(far=(1,), globalOutstandingLimit=limit, **PATIENT) as (ensemble, lines):
@@ -332,7 +342,7 @@ def read_until(client, done):
 
 @pytest.mark.parametrize(
     ("sync_limit", "masters"),
-    [(10, False), (500, False), pytest.param(10, True, marks=pytest.mark.slow)],
+    [(10, False), slow(500, False), slow(10, True)],
     ids=["the role ends first", "the lease ends first", "behind a master"],
 )
 def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit, masters):

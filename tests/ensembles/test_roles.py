@@ -16,7 +16,7 @@ from tests.harness.trees import CONFIG, furnish, tree_of
 MIXED = ("AAAz", "ZAA", "AAZ", "ZZA", "AZZ", "ZZZ", "ZZZa")
 
 
-@cases("AAA", "AAAa", *MIXED, slow=("AAAz", "AAZ", "ZZA", "AZZ", "ZZZ", "ZZZa"))
+@cases("AAA", "AAAa", *MIXED, slow=("AAAz", "ZAA", "AAZ", "ZZA", "AZZ", "ZZZa"))
 def test_restarts_and_kills_of_every_member_lose_nothing(kinds: str) -> None:
     need(kinds.upper())
     observers = [sid for sid, kind in enumerate(kinds, 1) if kind.islower()]

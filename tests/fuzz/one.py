@@ -18,6 +18,7 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,6 +27,8 @@ from tests.harness.sources import prefer_sources
 if TYPE_CHECKING:
     from tests.fuzz.targets import Target
 
+UNGUIDED = "FUZZ_UNGUIDED"
+"""The environment variable that leaves out atheris, whose imports take half a minute."""
 STALL_S = 20
 MEMORY_MB = 1500
 LENGTH_MAX = 8192
@@ -48,10 +51,12 @@ def guided(target: Target, runs: int, seconds: int, seed: int, corpus: Path) -> 
 
 
 def unguided(target: Target, runs: int, seconds: int, seed: int, corpus: Path) -> None:
-    """Random changes of the examples."""
+    """The examples as they are, then random changes of them."""
     rng = random.Random(seed)
     examples = [*target.examples(), *(path.read_bytes() for path in corpus.iterdir())]
     end = time.monotonic() + (seconds or float("inf"))
+    for example in examples:
+        target.run(example)
     for _ in range(runs):
         if time.monotonic() > end:
             break
@@ -86,13 +91,13 @@ def in_a_child(what: Callable[[], None]) -> bool:
 
 if __name__ == "__main__":
     prefer_sources()
-    try:
-        import atheris
-    except ImportError:
+    if os.environ.get(UNGUIDED) or find_spec("atheris") is None:
         from tests.fuzz.targets import TARGETS
 
         engine = unguided
     else:
+        import atheris
+
         with atheris.instrument_imports(include=["zkd", "zkd_auth_digest", "zkd_auth_ip"]):
             from tests.fuzz.targets import TARGETS
         engine = guided

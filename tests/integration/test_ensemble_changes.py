@@ -121,7 +121,7 @@ def zkd(run_zkd: RunZkd) -> Callable[..., tuple[int, str]]:
 KINDS = [Zkd, pytest.param(Apache, marks=[pytest.mark.apache, pytest.mark.slow])]
 
 
-@pytest.mark.parametrize("kind", [Zkd, pytest.param(Apache, marks=pytest.mark.apache)])
+@pytest.mark.parametrize("kind", KINDS)
 def test_servers_join_leave_and_change_their_role(
     kind: type[Server], tmp_path: Path, zkd: RunZkd
 ) -> None:

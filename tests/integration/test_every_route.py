@@ -231,7 +231,7 @@ def excused(answer: Answer, *, root_is_open: bool) -> set[str]:
     ("kind", "run"),
     [
         ("open", "short"),
-        ("SASL", "short"),
+        pytest.param("SASL", "short", marks=pytest.mark.slow),
         *(pytest.param(kind, "whole", marks=pytest.mark.slow) for kind in KINDS),
     ],
 )

@@ -39,10 +39,11 @@ def test_the_sdist_installs_with_the_newest_dependencies_and_serves(tmp_path: Pa
     for library in libraries:
         shutil.copy2(library, sources / library.relative_to(ROOT))
     home = tmp_path / "venv"
-    venv.create(home, with_pip=True, symlinks=True)
+    venv.create(home, with_pip=False, symlinks=True)
     python = home / "bin" / "python"
     compiling = {} if libraries else {"ZKD_COMPILE": "0"}
-    run(python, "-m", "pip", "install", f"zkd-server[otlp] @ {sources.as_uri()}", **compiling)
+    pip = (sys.executable, "-m", "pip", "--python", python)
+    run(*pip, "install", f"zkd-server[otlp] @ {sources.as_uri()}", **compiling)
     licences = list(home.glob("lib/python*/site-packages/zkd_server-*/licenses/LICENSE"))
     assert [file.read_text() for file in licences] == [(ROOT / "LICENSE").read_text()]
     found = json.loads(run(python, "-P", serving.__file__).splitlines()[-1])

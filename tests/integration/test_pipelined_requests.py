@@ -14,6 +14,7 @@ import pytest
 
 from tests.harness import wire, words
 from tests.harness.process_tree import still
+from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import last_zxid
 from tests.integration.pipelines import (
@@ -44,7 +45,7 @@ def disturb(server: testing.Server, rng: random.Random) -> None:
         time.sleep(rng.random() / 5)
 
 
-@pytest.mark.parametrize("disturbed", [False, True])
+@pytest.mark.parametrize("disturbed", [slow(False), True])
 def test_every_answer_is_the_one_that_is_due(disturbed: bool) -> None:
     """PIPELINES_S and PIPELINES_SEED: for how long, and which chances."""
     rng = random.Random(os.environ.get("PIPELINES_SEED", "1"))

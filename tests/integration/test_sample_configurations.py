@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 
+from tests.harness.variants import slow
 from zkd.client.server_status import inquire
 from zkd.config import Level, examine
 from zkd.testing.ports import HOST, stable_ports
@@ -61,12 +62,17 @@ def served(sample: Path, servers: list[dict[str, str]], log: Path) -> Iterator[N
 
 
 @pytest.mark.parametrize("name", ["standalone", "three-voters", "regions", "wan"])
+def test_a_sample_passes_the_check(name: str, tmp_path: Path) -> None:
+    sample = CONF / f"{name}.cfg"
+    for settings in settings_here(sample, tmp_path):
+        examined = examine(sample, settings, strict=True)
+        assert [one for one in examined.findings if one.level is not Level.NOTE] == []
+
+
+@pytest.mark.parametrize("name", ["standalone", "three-voters", slow("regions"), "wan"])
 def test_a_sample_is_a_service(name: str, tmp_path: Path) -> None:
     sample = CONF / f"{name}.cfg"
     servers = settings_here(sample, tmp_path)
-    for settings in servers:
-        examined = examine(sample, settings, strict=True)
-        assert [one for one in examined.findings if one.level is not Level.NOTE] == []
     with served(sample, servers, tmp_path / "log"):
         first, last = (
             KazooClient(f"{HOST}:{settings['clientPort']}", timeout=20)

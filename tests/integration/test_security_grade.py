@@ -49,20 +49,20 @@ CLOSED = {
         SAMPLE | TLS | ENSEMBLE | QUORUM_TLS | HTTPS_METRICS | {"metrics.scrapers": "a, scraper"},
         members=2,
     ),
+}  # fmt: skip
+MORE_CLOSED = {
     "SASL, with and without TLS, certificates optional": Kind(
         "sasl",
         SASL | TLS | HTTPS_METRICS
         | {"ssl.clientAuth": "want", "client.portUnification": "true"} | SPARE
         | {"metricsProvider.ssl.need.client.auth": "false"},
     ),
-}  # fmt: skip
-MORE_CLOSED = {
     "the secure sample": Kind("x509", SAMPLE | TLS),
     "SASL": Kind("sasl", PLAIN | SASL),
     "SASL by TLS without certificates": Kind("sasl", SASL | TLS | {"ssl.clientAuth": "none"}),
     "SASL between members on loopback": Kind("sasl", PLAIN | SASL | ENSEMBLE | QUORUM_SASL, 2),
     "a plugin's scheme": Kind("badge", PLAIN | PLUGIN | enforced("badge")),
-}
+}  # fmt: skip
 LEAKING = {
     "digest enforced": (Kind("digest", PLAIN | enforced("digest")), "client"),
     "ip enforced": (Kind("digest", PLAIN | enforced("ip")), "client"),

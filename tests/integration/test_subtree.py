@@ -11,6 +11,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
+from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from zkd.client.session import Client, ZkError
 from zkd.client.subtree.lines import Znode
@@ -288,11 +289,13 @@ def test_more_than_a_server_puts_into_one_answer(run_zkd: RunZkd, tmp_path: Path
         client.stop()
 
 
-def test_twenty_thousand_znodes(
-    client: KazooClient, server: Server, run_zkd: RunZkd, tmp_path: Path
+@pytest.mark.parametrize("thousands", [3, slow(20)])
+def test_thousands_of_znodes(
+    client: KazooClient, server: Server, run_zkd: RunZkd, tmp_path: Path, thousands: int
 ) -> None:
+    count = 1000 * thousands + 1
     client.create("/app")
-    for i in range(20):
+    for i in range(thousands):
         with client.transaction() as transaction:
             transaction.create(f"/app/{i}", b"")
             for j in range(999):
@@ -301,11 +304,11 @@ def test_twenty_thousand_znodes(
     assert run_zkd("subtree", "export", "/app", server.hosts, "--output", file)[0] == 0
     assert run_zkd("subtree", "import", file, server.hosts, "--to", "/new") == (
         0,
-        "20001 created, 0 changed, 0 deleted, 0 unchanged\n",
+        f"{count} created, 0 changed, 0 deleted, 0 unchanged\n",
     )
     found = json.loads(run_zkd("du", "/", server.hosts, "--json")[1])["rows"]
     assert [(row["path"], row["znodes"]) for row in found] == [
-        ("/", 40003),
-        ("/app", 20001),
-        ("/new", 20001),
+        ("/", 2 * count + 1),
+        ("/app", count),
+        ("/new", count),
     ]

@@ -1,4 +1,4 @@
-"""300 seeds hold, and meet everything that can happen; `make simulation` does 20,000."""
+"""The first seeds hold, and meet everything that can happen; `make simulation` does 20,000."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.simulation.plan import (
     RESUMED,
     plan,
 )
-from tests.simulation.run import Result, run
+from tests.simulation.run import run
 
 SEEDS = range(300)
 
@@ -37,16 +37,14 @@ MET = [
 ]
 
 
-@pytest.fixture(scope="module")
-def results() -> list[Result]:
-    return [run(seed) for seed in SEEDS]
+def test_nothing_is_lost_and_all_heal() -> None:
+    assert [(r.plan.seed, r.failure) for r in map(run, SEEDS[:80]) if r.failure] == []
 
 
-def test_nothing_is_lost_and_all_heal(results: list[Result]) -> None:
+@pytest.mark.slow
+def test_all_seeds_hold_and_meet_whatever_can_happen() -> None:
+    results = [run(seed) for seed in SEEDS]
     assert [(r.plan.seed, r.failure) for r in results if r.failure] == []
-
-
-def test_the_seeds_meet_whatever_can_happen(results: list[Result]) -> None:
     counts: Counter[str] = Counter()
     for result in results:
         counts += result.counts
@@ -54,14 +52,15 @@ def test_the_seeds_meet_whatever_can_happen(results: list[Result]) -> None:
     assert counts["transactions"] > 100 * len(SEEDS) // 2
 
 
-def test_members_may_change_meanwhile() -> None:
+@pytest.mark.parametrize("seeds", [20, slow(60)])
+def test_members_may_change_meanwhile(seeds: int) -> None:
     """Also the leader, most voters at once, and while servers crash and networks break."""
     counts: Counter[str] = Counter()
-    for seed in range(RECONFIGURED, RECONFIGURED + 60):
+    for seed in range(RECONFIGURED, RECONFIGURED + seeds):
         result = run(seed)
         assert result.failure is None, f"seed {seed}: {result.failure}"
         counts += result.counts
-    assert counts["reconfigurations"] > 30
+    assert counts["reconfigurations"] > seeds // 2
 
 
 @pytest.mark.parametrize("seeds", [10, slow(40)])

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.variants import slow
 from tests.systemd.pages import follow_here, no_room
 from tests.systemd.test_page_commands import ENSEMBLE
 
@@ -28,8 +29,11 @@ $ zkd ensemble zk1,zk2,zk3
 """
 
 
-def test_the_others_find_a_member_at_its_new_address(tmp_path: Path) -> None:
-    """One after the other, so that both a follower and the leader come back elsewhere."""
+@pytest.mark.parametrize("moved", [(3,), slow((1, 2, 3))], ids=["one", "each"])
+def test_the_others_find_a_member_at_its_new_address(
+    tmp_path: Path, moved: tuple[int, ...]
+) -> None:
+    """If each moves in turn, both a follower and the leader come back elsewhere."""
     page = tmp_path / "page.md"
-    page.write_text("".join(PAGE.format(n=n) for n in (1, 2, 3)))
+    page.write_text("".join(PAGE.format(n=n) for n in moved))
     follow_here(str(page), tmp_path, before="zkd serve > zkd.log 2>&1 &" + ENSEMBLE)

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.systemd.pages import follow_here, no_room
+from tests.systemd.machine import ROOT
+from tests.systemd.pages import follow_here, no_room, steps
 
 pytestmark = pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}")
 
@@ -47,6 +48,13 @@ set +e
 """
 
 
+def test_commands_for_one_server(tmp_path: Path) -> None:
+    every = steps(ROOT / "docs" / "commands.md")
+    chosen = [step for step in every if not step.section.startswith("zkd ensemble")]
+    follow_here("commands.md", tmp_path, chosen=chosen)
+
+
+@pytest.mark.slow
 def test_commands(tmp_path: Path) -> None:
     states = {"zkd ensemble restart": ENSEMBLE, "zkd shed": ONE_SERVER}
     follow_here("commands.md", tmp_path, states=states)

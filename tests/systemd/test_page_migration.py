@@ -118,6 +118,7 @@ def test_one_server(tmp_path: Path) -> None:
     follow_here(str(page), tmp_path, before=FUNCTIONS + ONE_SERVER)
 
 
+@pytest.mark.slow
 def test_a_log_in_another_folder(tmp_path: Path) -> None:
     """What was written last is in the log alone, and that is not beside the snapshot."""
     move = section("Migrate a standalone server")

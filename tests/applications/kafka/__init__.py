@@ -15,11 +15,12 @@ REPLICAS = 2
 FAULTS = "leader killed, members restarted, controller killed"
 
 
-def disturb_ensemble(cluster: Cluster) -> None:
+def disturb_ensemble(cluster: Cluster, *, restarts: bool = True) -> None:
     """The ensemble's faults, while the brokers also write quotas to it."""
     cluster.load.ask("start-quotas")
     cluster.stage.kill_leader(cluster.progress)
-    cluster.stage.restart_members(cluster.progress)
+    if restarts:
+        cluster.stage.restart_members(cluster.progress)
     cluster.delete_a_topic()
     cluster.load.ask("stop-quotas")
 
