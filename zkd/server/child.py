@@ -14,9 +14,7 @@ import ctypes
 import gc
 import json
 import mmap
-import os
 import pickle
-import signal
 import socket
 import time
 from collections.abc import Callable
@@ -30,6 +28,7 @@ from zkd.base.errors import OperatorError
 from zkd.config.servers import parse_membership
 from zkd.plugins.running import RunningPlugins
 from zkd.server import stacks
+from zkd.system.parent import SupervisorGone as SupervisorGone
 
 if TYPE_CHECKING:
     from zkd.bus.bus import Bus
@@ -46,20 +45,6 @@ NOT_SERVING = "Not serving"
 """How `about` begins while a member refuses clients."""
 ALIVE_INTERVAL_S = 1.0
 STACKS_INTERVAL_S = 0.5
-PR_SET_PDEATHSIG = 1
-
-
-class SupervisorGone(Exception):
-    """The control channel has ended: this process must end too."""
-
-
-def die_with_parent(parent: int) -> None:
-    """Have the kernel kill this process when its parent dies, however it dies (prctl(2))."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
-        raise OSError(ctypes.get_errno(), "prctl(PR_SET_PDEATHSIG)")
-    if os.getppid() != parent:
-        raise SupervisorGone
 
 
 def quiet_collector() -> None:

@@ -29,12 +29,12 @@ from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.local.rewriting import put_back, scratch_folder
-from zkd.server.child import die_with_parent
 from zkd.snapshots.taking import purge, take
 from zkd.storage.check import check_tree_file
 from zkd.storage.recognition import NoSnapshot
 from zkd.storage.snapshot import ensemble_of, opened, require_related
 from zkd.system import rights
+from zkd.system.parent import die_with_parent
 
 
 def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:

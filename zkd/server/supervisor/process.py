@@ -43,8 +43,6 @@ from zkd.server.child import (
     NOT_SERVING,
     Board,
     Child,
-    SupervisorGone,
-    die_with_parent,
     keep_freed_memory,
     quiet_collector,
 )
@@ -57,6 +55,7 @@ from zkd.server.supervisor.workers import Worker, main_of, preload, title
 from zkd.system import rights, syscalls
 from zkd.system.cgroup import ControlGroup
 from zkd.system.ownership import give_to_owner
+from zkd.system.parent import SupervisorGone, die_with_parent
 
 STOP_LIMIT_S = 1.7
 """All children together have this long to stop before the rest is killed."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 import socket
+import subprocess
+import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -95,3 +97,10 @@ def test_a_connection_on_which_nothing_moves_is_given_up() -> None:
     with pytest.raises(OperatorError, match="was closed"):
         Descriptor(other, 1).write(b"x")
     os.close(other)
+
+
+def test_the_child_imports_neither_the_configuration_nor_the_plugins() -> None:
+    """They would take most of the time of a small SNAP."""
+    code = "import sys, zkd.server.peer.wire.snapshot_child; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert {"zkd.config", "zkd.plugins"}.isdisjoint(modules)
