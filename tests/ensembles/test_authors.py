@@ -13,7 +13,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.contract import record
-from tests.ensembles.test_rolling_upgrade import pytestmark, unpacked
+from tests.ensembles.test_rolling_upgrade import pytestmark
 from tests.harness import wire
 from tests.harness.authors import (
     create,
@@ -27,6 +27,7 @@ from tests.harness.authors import (
 from tests.harness.ensemble import Ensemble
 from tests.harness.mixed_ensemble import QUICK, MixedEnsemble, ensemble
 from tests.harness.process_tree import still
+from tests.harness.release_sources import unpacked
 from tests.harness.waiting import until
 from zkd import cli
 from zkd.archive.filed_callers import segment_files

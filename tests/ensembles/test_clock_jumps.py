@@ -1,7 +1,4 @@
-"""A wall clock that jumps harms nobody; what watchers miss in an election is timed.
-
-The clock is that of libfaketime (Debian: faketime): it goes by a file; the monotonic one is real.
-"""
+"""A wall clock that jumps harms nobody; what watchers miss in an election is timed."""
 
 from __future__ import annotations
 
@@ -15,8 +12,8 @@ import pytest
 from tests.ensembles.load import clients
 from tests.ensembles.scenes import cases, same_trees
 from tests.harness import wire
+from tests.harness.clocks import DAY_S, Clocks, missing
 from tests.harness.mixed_ensemble import ensemble
-from tests.harness.network import Loopback
 
 pytestmark = [pytest.mark.alone, pytest.mark.slow]
 
@@ -24,33 +21,6 @@ HOUR_MS = 3_600_000
 SESSION_MS = 60_000
 """Of clients that send nothing while the test does something else."""
 LONG = {"maxSessionTimeout": str(SESSION_MS)}
-
-
-class Clocks(Loopback):
-    """Each member's wall clock is ahead by what its file says."""
-
-    def __init__(self, folder: Path) -> None:
-        found = sorted(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
-        if not found:
-            pytest.skip("no libfaketime on this machine")
-        self.library = found[0]
-        self.folder = folder
-        for sid in (1, 2, 3):
-            self.set(sid, "+0")
-
-    def set(self, sid: int, ahead: str) -> None:
-        new = self.folder / f"{sid}.new"
-        new.write_text(f"{ahead}\n")
-        new.replace(self.folder / str(sid))
-
-    def prefix(self, sid: int) -> tuple[str, ...]:
-        return (
-            "env",
-            f"LD_PRELOAD={self.library}",
-            f"FAKETIME_TIMESTAMP_FILE={self.folder / str(sid)}",
-            "FAKETIME_DONT_FAKE_MONOTONIC=1",
-            "FAKETIME_CACHE_DURATION=1",
-        )
 
 
 def mtime_ms(client: wire.Client, path: str) -> int:
@@ -63,6 +33,8 @@ def mtime_ms(client: wire.Client, path: str) -> int:
 def test_clocks_that_jump_by_a_day_end_no_session_no_leader_and_no_ttl_node(
     tmp_path: Path, kinds: str
 ) -> None:
+    if reason := missing():
+        pytest.skip(reason)
     clocks = Clocks(tmp_path)
     settings = LONG | {"znode.container.checkIntervalMs": "500"}
 
@@ -77,15 +49,15 @@ def test_clocks_that_jump_by_a_day_end_no_session_no_leader_and_no_ttl_node(
             assert client.call(wire.CREATE, wire.create("/t", b"", wire.OPEN, 0))[0] == 0
             epoch = await members.zxid(3) >> 32
             async with clients(members) as load:
-                for ahead, who in (("+1d", (3,)), ("-1d", (3,)), ("-1d", (1, 2)), ("+2d", (1, 3))):
-                    load.note(f"the clocks of {who} go to {ahead}")
+                for ahead, who in ((1, (3,)), (-1, (3,)), (-1, (1, 2)), (2, (1, 3))):
+                    load.note(f"the clocks of {who} go to {ahead:+} days")
                     for sid in who:
-                        clocks.set(sid, ahead)
+                        clocks.set(sid, ahead * DAY_S)
                     end = time.monotonic() + 30
                     while True:  # until the leader's clock is seen to have jumped
                         assert client.call(wire.SET_DATA, wire.set_data("/t", b"", -1))[0] == 0
-                        off_days = (mtime_ms(client, "/t") / 1000 - time.time()) / 86400
-                        if 3 not in who or round(off_days) == int(ahead[:-1]):
+                        off_days = (mtime_ms(client, "/t") / 1000 - time.time()) / DAY_S
+                        if 3 not in who or round(off_days) == ahead:
                             break
                         assert time.monotonic() < end, f"the clock is off by {off_days} days"
                         await asyncio.sleep(0.05)  # between two looks, not instead of one

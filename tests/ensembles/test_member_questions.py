@@ -8,9 +8,10 @@ from pathlib import Path
 
 from tests.contract import record
 from tests.ensembles.scenes import need
-from tests.ensembles.test_rolling_upgrade import pytestmark, unpacked
+from tests.ensembles.test_rolling_upgrade import pytestmark
 from tests.harness.ensemble import Ensemble, copy_data
 from tests.harness.mixed_ensemble import ensemble
+from tests.harness.release_sources import unpacked
 from tests.harness.secured import secured, zkd
 from tests.harness.waiting import WITHIN_S, until
 from zkd.config import load

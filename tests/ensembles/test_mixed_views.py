@@ -10,11 +10,12 @@ from pathlib import Path
 
 from tests.contract import record
 from tests.ensembles.scenes import need
-from tests.ensembles.test_rolling_upgrade import pytestmark, unpacked
+from tests.ensembles.test_rolling_upgrade import pytestmark
 from tests.harness import wire
 from tests.harness.admin import port_of
 from tests.harness.console_api import Api
 from tests.harness.mixed_ensemble import QUICK, MixedEnsemble, ensemble
+from tests.harness.release_sources import unpacked
 from tests.harness.waiting import until
 
 __all__ = ["pytestmark"]

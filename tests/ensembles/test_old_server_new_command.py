@@ -11,8 +11,9 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.contract import record
-from tests.ensembles.test_rolling_upgrade import pytestmark, unpacked
+from tests.ensembles.test_rolling_upgrade import pytestmark
 from tests.harness.mixed_ensemble import ensemble
+from tests.harness.release_sources import unpacked
 from zkd import config as configuration
 from zkd.bus.queries import Statistics
 from zkd.local.processes import ask, committed_of

@@ -10,10 +10,10 @@ import pytest
 
 from tests.ensembles.load import clients
 from tests.ensembles.scenes import cases, need, same_trees
-from tests.ensembles.test_rolling_upgrade import unpacked
 from tests.harness import wire
 from tests.harness.certificates import Authority
 from tests.harness.mixed_ensemble import ZKD, MixedEnsemble, ensemble
+from tests.harness.release_sources import unpacked
 from tests.harness.waiting import until_async
 from tests.regions.line import HOME, regions
 from tests.regions.traffic import OBSERVER, connect, fill

@@ -7,7 +7,6 @@ import os
 import shutil
 import subprocess
 import sys
-import tomllib
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
@@ -20,6 +19,7 @@ from tests.ensembles.load import EnsembleLoad, clients
 from tests.ensembles.scenes import same_trees
 from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
 from tests.harness.ports import free_port
+from tests.harness.release_sources import is_known, unpacked
 from tests.harness.restarts import by, operator
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters
@@ -27,44 +27,15 @@ from zkd import cli
 from zkd.cli.ensemble.command import ensemble as command
 from zkd.storage import identity
 
-ROOT = Path(__file__).resolve().parents[2]
 FIRST = "4caec1a"
 """The first version of storage format 1: docs/operations.md."""
 PREVIOUS = "b080f3f"
 """The last release without ensemble IDs. It has the present storage format."""
 
-KNOWN = subprocess.run(
-    ["git", "-C", ROOT, "cat-file", "-e", f"{FIRST}^{{commit}}"], capture_output=True, check=False
-)
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(KNOWN.returncode != 0, reason=f"the history lacks {FIRST}"),
+    pytest.mark.skipif(not is_known(FIRST), reason=f"the history lacks {FIRST}"),
 ]
-
-
-def unpacked(release: str, folder: Path) -> Path:
-    """The sources of an earlier release."""
-    folder.mkdir()
-    archive = subprocess.run(
-        ["git", "-C", ROOT, "archive", release, "zkd", "plugins", "pyproject.toml"],
-        capture_output=True,
-        check=True,
-    )
-    subprocess.run(["tar", "x", "-C", folder], input=archive.stdout, check=True)
-    _register_plugins(folder)
-    return folder
-
-
-def _register_plugins(sources: Path) -> None:
-    """Hide the entry points of the installed release, which has more kinds of plugins."""
-    project = tomllib.loads((sources / "pyproject.toml").read_text())["project"]
-    installed = sources / "zkd_server-0.dist-info"
-    installed.mkdir()
-    (installed / "METADATA").write_text("Metadata-Version: 2.1\nName: zkd-server\nVersion: 0\n")
-    with (installed / "entry_points.txt").open("w") as file:
-        for group, entries in project["entry-points"].items():
-            file.write(f"[{group}]\n")
-            file.writelines(f"{name} = {module}\n" for name, module in entries.items())
 
 
 async def rolling(

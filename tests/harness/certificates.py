@@ -19,11 +19,12 @@ PASSWORD = "changeit"
 
 
 class Authority:
-    """Issues into `folder`; `trusted` is its own certificate."""
+    """Issues into `folder`; `trusted` is its own certificate. All certificates begin
+    `age_days` ago."""
 
-    def __init__(self, folder: Path, name: str = "Test CA") -> None:
+    def __init__(self, folder: Path, name: str = "Test CA", age_days: int = 0) -> None:
         self.folder = folder
-        self.now = datetime.datetime.now(datetime.UTC)
+        self.now = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=age_days)
         self.identity = authority.new_authority(authority.subject(name), self.now, 30)
         self.trusted = folder / f"{name.replace(' ', '-').lower()}.pem"
         self.trusted.write_bytes(self.identity.certificate_pem())

@@ -25,7 +25,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Protocol, Self
 
@@ -33,6 +33,7 @@ from tests.harness.process_tree import die_with_parent
 
 _CLONE_NEWNET = 0x40000000
 _READY_WITHIN_S = 10.0
+_NOBODY = "02:00:00:00:00:00"
 _libc = ctypes.CDLL(None, use_errno=True)
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -121,6 +122,10 @@ class Namespace:
         """Run ip(8) in it; OSError with what it says."""
         self._run(f"ip {arguments}")
 
+    def ip_batch(self, lines: Sequence[str]) -> None:
+        """`ip` for each line, in one process."""
+        self._run("ip -batch -", "".join(f"{line}\n" for line in lines))
+
     def drop_all(self, interface: str) -> None:
         """From now on nothing is sent on an interface. (The queue that does so is part of every
         kernel, unlike those of tc that lose a share.)"""
@@ -129,9 +134,9 @@ class Namespace:
     def drop_nothing(self, interface: str) -> None:
         self._run(f"tc qdisc del dev {interface} root")
 
-    def _run(self, command: str) -> None:
+    def _run(self, command: str, lines: str = "") -> None:
         arguments = [*self.prefix, *command.split()]
-        done = subprocess.run(arguments, capture_output=True, text=True, check=False)
+        done = subprocess.run(arguments, input=lines, capture_output=True, text=True, check=False)
         if done.returncode:
             raise OSError(f"{command}: {done.stderr.strip()}")
 
@@ -271,14 +276,34 @@ class Network:
         space.drop_all(interface)
         self._dropping.append((space, interface))
 
-    def delay(self, sid: int, ms: float) -> None:
-        """From now on all frames between a member and the others come this much later, each way."""
-        far, near = f"far{sid}", f"near{sid}"
-        self.switch.ip(f"link add {far} type veth peer name {near}")
-        self.switch.ip(f"link set port{sid} nomaster")
-        self.switch.ip(f"link set {far} master bridge1 up")
-        self.switch.ip(f"link set {near} up")
-        self._relay(sid, f"port{sid}", near, str(ms))
+    def cut(self, links: Collection[tuple[int, int]]) -> None:
+        """In each pair of members, what the first sends to the second is lost without an error: it
+        goes to a hardware address that nobody has. Until `mend`."""
+        self._neighbours(links, f"replace {{}} dev peer0 lladdr {_NOBODY} nud permanent")
+
+    def mend(self, links: Collection[tuple[int, int]]) -> None:
+        """The reverse of `cut`."""
+        self._neighbours(links, "del {} dev peer0")
+
+    def _neighbours(self, links: Collection[tuple[int, int]], command: str) -> None:
+        for sid, member in self.members.items():
+            if hosts := [self.peer_host(receiver) for sender, receiver in links if sender == sid]:
+                member.ip_batch([f"neigh {command.format(host)}" for host in hosts])
+
+    def delay(self, sid: int, ms: float, loss: float = 0.0) -> None:
+        """From now on all frames between a member and the others come this much later, each way.
+        The share `loss` of them never comes."""
+        far, near, port = f"far{sid}", f"near{sid}", f"port{sid}"
+        self.switch.ip_batch([f"link add {far} type veth peer name {near}", f"link set {near} up"])
+        self._relay(sid, port, near, str(ms), "inf", str(loss))
+        self.switch.ip_batch([f"link set {port} nomaster", f"link set {far} master bridge1 up"])
+
+    def undelay(self, sid: int) -> None:
+        """The reverse of `delay`. Frames that are on their way are lost."""
+        relay = self.relays.pop(sid)
+        relay.kill()
+        relay.wait()
+        self.switch.ip_batch([f"link set port{sid} master bridge1", f"link del far{sid}"])
 
     def _relay(self, number: int, *arguments: str) -> None:
         """Start relay.py in the namespace of the switch."""

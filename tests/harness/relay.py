@@ -1,8 +1,9 @@
 """Passes Ethernet frames on between two interfaces, in both directions, each after a delay.
 
-    python -m tests.harness.relay INTERFACE INTERFACE MILLISECONDS [BITS_PER_SECOND]
+    python -m tests.harness.relay INTERFACE INTERFACE MILLISECONDS [BITS_PER_SECOND [LOSS]]
 
 With a rate, each direction has a queue of QUEUE_S, and frames that do not fit are dropped.
+LOSS is the share of frames that are dropped at random, from 0 to 1.
 Says "ready" once it does. The frames keep what the kernel notes beside them (checksums still to be
 made, segments still to be cut: packet(7), PACKET_VNET_HDR), so that links need no change for it.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import random
 import select
 import socket
 import sys
@@ -36,7 +38,9 @@ def _open(interface: str) -> socket.socket:
     return wire
 
 
-def run(one: str, other: str, delay_s: float, bits_per_s: float = math.inf) -> None:
+def run(
+    one: str, other: str, delay_s: float, bits_per_s: float = math.inf, loss: float = 0.0
+) -> None:
     """Pass frames on for ever."""
     wires = [_open(one), _open(other)]
     across = {wires[0]: wires[1], wires[1]: wires[0]}
@@ -52,7 +56,7 @@ def run(one: str, other: str, delay_s: float, bits_per_s: float = math.inf) -> N
             with contextlib.suppress(BlockingIOError):
                 while True:
                     frame = wire.recv(_FRAME_MAX)
-                    if free_at[wire] - now <= QUEUE_S:
+                    if free_at[wire] - now <= QUEUE_S and random.random() >= loss:
                         takes_s = 8 * (len(frame) - _NOTE_BYTES) / bits_per_s
                         free_at[wire] = max(free_at[wire], now) + takes_s
                         late[wire].append((free_at[wire] + delay_s, frame))

@@ -16,9 +16,9 @@ from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
 from tests.console.browser import Tab, chromium
-from tests.ensembles.test_rolling_upgrade import unpacked as sources_of
 from tests.harness import wire
 from tests.harness.admin import ON, ask, port_of
+from tests.harness.release_sources import unpacked as sources_of
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
 from tests.integration.test_change_stream import Listener, began
