@@ -42,7 +42,7 @@ COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 # $(call outdated,FILE,SOURCES): a shell condition, true if FILE is missing or older than a source.
 outdated = { [ ! -e $(1) ] || [ -n "$$(find $(2) -newer $(1))" ]; }
 
-.PHONY: announce quick access logins applications clients run test compile check docs bench chaos simulation large moments backups crowds apache-folders ensembles elections spark regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
+.PHONY: announce quick access logins applications clients run test compile check docs bench chaos crashes simulation large moments backups crowds apache-folders ensembles elections spark regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -150,8 +150,16 @@ repetitions: $(VENV)/.dev $(VENV)/.compiled system
 	    tests/bench tests/conformance tests/elections tests/fuzz \
 	    $(PYTEST_ARGS)
 
-# Every kind of crash, fifty times each: docs/development/chaos.md.
-chaos: $(VENV)/.dev $(VENV)/.compiled
+# Random faults on random ensembles, one seed after the other: docs/development/chaos.md. Needs root.
+MINUTES ?= 10
+SEED ?= 1
+chaos: $(VENV)/.dev $(VENV)/.compiled system
+	@./.ci/system-packages iproute2 e2fsprogs
+	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins  # as installed; restarts are faster
+	$(BIN)/python -m tests.nemesis --minutes $(MINUTES) --seed $(SEED) $(NEMESIS_ARGS)
+
+# Every kind of crash of a standalone server, fifty times each: docs/development/chaos.md.
+crashes: $(VENV)/.dev $(VENV)/.compiled
 	$(BIN)/python -m tests.chaos.run $(CHAOS_ARGS)
 
 # Every HTTP route for every caller, and strangers at every port: docs/security.md.
@@ -202,7 +210,7 @@ ensembles: $(VENV)/.dev $(VENV)/.compiled system
 	ZKD_LOAD_PACE_S=0.02 ZKD_WRITER_PAUSE_S=0 \
 	    $(BIN)/python -m pytest -m 'slow or not slow' tests/ensembles \
 	    tests/integration/test_ensemble_apache.py tests/integration/test_tenants.py \
-	    tests/integration/test_diagnosis.py
+	    tests/integration/test_diagnosis.py tests/nemesis/test_nemesis.py
 
 # A region behind a line of 200 ms and 20 Mbit/s, with zkd and with Apache ZooKeeper. Needs root.
 regions: $(VENV)/.dev $(VENV)/.compiled system

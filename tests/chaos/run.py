@@ -1,4 +1,4 @@
-"""`make chaos`: every fault, many times. Exit status 1 if anything promised was broken.
+"""`make crashes`: every fault, many times. Exit status 1 if anything promised was broken.
 
     tests/chaos/run                       # 50 kills of each process, all fail points, all stalls
     tests/chaos/run --only storage --rounds 5 --seed 7

@@ -1,0 +1,38 @@
+"""Which errors in a member's log, and which exits, the faults of an episode explain."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from tests.nemesis.plan import Fault
+
+_STALLED = r"member\.disk_stalled"
+_NO_SPACE = r"log\.full|log\.not_accepting|disk is full|No space left"
+_EXPLAINED = {
+    "disk-full": _NO_SPACE,
+    "disk-slow": _STALLED,
+    "disk-fails": r"",
+    "power": r"",
+    "power-all": r"",
+    "freeze-process": _STALLED,
+    "freeze": _STALLED,
+    "freeze-all": _STALLED,
+}
+"""Patterns for the log of the member that is struck. A disk that is gone explains every error."""
+_EXPLAINED_ANYWHERE = {"foreign": r"member\.other_ensemble"}
+
+
+def is_explained(line: str, sid: int, faults: Iterable[Fault]) -> bool:
+    """Whether one of these faults explains an error in the log of a member."""
+    for fault in faults:
+        own = _EXPLAINED.get(fault.kind) if sid in fault.members else None
+        pattern = _EXPLAINED_ANYWHERE.get(fault.kind, own)
+        if pattern is not None and re.search(pattern, line):
+            return True
+    return False
+
+
+def may_exit(sid: int, faults: Iterable[Fault]) -> bool:
+    """Whether one of these faults explains that a member has exited."""
+    return any(fault.kind == "disk-full" and sid in fault.members for fault in faults)

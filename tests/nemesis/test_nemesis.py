@@ -1,0 +1,34 @@
+"""About three minutes of the nemesis, with fixed seeds."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.harness import clocks, disks, network
+from tests.nemesis.plan import plan
+from tests.nemesis.run import Options, run
+
+SEEDS = (22, 18)
+HEALS_WITHIN_S = 300.0
+"""More than a busy machine needs. This test judges safety, not speed."""
+PACE_S = 0.3
+
+
+@pytest.mark.slow
+@pytest.mark.apache
+@pytest.mark.parametrize("seed", SEEDS)
+def test_random_faults_break_no_promise(seed: int, tmp_path: Path) -> None:
+    if reason := network.missing() or disks.missing() or clocks.missing():
+        pytest.skip(reason)
+    out = Path(os.environ.get("ZKD_KEEP", tmp_path))
+    options = Options(out, heals_within_s=HEALS_WITHIN_S, pace_s=PACE_S, say=print)
+    result = run(plan(seed), options)
+    assert not result.violations, (
+        f"kept in {options.kept(seed)}; to repeat it: python -m tests.nemesis --seed {seed} "
+        f"--heals-within {HEALS_WITHIN_S:g} --pace {PACE_S:g}"
+    )
+    assert result.faults
+    assert result.writes
