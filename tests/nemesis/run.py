@@ -123,6 +123,8 @@ class _Run:
         self.played: list[_Played] = []
         self.is_complete = False
         self._errors_seen = dict.fromkeys(site.places, 0)
+        self._old = set(site.sources)
+        """The members that ran the last release when the logs were last read."""
         # The sessions of the working clients outlive the longest outage that is allowed.
         shape = replace(SHAPE, timeout_ms=int(options.heals_within_s * 1000), pace_s=options.pace_s)
         self.load = NemesisLoad(
@@ -232,10 +234,13 @@ class _Run:
     def _read_logs(self) -> None:
         """A fault also explains errors during the next episode: some work is retried late."""
         recent = [fault for played in self.played[-2:] for fault in played.faults]
+        old = self._old | self.site.sources.keys()
+        self._old = set(self.site.sources)
         for sid, server in self.site.servers.items():
             lines = server.complaints()
             for line in lines[self._errors_seen[sid] :]:
-                if not errors.is_explained(line, sid, recent):
+                is_known = sid in old and errors.is_mended(line)
+                if not is_known and not errors.is_explained(line, sid, recent):
                     self._violation("log", f"member {sid}: {line}")
             self._errors_seen[sid] = len(lines)
         while self.site.exits:

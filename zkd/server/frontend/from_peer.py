@@ -54,7 +54,7 @@ class FromPeer:
         this front-end joins again."""
         self.txns: deque[Txn] = deque()
         self.answers: deque[tuple[int, tuple[Any, ...]]] = deque()
-        """(zxid that must be applied first, answer)"""
+        """(zxid that must be applied first, answer), in the order of the zxids"""
         self.applying = False
         """Within `each_ready`."""
         self.incarnation = -1
@@ -145,7 +145,23 @@ class FromPeer:
         if seq != self.next_seq:
             self._gap(seq)
             return
-        self.answers.extend((answer[2], answer) for answer in answers)
+        for answer in answers:
+            self._line_up(answer)
+
+    def _line_up(self, answer: tuple[Any, ...]) -> None:
+        """An answer passes those of other connections that wait for a later zxid. A leader answers
+        a sync late, and its client may have written behind the sync."""
+        waiting = self.answers
+        zxid: int = answer[2]
+        at = len(waiting)
+        for later, other in reversed(waiting):
+            if later <= zxid:
+                break
+            if other[0] == answer[0]:
+                zxid = later
+                break
+            at -= 1
+        waiting.insert(at, (zxid, answer))
 
     def take_durable(self, message: tuple[Any, ...]) -> bool:
         """What storage has on disk. True if its tree has a newer version than the one that is read

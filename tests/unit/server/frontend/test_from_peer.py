@@ -51,6 +51,30 @@ def test_an_answer_comes_behind_the_transactions_that_it_has_to_see(front: InOne
     assert order[3:] == [("behind 2",), (3,)]
 
 
+def test_a_late_answer_to_a_sync_comes_before_the_write_behind_it(front: InOneProcess) -> None:
+    """A leader answers a sync when its quorum has. Meanwhile it has given another client an answer
+    that waits for a later zxid."""
+    peer, client, other = front.peer, front.client(), front.client()
+    client.request(wire.SYNC, wire.text("/"))
+    client.request(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
+    sync, create = peer.requests()
+    before = peer.zxid
+    peer.work([create], durable=False)
+    other.request(wire.SYNC, wire.text("/"))
+    peer.work()
+    peer.tell(bus.ANSWERS, peer.seq, [(sync[0], sync[1], before, bus.SYNCED, None)])
+    peer.tell(bus.DURABLE, 0, peer.zxid, 0, -1)
+    assert [reply[:3] for reply in client.replies()] == [(1, before, 0), (2, peer.zxid, 0)]
+    assert [reply[:3] for reply in other.replies()] == [(1, peer.zxid, 0)]
+
+
+def test_the_answers_of_one_connection_keep_their_order(front: InOneProcess) -> None:
+    stream = front.shared.from_peer
+    answers = [(1, 1, 7), (2, 1, 9), (1, 2, 0), (3, 1, 5)]
+    stream.take_answers((bus.ANSWERS, stream.incarnation, stream.next_seq, answers))
+    assert list(stream.answers) == [(5, (3, 1, 5)), (7, (1, 1, 7)), (7, (1, 2, 0)), (9, (2, 1, 9))]
+
+
 def test_a_missing_batch_means_to_join_again(front: InOneProcess) -> None:
     front.peer.received()
     front.peer.tell(bus.TXNS, 5, [])
