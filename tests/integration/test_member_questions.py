@@ -15,6 +15,7 @@ from kazoo.exceptions import InvalidACLError
 from kazoo.security import make_acl
 
 from tests.harness import admin
+from tests.harness.console_api import Api
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
 from tests.harness.waiting import WITHIN_S, until
@@ -94,6 +95,33 @@ def test_facts_lead_to_each_console(servers: dict[int, Server]) -> None:
     for sid, facts in asked(servers[3], "facts").answers.items():
         assert facts["console_url"] == f"http://127.0.0.1:{admin.port_of(servers[sid])}/console/"
         assert 0 < facts["disk_free_bytes"] <= facts["disk_total_bytes"]
+
+
+def test_the_overview_has_the_load_of_members_without_client_ports(three: Ensemble) -> None:
+    api = Api(admin.port_of(three.servers[3]))
+    names = ("zxid", "lag", "latency_ms", "connections", "uptime_ms", "data_age_seconds")
+
+    def unknown() -> list[tuple[int, str]]:
+        members = api.get("/overview")["members"]
+        return [(one["id"], name) for one in members for name in names if one[name] is None]
+
+    three.client(3).create("/written")
+    until(lambda: not unknown(), why=unknown)
+
+
+def test_a_client_has_the_same_user_at_every_member(three: Ensemble) -> None:
+    client = three.client(2, auth_data=[("digest", "ann:secret"), ("digest", "bob:secret")])
+    client.create("/lock/lock-", ephemeral=True, sequence=True, makepath=True)
+
+    def user(sid: int) -> str | None:
+        command = [sys.executable, "-m", "zkd", "locks", "/lock", "--json", "--data"]
+        done = subprocess.run(
+            [*command, three.servers[sid].data_dir], capture_output=True, check=False
+        )
+        locks = json.loads(done.stdout)["locks"] if done.stdout else []
+        return locks[0]["holders"][0]["user"] if locks else None
+
+    assert until(lambda: user(1)) == until(lambda: user(2))
 
 
 def doctor_says(wanted: Callable[[str], object], *words: object, status: int = 0) -> str:

@@ -31,7 +31,7 @@ from zkd.storage.schema import signed, unsigned
 
 ASK_S: Final = 2.0
 """The longest wait for a server to name the clients of sessions."""
-_FIELDS: Final = ("address", "user")
+_FIELDS: Final = ("address", "main_user")
 _CONNECTION: Final = re.compile(r"^ [^/\n]*/(\S+:\d+)\[\w+\]\(.*?\bsid=0x([0-9a-f]+)", re.MULTILINE)
 """A line of the answer to `cons`."""
 
@@ -139,7 +139,7 @@ def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owne
                 others = views.connections(views.all_members(sockets), wanted(), _FIELDS)
                 replies = others.replies
                 for session, row in others.by_session.items():
-                    found[session] = Owner(row["address"], row["user"] or "", row["server"])
+                    found[session] = Owner(row["address"], row["main_user"], row["server"])
 
     for server in given:
         if wanted():

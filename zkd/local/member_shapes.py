@@ -91,8 +91,13 @@ _PROBLEM: Final = {
 }  # fmt: skip
 _FACTS: Final = {
     "version": _text, "console_url": OrNull(_text), "client_addresses": [_text],
-    "disk_free_bytes": OrNull(_whole), "disk_total_bytes": OrNull(_whole),
+    "disk_free_bytes": OrNull(_whole), "disk_total_bytes": OrNull(_whole), "time_ms": _time,
 }  # fmt: skip
+LOAD: Final = {
+    "connections": OrNull(_whole), "latency_ms": OrNull(_number), "uptime_ms": OrNull(_number),
+    "fed_by": OrNull(_whole), "data_age_seconds": OrNull(_number),
+}  # fmt: skip
+"""The fields of "facts" that the console's overview lists unchanged."""
 _TENANT: Final = {one.name: OrNull(_number) for one in fields(TenantRow)} | {"tenant": _text}
 _ATTEMPTS: Final = {"good_ms": OrNull(_whole), "failed": _flag, "error": OrNull(_text)}
 _BACKUPS: Final = {
@@ -111,12 +116,16 @@ def _facts(asked: Mapping[str, Any]) -> Shape:
     shape: dict[str, Shape] = dict(_FACTS)
     if asked.get("role") or asked.get("problems"):
         shape |= {"role": OrNull(_text), "serving": OrNull(_flag)}
-    return shape | {"problems": [_PROBLEM]} if asked.get("problems") else shape
+        shape |= (
+            {"problems": [_PROBLEM]} if asked.get("problems") else LOAD | {"zxid": OrNull(_long)}
+        )
+    return shape
 
 
 def _connections(asked: Mapping[str, Any]) -> Shape:
     row: dict[str, Shape] = _CONNECTION if asked["sessions"] is None else _CONNECTION | _IDENTITIES
     if asked["fields"]:
+        row = row | {"main_user": _text}
         row = {name: row[name] for name in asked["fields"] if name in row}
     return {"rows": [row | {"watch_paths": [_text]} if asked["watch_paths"] else row]}
 
@@ -144,7 +153,7 @@ SHAPES: Final[Mapping[str, Shape]] = {
         "slow": [_EVENT],
     },
     "slow_requests": {"requests": [_SLOW_REQUEST]},
-    "events": {"events": [_EVENT], "more": _flag},
+    "events": {"time_ms": _time, "events": [_EVENT], "more": _flag},
 }
 BY_ARGUMENTS: Final[Mapping[str, Callable[[Mapping[str, Any]], Shape]]] = {
     "facts": _facts,

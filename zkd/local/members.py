@@ -22,6 +22,7 @@ from zkd.jute.codec import Malformed
 from zkd.jute.member_questions import TIMEOUT_S_MAX, Silence, pack_question, read_answer
 from zkd.local.member_shapes import fault_of
 from zkd.local.processes import asking, living, not_running
+from zkd.status.clocks import clocks_ahead_ms, describe_clock
 
 __all__ = ["Replies", "Silence", "ask"]
 
@@ -44,10 +45,17 @@ class Replies:
         """The value of the JSON field `silent_members`."""
         return [{"id": sid, **one._asdict()} for sid, one in self.silent.items()]
 
+    def clocks_ahead_ms(self) -> dict[int, int]:
+        """How far each member's clock is ahead of the own server's, if it differs noticeably."""
+        return clocks_ahead_ms(self.answers, self.own_id)
+
     def warnings(self) -> list[str]:
-        """One line for each silent member, for the standard error of a command."""
+        """One line for each silent member and each differing clock, for the standard error of a
+        command."""
+        silent, clocks = self.silent.items(), self.clocks_ahead_ms().items()
         return [
-            f"warning: server {sid} did not answer: {one.text}" for sid, one in self.silent.items()
+            *(f"warning: server {sid} did not answer: {one.text}" for sid, one in silent),
+            *(f"warning: the {describe_clock(sid, ahead_ms)}" for sid, ahead_ms in clocks),
         ]
 
 

@@ -41,6 +41,13 @@ class Contacts:
         pairs = {name: [list(pair) for pair in table.items()] for name, table in tables.items()}
         return {"time_ms": self.time_ms, "leaderless_since_ms": self.leaderless_since_ms, **pairs}
 
+    def earlier_by(self, ms: int) -> Contacts:
+        """Return the contacts by a clock that is `ms` behind the reporting server's clock."""
+        tables = (self.met, self.lost, self.followed)
+        shifted = ({sid: time_ms - ms for sid, time_ms in one.items()} for one in tables)
+        since_ms = self.leaderless_since_ms
+        return Contacts(self.time_ms - ms, None if since_ms is None else since_ms - ms, *shifted)
+
     @classmethod
     def of_object(cls, found: Mapping[str, Any]) -> Self:
         """The inverse of `as_object`."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.units import duration, size
 from zkd.status.answers import OLD_READS
+from zkd.status.clocks import describe_clock
 from zkd.status.contacts import contacts_in
 from zkd.status.health import LAG_MAX
 
@@ -60,6 +61,7 @@ _PAGES: Final = {
     "data_put_aside": "repair.md",
     "diverged": "repair.md",
     "files_exposed": "security.md",
+    "clock_skew": "ensembles.md",
     "sequence_ceiling": "metrics.md",
     "tenant_near_limit": "tenants.md",
 }
@@ -244,6 +246,10 @@ def _of_members(seen: Symptoms) -> Iterator[Problem]:
             text = f"{name} is not serving clients."
             action = "Check its log: it may still be copying the leader's data."
             yield Problem(WARNING, "member_not_serving", text, action, "slow-start", *where)
+        if ahead_ms := one.get("clock_ahead_ms"):
+            text = f"The {describe_clock(one['id'], ahead_ms)}."
+            action = "Run NTP on both. Events and slow requests have the times of their own server."
+            yield Problem(WARNING, "clock_skew", text, action, None, one["id"])
         yield from _of_disk(name, one["disk_free_bytes"], one["id"])
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import socket
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,7 @@ from zkd.server.admin.member_state import MemberState
 from zkd.status.answers import Gathered
 from zkd.status.environment import full_version
 from zkd.status.events import Event, read_events
+from zkd.status.four_letter_words import latencies
 from zkd.status.problems import Symptoms, problems
 
 if TYPE_CHECKING:
@@ -25,9 +27,9 @@ if TYPE_CHECKING:
 
 
 def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
-    """Return the version, the addresses of console and client ports, and the fullest disk.
-    The argument `role` adds `role` and `serving`. The argument `problems` adds these and
-    `problems`, at the cost of all metrics."""
+    """Return the time, the version, the console and client addresses, and the fullest disk.
+    The argument `role` adds `role`, `serving` and the load. The argument `problems` adds `role`,
+    `serving` and `problems`, at the cost of all metrics."""
     config = state.config
     found: dict[str, Any] = {
         "version": full_version().partition(",")[0],
@@ -45,9 +47,23 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
         found |= {"role": seen.role or None, "serving": bool(seen.role) and seen.serving}
         found["problems"] = list(map(asdict, problems(seen)))
     elif isinstance(arguments, dict) and arguments.get("role"):
-        peer = state.questions.wait(Statistics(), ["peer"]).by_name.get("peer", {})
-        found |= {"role": peer.get("mode"), "serving": peer.get("serving")}
-    return found
+        found |= _load(state)
+    return found | {"time_ms": int(time.time() * 1000)}
+
+
+def _load(state: MemberState) -> dict[str, Any]:
+    """The role and the figures of `srvr`, which a member without a plain client port does not show
+    to the other consoles."""
+    seen = Gathered.of(state.questions.wait(Statistics()).by_name, state.config.frontends)
+    peer: Mapping[str, Any] = seen.peer or {}
+    frontends = seen.answered
+    return {
+        "role": peer.get("mode"),
+        "serving": peer.get("serving"),
+        "zxid": peer.get("zxid"),
+        "connections": sum(one["connection_count"] for one in frontends) if frontends else None,
+        "latency_ms": latencies(frontends)[1] if frontends else None,
+    } | {name: peer.get(name) for name in ("uptime_ms", "fed_by", "data_age_seconds")}
 
 
 def console_url(config: Config, port: int) -> str | None:

@@ -72,16 +72,25 @@ class OwnViews:
 
     def connections(self, asked: Mapping[str, Any]) -> Json:
         """The connections of `sessions`, or all connections if that is null. Each has only
-        `fields`, if these are given, and up to `watch_paths` of the paths that it watches."""
+        `fields`, if these are given, and up to `watch_paths` of the paths that it watches. The
+        field `main_user` exists only on request: the one user that `zkd locks` shows."""
         if asked["sessions"] is None:
             rows = self._connections.get(0.0)  # a connection that is missing would count as closed
         else:
             rows = list(self._frontends.sessions(asked["sessions"]).values())
+        if "main_user" in asked["fields"]:
+            rows = self._with_main_users(rows)
         if fields := asked["fields"]:
             rows = [{name: row.get(name) for name in fields} for row in rows]
         if most := asked["watch_paths"]:
             rows = [row | {"watch_paths": self._watched(row["session"], most)} for row in rows]
         return {"rows": rows}
+
+    def _with_main_users(self, rows: list[Connection]) -> list[Connection]:
+        query = Statistics(owners=[row["session"] for row in rows])
+        answers = self._questions.wait(query, self._frontends.names).by_name.values()
+        users = {key: user for one in answers for key, (_, user) in one.get("owners", {}).items()}
+        return [row | {"main_user": users.get(row["session"], "")} for row in rows]
 
     def _watched(self, session: int, most: int) -> list[str]:
         parts = self._frontends.ask_all(WatchPaths(session, most))
@@ -154,7 +163,11 @@ class OwnViews:
             if one.until_ms >= asked["since_ms"] and (until_ms is None or one.time_ms <= until_ms)
         ]
         last = events[-limit:] if limit else events
-        return {"events": [asdict(one) for one in last], "more": len(last) < len(events)}
+        return {
+            "time_ms": int(time.time() * 1000),
+            "events": [asdict(one) for one in last],
+            "more": len(last) < len(events),
+        }
 
     def _read_events(self) -> list[Event]:
         try:

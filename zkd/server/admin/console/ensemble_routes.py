@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base.units import hexadecimal
 from zkd.config.servers import PARTICIPANT, WILDCARDS, Endpoint, ServerLine, parse_membership
 from zkd.local import views
+from zkd.local.member_shapes import LOAD
 from zkd.local.members import Replies
 from zkd.server.admin.console import series
 from zkd.server.admin.console.asking import chosen_members, member_fields
@@ -32,7 +33,8 @@ if TYPE_CHECKING:
 
 UNKNOWN: Final = dict.fromkeys(
     ("role", "serving", "zxid", "lag", "latency_ms", "version", "connections", "uptime_ms",
-     "disk_free_bytes", "disk_total_bytes", "absent_since_ms", "console_url", *FEED)
+     "disk_free_bytes", "disk_total_bytes", "absent_since_ms", "console_url", "clock_ahead_ms",
+     *FEED)
 )  # fmt: skip
 DAY_MS: Final = 86_400_000
 TIME_MAX: Final = 1 << 62
@@ -113,10 +115,13 @@ def with_own_report(found: Json, sid: int, replies: Replies, *, has_leader: bool
     """Add what another member says about itself to what its client port has shown. The admin
     process has a low priority, so a late answer counts as an outage only without a leader."""
     if (answer := replies.answers.get(sid)) is not None:
-        known = ("role", "serving", "version")
-        found = {name: answer.get(name) for name in known} | found
+        known = {name: answer.get(name) for name in ("role", "serving", "version", *LOAD)}
+        if answer.get("zxid") is not None:
+            known["zxid"] = hexadecimal(answer["zxid"])
+        found = known | found
         url = answer.get("console_url")
         found["console_url"] = url if str(url).startswith(("http://", "https://")) else None
+        found["clock_ahead_ms"] = replies.clocks_ahead_ms().get(sid)
         if answer.get("disk_total_bytes"):
             found |= {name: answer[name] for name in ("disk_free_bytes", "disk_total_bytes")}
     elif "role" not in found and sid in replies.silent:

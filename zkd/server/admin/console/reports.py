@@ -39,10 +39,14 @@ class Reports:
 
     def contacts(self) -> dict[int, Contacts]:
         """Return the last report of each member that has ever answered. A former leader's report
-        remains the only record of who left during its term."""
+        remains the only record of who left during its term. Times are by this server's clock."""
         with suppress(ApiError):
-            answers = self.get("contacts").answers.items()
-            self._contacts = self._contacts | {sid: Contacts.of_object(one) for sid, one in answers}
+            replies = self.get("contacts")
+            ahead_ms = replies.clocks_ahead_ms()
+            self._contacts = self._contacts | {
+                sid: Contacts.of_object(one).earlier_by(ahead_ms.get(sid, 0))
+                for sid, one in replies.answers.items()
+            }
         return self._contacts
 
     def _ask(self, topic: str) -> Replies:

@@ -93,11 +93,11 @@ export function Members({ overview: { members, zxid, silent_members } }) {
       <${Table} label="Members" columns=${columns} rows=${members} rowKey=${(member) => member.id} />
       <${Silent} members=${silent} outcome="shown without all details" />
       ${
-        members.some(({ role, address }) => role !== "down" && !/:\d+$/.test(address)) &&
+        members.some(({ role, address, version }) => role !== "down" && !version && !/:\d+$/.test(address)) &&
         members.length > 1 &&
         html`
         <p class="card-foot"><span>
-          To see the load of the other members, add their client ports to zoo.cfg: <code>server.2=zk2:2888:3888;2181</code>
+          To see the load of members that do not report it, add their client ports to zoo.cfg: <code>server.2=zk2:2888:3888;2181</code>
         </span></p>
       `
       }

@@ -61,7 +61,7 @@ function Figures({ overview }) {
     <section class="figures" aria-label="Figures">
       <${Figure} title="Reads/s${where}" value=${rate(last.reads_per_s)} note=${latency(last.read_p99_ms)} values=${of("reads_per_s")} page="charts" />
       <${Figure} title="Writes/s${where}" value=${rate(last.writes_per_s)} note=${latency(last.write_p99_ms)} values=${of("writes_per_s")} page="charts" />
-      <${Figure} title="Sessions${overview.leader_id === overview.server_id ? "" : where}" value=${count(last.sessions)} note=${watches} values=${of("sessions")} page="sessions" />
+      <${Figure} title="Sessions" value=${count(last.sessions)} note="${watches}${where}" values=${of("sessions")} page="sessions" />
       <${Figure} title="Znodes" value=${count(overview.znodes)} note="${bytes(overview.data_bytes)} of data" values=${of("znodes")} page="tree" />
     </section>
   `;
