@@ -132,7 +132,8 @@ class OwnSettings:
         BOOL,
         True,
         "Compress connections between servers of different regions, if both servers enable it, "
-        "and large answers to other members.",
+        "and large answers to other members. Small writes to a remote observer then wait up to "
+        "50 ms for each other.",
     )
     quorum_answers: bool = own(
         "quorum.answers",
