@@ -7,23 +7,15 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.chaos.file_steps import END, FileSteps
 from tests.harness import disks
 from tests.harness.disks import Disk
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
-
-
-@pytest.fixture
-def disk(tmp_path: Path) -> Iterator[Disk]:
-    if why := disks.missing():
-        pytest.skip(why)
-    with Disk(tmp_path / "disk", mib=32) as made:
-        yield made
 
 
 def append(path: Path, data: bytes, *, sync: bool = True) -> None:
@@ -51,10 +43,10 @@ def test_a_power_loss_keeps_only_what_was_synced(disk: Disk) -> None:
         assert contents(top) == {"log": b"synced", "renamed": b""}
 
 
-def test_the_disk_begins_with_the_files_of_the_directory(disk: Disk, tmp_path: Path) -> None:
-    (tmp_path / "data").mkdir()
-    (tmp_path / "data" / "myid").write_bytes(b"1")
-    with Disk(tmp_path / "data", mib=16) as other:
+def test_the_disk_begins_with_the_files_of_the_directory(folder: Path) -> None:
+    (folder / "data").mkdir()
+    (folder / "data" / "myid").write_bytes(b"1")
+    with Disk(folder / "data", mib=16) as other:
         other.power_off()
         other.power_on()
         assert contents(other.directory) == {"myid": b"1"}
@@ -95,8 +87,8 @@ def test_a_slow_disk_stalls_writes(disk: Disk) -> None:
     until(stalls)
 
 
-def test_a_fault_reaches_no_other_file_system(disk: Disk, tmp_path: Path) -> None:
-    with Disk(tmp_path / "other", mib=16) as other:
+def test_a_fault_reaches_no_other_file_system(disk: Disk, folder: Path) -> None:
+    with Disk(folder / "other", mib=16) as other:
         own, other.directory = other.directory, disk.directory
         for fault in (other.power_off, other.fill):
             with pytest.raises(disks.NotMounted):
@@ -105,12 +97,12 @@ def test_a_fault_reaches_no_other_file_system(disk: Disk, tmp_path: Path) -> Non
     append(disk.directory / "file", bytes(4096))
 
 
-def test_nothing_is_left_of_a_stalled_disk_after_a_kill(disk: Disk, tmp_path: Path) -> None:
+def test_nothing_is_left_of_a_stalled_disk_after_a_kill(folder: Path) -> None:
     program = (
         "import pathlib, sys; from tests.harness.disks import Disk\n"
         "with Disk(pathlib.Path(sys.argv[1]), 16) as disk: disk.slow(60000); print(); input()"
     )
-    top = tmp_path / "killed"
+    top = folder / "killed"
     command = [sys.executable, "-uc", program, str(top)]
     with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as test:
         assert test.stdout is not None
@@ -121,3 +113,11 @@ def test_nothing_is_left_of_a_stalled_disk_after_a_kill(disk: Disk, tmp_path: Pa
         test.kill()
     until(lambda: not top.is_mount())
     until(lambda: (loop / "diskseq").read_text() != attachment)
+
+
+def test_steps_show_a_rename_of_data_that_was_not_synced(disk: Disk) -> None:
+    script = "echo new > $0/draft; mv $0/draft $0/file; sync $0/file"
+    with FileSteps(disk, seed=1, per_kind=1) as steps:
+        subprocess.run(["sh", "-c", script, disk.directory], env=steps.environment, check=True)
+        found = {loss.step: contents(disk.directory) for loss in steps.losses()}
+    assert (found["fsync file"], found[END]) == ({"file": b""}, {"file": b"new\n"})

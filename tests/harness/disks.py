@@ -143,8 +143,7 @@ class Disk:
         self._tell_keeper(0)
         self._drop_ballast()
         if self.needs_restart:
-            self._remount()
-            self.needs_restart = False
+            self.go_back(self._image)
         else:
             self.sync()
 
@@ -156,23 +155,38 @@ class Disk:
         """The directory has what was synced before `power_off`, and the disk is healthy."""
         self.heal()
 
+    def commit_names(self) -> None:
+        """Commit the journal, as its timer does at any moment: all names are durable, no data."""
+        root = _open_root(self.directory, self._device)
+        try:
+            os.utime(root)
+            os.fsync(root)
+        finally:
+            os.close(root)
+
+    def image(self) -> int:
+        """What a power loss would leave now, as a descriptor for `go_back`. Close it after use."""
+        return _copy_of(self._image)
+
+    def go_back(self, image: int) -> None:
+        """Mount a copy of an image. Files that are still open stay on the old mount."""
+        self._tell_keeper(0)
+        self._drop_ballast()
+        _unmount(self.directory, self._device)
+        old_image, old_loop = self._image, self._loop
+        self._image, self._loop = _copy_of(image), -1
+        try:
+            self._mount()
+        finally:
+            os.close(old_loop)
+            os.close(old_image)
+        self.needs_restart = False
+
     def _mount(self) -> None:
         self._loop, name = _attach(self._image)
         self._device = os.fstat(self._loop).st_rdev  # ours for as long as `_loop` is open
         self._tell_keeper(0)
         _run("mount", "-t", "ext4", "-o", _MOUNT_OPTIONS, name, str(self.directory))
-
-    def _remount(self) -> None:
-        """Mount a copy of the image: a process that is dying may still hold the old mount."""
-        _unmount(self.directory, self._device)
-        old_image, old_loop = self._image, self._loop
-        self._image, self._loop = os.memfd_create("zkd-test-disk"), -1
-        try:
-            _run("cp", "--sparse=always", _path_of(old_image), _path_of(self._image))
-            self._mount()
-        finally:
-            os.close(old_loop)
-            os.close(old_image)
 
     def _drop_ballast(self) -> None:
         if self._ballast >= 0:
@@ -199,6 +213,12 @@ def _run(*command: str) -> None:
 
 def _path_of(descriptor: int) -> str:
     return f"/proc/{os.getpid()}/fd/{descriptor}"
+
+
+def _copy_of(image: int) -> int:
+    copy = os.memfd_create("zkd-test-disk")
+    _run("cp", "--sparse=always", _path_of(image), _path_of(copy))
+    return copy
 
 
 def _attach(image: int) -> tuple[int, str]:
