@@ -18,6 +18,7 @@ from typing import Any, Final
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.storage import database
 from zkd.storage.agreement import GO_ON, MEND_LOG, MEND_OLD_TREE, MEND_TREE, missing, tree_fault
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.storage.files import TREES, find_log, find_mark
@@ -98,13 +99,19 @@ def last_durable(data_dir: Path, claims: Claims | None, vfs: str = "") -> int:
     start has ended. Raises apsw.Error for a damaged tree."""
     durable = claims.zxid if claims is not None else 0
     for path in data_dir.glob(TREES):
-        try:
-            reader = TreeReader(path, vfs=vfs)
-        except apsw.SQLError:  # it has no tables yet
-            continue
-        durable = max(durable, reader.zxid)
-        reader.close()
+        if _has_tables(path, vfs):
+            with closing(TreeReader(path, vfs=vfs)) as reader:
+                durable = max(durable, reader.zxid)
     return durable
+
+
+def _has_tables(path: Path, vfs: str) -> bool:
+    """Whether the first transaction of a tree was committed. Before that transaction a tree of
+    one page changes to WAL mode with a rollback journal, which a reader cannot roll back."""
+    if Path(f"{path}-journal").exists() and path.stat().st_size <= database.PAGE_BYTES:
+        return False
+    with closing(database.open_reader(path, 0, vfs)) as db:
+        return db.table_exists(None, "meta")
 
 
 def _unreadable(path: Path, error: Exception, mend: str) -> Finding:

@@ -13,7 +13,7 @@ from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
 from zkd.base.errors import OperatorError
 from zkd.storage.check import check
-from zkd.storage.database import PAGE_BYTES
+from zkd.storage.database import PAGE_BYTES, open_writer
 from zkd.storage.engine import Engine, LogBehind, TreeDamaged
 from zkd.storage.log import LogReader, LogWriter
 from zkd.storage.reader import TreeReader
@@ -351,6 +351,14 @@ def test_a_log_that_was_never_checkpointed_and_lost_its_wal_is_no_first_start(
     reader = TreeReader(folder / TREE)
     assert reader.zxid == model.zxid
     reader.close()
+
+
+def test_a_first_start_that_left_a_tree_without_tables_begins_again(tmp_path: Path) -> None:
+    for name in ("log", "data"):
+        (tmp_path / name).mkdir()
+    LogWriter(tmp_path / LOG, cache_bytes=1 << 20).close()
+    open_writer(tmp_path / TREE, synchronous="FULL", cache_bytes=0).close()
+    open_engine(tmp_path, NO_RESERVE).close()
 
 
 def test_a_first_start_that_was_interrupted_begins_again(tmp_path: Path) -> None:
