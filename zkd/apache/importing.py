@@ -35,7 +35,8 @@ from zkd.storage.reader import TreeReader
 from zkd.storage.renaming import take_new_names
 from zkd.storage.renewal import Renewal
 from zkd.storage.replay import replayer
-from zkd.system.ownership import adopt, make_folder
+from zkd.system.files import replace_bytes
+from zkd.system.ownership import make_folder
 from zkd.tree.ephemeral import ENDED_SESSION_MS
 
 
@@ -214,8 +215,7 @@ def _keep_my_id(data_dir: Path, my_id: int | None) -> int | None:
     if own is not None or my_id is None:
         return own
     make_folder(data_dir)
-    (data_dir / MYID).write_text(f"{my_id}\n")
-    adopt(data_dir / MYID)
+    replace_bytes(data_dir / MYID, b"%d\n" % my_id, sync="content and name", adopted=True)
     return my_id
 
 

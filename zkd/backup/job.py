@@ -16,6 +16,7 @@ from zkd.backup.destination import Destination, destination_of, is_configured, s
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.system import ownership
+from zkd.system.files import make_durable
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +54,7 @@ class BackupJob:
                 if os.geteuid() == ownership.ROOT:
                     owner = data_dir.stat()
                     os.chown(store.path, owner.st_uid, owner.st_gid, follow_symlinks=False)
+                make_durable(store.path)
 
 
 def job_of(

@@ -22,7 +22,7 @@ from zkd.backup.status import FOLDER
 from zkd.base.errors import OperatorError
 from zkd.storage.files import IDENTITY_NAME
 from zkd.system import ownership
-from zkd.system.files import open_descriptor, replacing
+from zkd.system.files import open_descriptor, replacing, sync_folder
 
 _REMOVED: Final = "-"
 
@@ -156,7 +156,7 @@ class State:
     def _write(self, path: Path, chunks: Iterable[bytes]) -> None:
         draft = self.scratch / "writing"
         try:
-            with replacing(path, sync="content", adopted=True, draft=draft) as file:
+            with replacing(path, sync="content and name", adopted=True, draft=draft) as file:
                 file.writelines(chunks)
         except OSError as error:
             raise OperatorError(
@@ -169,8 +169,11 @@ class State:
 def _append(path: Path, line: str) -> None:
     """Add a line durably. A line end comes first as well, to end a line that was cut."""
     with _appending(path) as descriptor:
+        is_new = not os.fstat(descriptor).st_size
         os.write(descriptor, f"\n{line}\n".encode())
         os.fdatasync(descriptor)
+    if is_new:
+        sync_folder(path.parent)
 
 
 @contextlib.contextmanager

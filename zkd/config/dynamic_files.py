@@ -17,7 +17,7 @@ from typing import Final
 from zkd.config import properties
 from zkd.config.reader import is_dynamic
 from zkd.config.servers import Membership, ServerLine
-from zkd.system.files import replacing, sync_folder
+from zkd.system.files import replacing
 
 _KEY: Final = "dynamicconfigfile"
 _REPLACED: Final = (_KEY, "peertype")
@@ -90,14 +90,13 @@ def write(
         replace_file(backup, data, source)
     mark = codecs.BOM_UTF8 if data.startswith(codecs.BOM_UTF8) else b""
     replace_file(source, mark + text.encode(), source)
-    sync_folder(source.parent)
     return dynamic
 
 
 def replace_file(path: Path, data: bytes, like: Path) -> None:
-    """Write a file whole or not at all, with owner and rights of the file `like`."""
+    """Write a file durably, whole or not at all, with owner and rights of the file `like`."""
     owner = like.stat()
-    with replacing(path, sync="content", mode=0o600) as file:
+    with replacing(path, sync="content and name", mode=0o600) as file:
         os.fchmod(file.fileno(), stat.S_IMODE(owner.st_mode))
         if os.geteuid() == 0:
             os.fchown(file.fileno(), owner.st_uid, owner.st_gid)

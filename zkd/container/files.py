@@ -14,6 +14,7 @@ from zkd.config import ConfigError, dynamic_files
 from zkd.config.reader import GivenKey, is_dynamic
 from zkd.container import dropped, resources, variables
 from zkd.system import rights
+from zkd.system.files import replace_bytes
 from zkd.system.ownership import adopt, make_folder
 
 NAME = "zoo.cfg"
@@ -124,8 +125,8 @@ def _check(
         path = Path(examined.raw.get("dataDir", "")) / "myid"
         if "dataDir" in examined.raw and not path.exists():
             _make(path.parent)
-            path.write_text(f"{my_id.text if my_id else 1}\n")
-            adopt(path)
+            line = f"{my_id.text if my_id else 1}\n".encode()
+            replace_bytes(path, line, sync="content and name", adopted=True)
             examined = configuration.examine(file, overrides)
             if examined.config is None:
                 path.unlink()

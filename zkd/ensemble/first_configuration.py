@@ -12,6 +12,7 @@ from zkd.client.addresses import ANY_HOST, config_in
 from zkd.config import dynamic_files, properties
 from zkd.config.servers import OBSERVER, WILDCARDS, Endpoint, Membership, ServerLine
 from zkd.ensemble.changes import as_listed
+from zkd.system.files import make_durable
 
 _CLIENT_KEYS = ("clientport", "clientportaddress", "secureclientport", "secureclientportaddress")
 
@@ -35,6 +36,7 @@ def write(file: Path, source: Path, membership: Membership, line: ServerLine) ->
     file.touch(0o600)  # there may be secrets in it
     shutil.copymode(source, file)
     file.write_text(for_new_server(text, membership, line))
+    make_durable(file)
 
 
 def for_new_server(text: str, membership: Membership, line: ServerLine) -> str:

@@ -20,6 +20,7 @@ from zkd.storage.files import IDENTITY_NAME, LOG_NAME, MEMBERS_NAME, OLD_LOG_NAM
 from zkd.storage.renaming import take_new_names
 from zkd.storage.restore import files_of, later_snapshots, locked
 from zkd.system import rights
+from zkd.system.files import make_durable
 from zkd.system.ownership import give_to_owner, make_folder
 
 MYID = "myid"
@@ -52,6 +53,7 @@ def initialize(file: Path, my_id: int | None, *, empty: bool) -> Initialized:
     if my_id is not None:
         _write_my_id(file, data_dir / MYID, my_id)
     (data_dir / MARK).touch()
+    make_durable(data_dir / MARK)
     for directory in directories:
         give_to_owner(directory)
     return Initialized(data_dir, log_dir, made, aside)
@@ -104,6 +106,7 @@ def _write_my_id(file: Path, path: Path, my_id: int) -> None:
     try:
         before = path.read_bytes() if path.exists() else None
         path.write_text(f"{my_id}\n")
+        make_durable(path)
     except OSError as error:
         raise OperatorError(f"cannot be written: {error.strerror}", str(path)) from None
     try:

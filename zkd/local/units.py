@@ -22,6 +22,7 @@ from zkd.base.errors import OperatorError
 from zkd.config.loader import data_directories
 from zkd.installation import shipped
 from zkd.storage.apache_log import refuse_folders
+from zkd.system.files import make_durable
 from zkd.system.service_user import SERVICE_CONFIGS
 
 SHIPPED_PROGRAM = "/usr/bin/zkd"
@@ -200,6 +201,7 @@ def _write(path: Path, text: str) -> None:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
+        make_durable(path)
     except OSError as error:
         raise OperatorError(
             f"cannot be written: {error.strerror}", str(path), "run this as root, or use --root"

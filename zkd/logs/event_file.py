@@ -117,7 +117,7 @@ class Writer:
 
     def _shorten(self) -> None:
         kept = newest_of_each_kind(self._path.read_bytes().splitlines(True), FILE_BYTES_MAX // 2)
-        with replacing(self._path, sync="content", mode=0o600, adopted=True) as file:
+        with replacing(self._path, sync="content and name", mode=0o600, adopted=True) as file:
             file.writelines(kept)
 
 

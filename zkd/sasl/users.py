@@ -127,7 +127,7 @@ def write(path: Path, data: Mapping[str, Any]) -> None:
     text = yaml.safe_dump(dict(data), allow_unicode=True, sort_keys=False)
     try:
         before = path.stat() if path.exists() else None
-        with replacing(path, sync="content", mode=0o600, adopted=before is None) as file:
+        with replacing(path, sync="content and name", mode=0o600, adopted=before is None) as file:
             if before is not None:
                 if (before.st_uid, before.st_gid) != (os.geteuid(), os.getegid()):
                     os.fchown(file.fileno(), before.st_uid, before.st_gid)

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd.storage.files import SNAPSHOTS_NAME
-from zkd.system.files import replace_bytes, sync_folder
+from zkd.system.files import replace_bytes, sync_file, sync_folder
 
 JOURNAL: Final = "restore-moves.json"
 """In dataDir."""
@@ -107,6 +107,7 @@ def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None
             folder.mkdir(mode=0o750)
             if common_zxid is not None:
                 (folder / ABOUT).write_text(json.dumps({"common_zxid": hex(common_zxid)}) + "\n")
+                sync_file(folder / ABOUT)
         for one in sorted(moves, key=lambda one: not one.aside):
             one.source.rename(one.target)
         _sync(moves)

@@ -58,6 +58,7 @@ from zkd.storage.recovery import (
 )
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treewriter import TreeWriter
+from zkd.system.files import replace_bytes
 
 __all__ = [
     "Engine",
@@ -207,13 +208,14 @@ class Engine:
 
     def _configure(self, tree: TreeWriter) -> None:
         """A member shows its own configuration, and each server stores its settings, whatever the
-        tree comes from."""
+        tree comes from. Afterwards the tree is durable: no log could repeat these changes."""
         settings = self.settings
         stored_settings.store(tree.db, self.data_dir, self.log_dir, settings)
         if settings.configuration:
             now_ms = int(time.time() * 1000)
             text = settings.configuration.encode()
             tree.set_configuration(text, settings.configuration_version, now_ms)
+        database.settle_wal(tree.path)
 
     def _claim(self) -> None:
         """Write the mark from what is durable now."""
@@ -371,8 +373,8 @@ class Engine:
         try:
             if (new.id, new.generation, new.zxid) != (self.log.meta.id, number, zxid):
                 raise TreeDamaged("this is not the expected tree", str(new.path))
-            self._configure(new)
             new.set_fuzzy(fuzzy_upto)
+            self._configure(new)
             self._guarded(lambda: self.log.replace(number, zxid, epochs, rows))
         except BaseException:
             new.close()
@@ -496,7 +498,7 @@ class Engine:
                 self.mark.renew(self._claims)
             for path, content in self._small.items():
                 if not path.exists():
-                    path.write_bytes(content)
+                    replace_bytes(path, content, sync="content and name")
         return moved
 
     # -- work ----------------------------------------------------------------------------------

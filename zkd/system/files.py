@@ -37,6 +37,15 @@ def sync_file(path: Path) -> None:
         os.fsync(descriptor)
 
 
+def make_durable(*paths: Path) -> None:
+    """Make files or directories durable together with their names; see `sync_file`."""
+    for path in paths:
+        sync_file(path)
+    for folder in dict.fromkeys(path.parent for path in paths):
+        with suppress(PermissionError):  # this user may only pass through it
+            sync_folder(folder)
+
+
 @contextmanager
 def replacing(
     path: Path, *, sync: Sync, mode: int = 0o666, adopted: bool = False, draft: Path | None = None

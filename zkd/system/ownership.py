@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import stat
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -63,9 +64,20 @@ def make_folder(folder: Path) -> bool:
     for one in reversed(missing):
         one.mkdir(exist_ok=True)
         adopt(one)
+        _sync_name(one)
     if not folder.is_dir():
         raise NotADirectoryError(20, os.strerror(20), str(folder))
     return bool(missing)
+
+
+def _sync_name(path: Path) -> None:
+    """Without its name, a power loss takes a directory away with all that was synced in it."""
+    with suppress(PermissionError):
+        descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
 
 
 def mend(path: Path) -> str:

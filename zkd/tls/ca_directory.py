@@ -11,7 +11,7 @@ from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.system import rights, textfiles
-from zkd.system.files import replacing
+from zkd.system.files import make_durable, replacing
 from zkd.system.ownership import adopt, make_folder
 from zkd.tls import authority
 from zkd.tls.authority import Identity
@@ -33,6 +33,7 @@ def create_ca(directory: Path) -> bool:
     certificate.write_bytes(ca.certificate_pem())
     certificate.chmod(0o644)
     adopt(certificate)
+    make_durable(key, certificate)
     return True
 
 
@@ -79,7 +80,7 @@ def _read(*paths: Path) -> Identity:
 def _write(path: Path, identity: Identity) -> None:
     """Replace a file in one step, because a running server may read it. If root writes it, the
     server's user can read a server's file; a client's file stays root's."""
-    with replacing(path, sync="nothing") as file:
+    with replacing(path, sync="content and name") as file:
         if path.exists():
             rights.keep_access(file.fileno(), path.stat())
         elif names_of(identity.certificate):

@@ -14,6 +14,7 @@ from zkd.config import Config, ConfigError, properties
 from zkd.ensemble.secured import names, texts
 from zkd.ensemble.secured.contents import Files, Secrets
 from zkd.sasl import users
+from zkd.system.files import make_durable
 from zkd.tls import authority
 
 
@@ -102,6 +103,7 @@ def add(directory: Path, files: Files) -> None:
                 made.append(path)
                 with os.fdopen(descriptor, "wb") as file:
                     file.write(data)
+            make_durable(*made)
     except BaseException:
         for path in reversed(made):
             path.rmdir() if path.is_dir() else path.unlink()

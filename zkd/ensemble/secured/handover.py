@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from zkd.base.errors import OperatorError
+from zkd.system.files import make_durable
 from zkd.system.ownership import ROOT
 
 _LINKS_MAX: Final = 40
@@ -61,6 +62,8 @@ def make_directory(path: Path, owner: pwd.struct_passwd | None = None) -> None:
     for missing in reversed([one for one in path.parents if not one.exists()]):
         missing.mkdir()
         set_access(missing, 0o755)
+        make_durable(missing)
     path.mkdir(0o700, exist_ok=True)
     if owner is not None:
         set_access(path, 0o700, owner.pw_uid, owner.pw_gid)
+    make_durable(path)

@@ -33,6 +33,7 @@ from zkd.local.first_directories import put_data_aside
 from zkd.sasl import users
 from zkd.storage.files import is_locked
 from zkd.system import rights
+from zkd.system.files import make_durable
 from zkd.system.ownership import adopt, give_to_owner
 from zkd.tls.examine import share_a_ca
 from zkd.zab.quorum import verifier_of
@@ -136,6 +137,7 @@ def _prepare_data(member: MemberFiles, user: pwd.struct_passwd | None) -> None:
             with (same / names.MYID).open("x") as file:
                 file.write(f"{member.id}\n")
             adopt(same / names.MYID)
+            make_durable(same / names.MYID)
     for directory in directories:
         give_to_owner(directory)
 

@@ -156,7 +156,7 @@ def _replace(path: Path, data: bytes, group: int) -> Iterator[str]:
     """Write a file in one step, because a running server may read it, and keep the old one."""
     numbered = (path.with_name(f"{path.name}.old.{number}") for number in itertools.count(1))
     old = next(one for one in numbered if not os.path.lexists(one)) if path.exists() else None
-    with replacing(path, sync="content", mode=0o600) as file:
+    with replacing(path, sync="content and name", mode=0o600) as file:
         _restrict(Path(file.name), group)
         file.write(data)
         file.flush()  # a full disk must not leave a second name of the present file

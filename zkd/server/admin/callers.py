@@ -27,6 +27,7 @@ from zkd.archive.store import FolderStore
 from zkd.base.errors import OperatorError
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.log import LogReader
+from zkd.system.files import make_durable
 
 CALLERS_MAX: Final = 500_000
 """The oldest callers are forgotten beyond this number, which is reached only while no segment can
@@ -41,7 +42,7 @@ SPARE_LINES: Final = 10_000
 class CallerJournal:
     """The callers of transactions that are in no segment yet.
 
-    Any thread may add callers. Only one thread may call `forget`, `compact` and `repair`.
+    Any thread may add callers. Only one thread may call `forget`, `compact`, `repair` and `sync`.
     """
 
     def __init__(self, store: FolderStore) -> None:
@@ -53,6 +54,7 @@ class CallerJournal:
         """While the file is being replaced: the callers that were added since."""
         self.reached: Mapping[int, int] = {}
         """By server ID: the zxid up to which its callers were collected from other members."""
+        self._is_synced = True
         self._lines = 0
         self._bytes = 0
         """The size of the file while it has all of `_callers`."""
@@ -100,10 +102,18 @@ class CallerJournal:
         lines = journal_lines(caller for caller, _ in callers) + ending
         self._bytes += len(lines)
         with suppress(OSError):  # `repair` writes the file again, or reports why it cannot
-            self._store.path.mkdir(mode=0o700, exist_ok=True)
+            self._make_directory()
             flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
             with os.fdopen(os.open(self._store.path / JOURNAL, flags, 0o600), "wb") as file:
                 file.write(lines)
+            self._is_synced = False
+
+    def sync(self) -> None:
+        """Make the lines durable that were appended since the last call."""
+        if not self._is_synced:
+            self._is_synced = True
+            with suppress(OSError):  # as in `_append`
+                make_durable(self._store.path / JOURNAL)
 
     def end_orphans(self, lives: Iterable[int], zxid: int) -> None:
         """End at `zxid` the callers of all front-ends but those with these lives."""
@@ -140,8 +150,13 @@ class CallerJournal:
         with self._lock:
             is_wrong = bool(self._callers) and self._size() != self._bytes
         if is_wrong:
-            self._store.path.mkdir(mode=0o700, exist_ok=True)
+            self._make_directory()
             self._write()
+
+    def _make_directory(self) -> None:
+        with suppress(FileExistsError):
+            self._store.path.mkdir(mode=0o700)
+            make_durable(self._store.path)
 
     def _size(self) -> int:
         try:

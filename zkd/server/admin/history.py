@@ -125,6 +125,8 @@ class Recorder:
             if not self._config.history_retain:
                 self.needed_above, self._log_identity, self._shortfall_s = MAX_ZXID, None, 0.0
                 continue
+            if self._config.force_sync:
+                self.callers.sync()
             try:
                 if before >= 0 and self._is_due(before):
                     self._work(before)

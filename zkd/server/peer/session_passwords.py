@@ -66,5 +66,5 @@ def fingerprint(key: bytes) -> str:
 
 def _make(path: Path) -> None:
     """Write a new key so that it is there whole or not at all."""
-    with replacing(path, sync="content", mode=0o600) as file:
+    with replacing(path, sync="content and name", mode=0o600) as file:
         file.write(_secrets.token_hex(32).encode() + b"\n")
