@@ -49,7 +49,7 @@ FAULTS = {
 
 
 @dataclass
-class _Client:
+class ModelClient:
     number: int
     session: int
     zxid: int = 0
@@ -82,7 +82,7 @@ class Model:
         self.armed: dict[str, set[int]] = {}
         self.breaks = 0
         self.may_plant = False
-        self.clients = [_Client(i, 1000 + i) for i in range(3)]
+        self.clients = [ModelClient(i, 1000 + i) for i in range(3)]
 
     def run(self) -> History:
         for client in self.clients:
@@ -92,7 +92,7 @@ class Model:
         self._settle()
         return self.history
 
-    def _mark(self, note: Note, client: _Client) -> None:
+    def _mark(self, note: Note, client: ModelClient) -> None:
         tick = self.history.tick()
         self.history.marks.append(Mark(note, tick, tick / 1000, client.number, client.session))
 
@@ -128,7 +128,7 @@ class Model:
                 client.requests.append(self._op(client, Kind.LIST, folder))
             self._drain(client)
 
-    def _drain(self, client: _Client) -> None:
+    def _drain(self, client: ModelClient) -> None:
         while client.requests:
             self._execute(client)
         while client.messages:
@@ -136,10 +136,10 @@ class Model:
 
     # -- a client ------------------------------------------------------------------------------
 
-    def _op(self, client: _Client, kind: Kind, path: str) -> Op:
+    def _op(self, client: ModelClient, kind: Kind, path: str) -> Op:
         return Op(client.number, client.session, kind, path, self.history.tick())
 
-    def _call(self, client: _Client) -> Op:
+    def _call(self, client: ModelClient) -> Op:
         self.unique += 1
         value = f"v{self.unique}"
         kind = self.random.choice(list(Kind))
@@ -164,7 +164,7 @@ class Model:
         path = self.random.choice((*REGISTERS, *GROUP))
         return replace(self._op(client, Kind.GET, path), watch=self.random.random() < 0.5)
 
-    def _deliver(self, client: _Client) -> None:
+    def _deliver(self, client: ModelClient) -> None:
         message = client.messages.popleft()
         tick = self.history.tick()
         if isinstance(message, Event):
@@ -182,7 +182,7 @@ class Model:
             self._mark(Note.CLOSED, client)
             self._new_session(client)
 
-    def _new_session(self, client: _Client) -> None:
+    def _new_session(self, client: ModelClient) -> None:
         self._unwatch(client)
         client.watching.clear()
         client.closing = False
@@ -193,11 +193,11 @@ class Model:
         client.messages.clear()
         self._mark(Note.ATTACHED, client)
 
-    def _unwatch(self, client: _Client) -> None:
+    def _unwatch(self, client: ModelClient) -> None:
         for armed in self.armed.values():
             armed.discard(client.number)
 
-    def _break(self, client: _Client) -> None:
+    def _break(self, client: ModelClient) -> None:
         """The connection is lost, some requests after their execution; then it is back."""
         for op in (*(m for m in client.messages if isinstance(m, Op)), *client.requests):
             self.history.ops.append(
@@ -237,7 +237,7 @@ class Model:
         kind = CHILDREN_CHANGED if path in self.changed else DATA_CHANGED
         return Event(number, path, kind, 0)
 
-    def _execute(self, client: _Client) -> None:
+    def _execute(self, client: ModelClient) -> None:
         op = client.requests.popleft()
         told = max(
             (o.zxid for o in self.history.ops if (o.returned or op.called) < op.called), default=0
@@ -270,7 +270,7 @@ class Model:
             client.messages.append(Event(client.number, "/unasked", DATA_CHANGED, 0))
         client.messages.append(replace(op, zxid=zxid))
 
-    def _set(self, client: _Client, op: Op) -> Op:
+    def _set(self, client: ModelClient, op: Op) -> Op:
         done = []
         others = any(o.kind is Kind.MULTI for c in self.clients for o in c.requests)
         torn = op.kind is Kind.MULTI and not others and self._chance("multi torn")
@@ -312,7 +312,7 @@ class Model:
         self.changed[folder] = self.zxid
         self._fire(folder)
 
-    def _get(self, client: _Client, op: Op) -> Op:
+    def _get(self, client: ModelClient, op: Op) -> Op:
         state = self.registers[op.path]
         if op.watch:
             self.armed.setdefault(op.path, set()).add(client.number)
@@ -343,7 +343,7 @@ class Model:
             for message in client.messages
         )
 
-    def _create(self, client: _Client, op: Op) -> Op:
+    def _create(self, client: ModelClient, op: Op) -> Op:
         folder = op.path.rpartition("/")[0]
         last = f"-{self.suffixes[folder] - 1:010d}"
         known = any(

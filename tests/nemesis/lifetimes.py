@@ -41,7 +41,7 @@ class Lifetime:
     timeout_s: float = 0.0
     attachments: int = 0
     tick: int = 0
-    """It lived at this tick."""
+    """It lived at this tick, or was opened then."""
     zxid: int = 0
     """It lived at this zxid."""
     until_s: float = -inf
@@ -53,7 +53,7 @@ class Lifetime:
 
     def lives_at(self, tick: int, seconds: float) -> bool:
         """Whether it provably lives at a moment."""
-        return tick < self.closing and (tick < self.tick or seconds < self.until_s)
+        return tick < self.tick or (tick < self.closing and seconds < self.until_s)
 
 
 Lifetimes = dict[int, Lifetime]
@@ -67,6 +67,7 @@ def lifetimes(history: History, *, leases: bool) -> Lifetimes:
             life = found[mark.session]
             life.client, life.timeout_s = mark.client, mark.timeout_s
             life.attachments += 1
+            life.tick = life.tick or mark.tick
         elif mark.note in (Note.EXPIRED, Note.CLOSED):
             found[mark.session].ended = min(found[mark.session].ended, mark.tick)
     last_write_s: dict[int, float] = {}
