@@ -178,6 +178,8 @@ class _Run:
             if "foreign" in self.plan.kinds:
                 await faults.make_foreign_data(self.site)
             await self.site.healthy()
+            for sid in self.site.places.keys() - self.zkd:
+                self.site.sync(sid)  # Apache ZooKeeper does not sync its first snapshot
             await self.load.set_up()
             if self.zkd:
                 await self.operator.prepare(self.zkd[0])
@@ -243,10 +245,11 @@ class _Run:
                 if not is_known and not errors.is_explained(line, sid, recent):
                     self._violation("log", f"member {sid}: {line}")
             self._errors_seen[sid] = len(lines)
-        while self.site.exits:
-            sid, status = self.site.exits.pop(0)
-            if not errors.may_exit(sid, recent):
+        for sid, status in sorted(set(self.site.exits)):
+            is_on_trial = sid in self.zkd or not self.zkd
+            if is_on_trial and not errors.may_exit(sid, recent):
                 self._violation("log", f"member {sid} has exited with status {status}")
+        self.site.exits.clear()
 
     def _note(self, text: str) -> None:
         line = f"{time.strftime('%H:%M:%S', time.gmtime())} {text}"

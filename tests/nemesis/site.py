@@ -57,6 +57,7 @@ QuorumLearner {
     username="member" password="shared";
 };
 """
+_UNREADABLE = "Unable to load database on disk"
 _RESTART_AFTER_S = 0.5
 
 
@@ -223,7 +224,16 @@ class Site(MixedEnsemble):
             for sid, server in self.servers.items():
                 if sid not in self._held and server.process and not server.alive:
                     self.exits.append((sid, server.process.returncode))
-                    self.spawn(sid)
+                    if _UNREADABLE in server.tail():
+                        await self._rebuild(sid)
+                    if sid not in self._held and not server.alive:
+                        self.spawn(sid)
+
+    async def _rebuild(self, sid: int) -> None:
+        """Empty a member of Apache ZooKeeper that cannot read its files, if another one leads."""
+        modes = await asyncio.gather(*map(self.mode, self.places))
+        if "leader" in modes and sid not in self._held and not self.servers[sid].alive:
+            self.drop_data(sid)
 
     async def command(self, sid: int, *words: object) -> subprocess.CompletedProcess[str]:
         """Run a command of a member's release on its machine. Both outputs are in `stdout`."""
