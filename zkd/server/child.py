@@ -66,7 +66,8 @@ def keep_freed_memory() -> None:
 
 
 def collect_cycles() -> None:
-    """Free cycles of objects made since the last call; older objects are not looked at."""
+    """Free cycles of objects made since the last call. Older objects are never looked at again, so
+    whatever may live during a call has to break its own cycles when it ends."""
     gc.collect()
     gc.freeze()
 

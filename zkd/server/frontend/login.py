@@ -55,22 +55,35 @@ def _begin(
     work: Callable[[], object],
     done: Callable[[Any], None],
 ) -> None:
-    timer: asyncio.TimerHandle
-
-    def answer_pings() -> None:
-        nonlocal timer
-        if shared.logins.waits(client):
-            _answer_pings(shared, client)
-            timer = shared.loop.call_later(PINGS_EVERY_S, answer_pings)
+    pings = _Pings(shared, client)
 
     def returned(result: object) -> None:
-        timer.cancel()
+        pings.stop()
         done(result)
 
     client.line_held = False  # the end of the login resumes it
     client.hold()
-    timer = shared.loop.call_later(PINGS_EVERY_S, answer_pings)
     shared.logins.ask(client, scheme, work, returned)
+
+
+class _Pings:
+    """Answers a client's pings while it waits for a provider. A closure that schedules itself would
+    be a cycle, which is never freed (`collect_cycles`)."""
+
+    def __init__(self, shared: Shared, client: Client) -> None:
+        self._shared = shared
+        self._client = client
+        self._timer: asyncio.TimerHandle | None = shared.loop.call_later(PINGS_EVERY_S, self._due)
+
+    def _due(self) -> None:
+        shared, self._timer = self._shared, None
+        if shared.logins.waits(self._client):
+            _answer_pings(shared, self._client)
+            self._timer = shared.loop.call_later(PINGS_EVERY_S, self._due)
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
 
 
 def _answer_pings(shared: Shared, client: Client) -> None:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from zkd.plugins.api import Unavailable
+from zkd.plugins.api import AuthFailed, Disconnect, Unavailable
 
 
 @dataclass(eq=False, slots=True)
@@ -99,5 +99,8 @@ class CallQueue:
 def _outcome(work: Callable[[], object]) -> object:
     try:
         return work()
+    except (AuthFailed, Disconnect) as refusal:  # its frames would form a cycle with the future
+        refusal.__cause__ = refusal.__context__ = None
+        return refusal.with_traceback(None)
     except BaseException as error:  # noqa: BLE001  it is passed to the event loop
         return error

@@ -325,6 +325,7 @@ class TlsTransport(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if self.connection is not None:
             self.connection.connection_lost(exc)
+            self.connection = None  # a cycle would never be freed: see `collect_cycles`
             return
         if self.counted:
             self._entered()

@@ -45,9 +45,9 @@ class Transport:
         self.reading = True
         self.protocol: Any = None
 
-    def get_extra_info(self, name: str) -> Any:
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
         own = SimpleNamespace(fileno=lambda: 10)
-        return {"peername": (self.address, 40000), "socket": own}.get(name)
+        return {"peername": (self.address, 40000), "socket": own}.get(name, default)
 
     def set_protocol(self, protocol: Any) -> None:
         self.protocol = protocol
