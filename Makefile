@@ -42,7 +42,7 @@ COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 # $(call outdated,FILE,SOURCES): a shell condition, true if FILE is missing or older than a source.
 outdated = { [ ! -e $(1) ] || [ -n "$$(find $(2) -newer $(1))" ]; }
 
-.PHONY: announce quick access logins applications clients run test compile check docs bench chaos crashes simulation large moments backups crowds apache-folders ensembles elections spark regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
+.PHONY: announce quick access logins applications clients run test compile check docs bench chaos crashes soak simulation large moments backups crowds apache-folders ensembles elections spark regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -161,6 +161,11 @@ chaos: $(VENV)/.dev $(VENV)/.compiled system
 # Every kind of crash of a standalone server, fifty times each: docs/development/chaos.md.
 crashes: $(VENV)/.dev $(VENV)/.compiled
 	$(BIN)/python -m tests.chaos.run $(CHAOS_ARGS)
+
+# Three secured members under steady load with churn, and what grows: docs/development/chaos.md.
+soak: MINUTES = 120
+soak: $(VENV)/.dev $(VENV)/.compiled
+	$(BIN)/python -m tests.soak --minutes $(MINUTES) $(SOAK_ARGS)
 
 # Every HTTP route for every caller, and strangers at every port: docs/security.md.
 access: $(VENV)/.dev $(VENV)/.compiled

@@ -1,0 +1,1 @@
+"""Hours of steady load with churn, to find what grows: docs/development/chaos.md."""
