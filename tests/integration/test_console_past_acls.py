@@ -6,6 +6,7 @@ import base64
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -63,6 +64,28 @@ def seen(running: Server, path: str, zxid: int, *users: str) -> set[bytes | str]
         answer = asker.send("GET", "/history/znode", path=path, zxid=hex(zxid)).json
         found.add(answer.get("code") or base64.b64decode(answer["data"] or ""))
     return found
+
+
+def test_the_history_says_that_it_begins_with_a_restore(run_zkd: RunZkd, tmp_path: Path) -> None:
+    data = tmp_path / "data"
+
+    def notes() -> set[str | None]:
+        api, routes = Api(port_of(one)), ("/history", "/history/subtree")
+        return {api.send("GET", route, path="/app").json["earlier_changes"] for route in routes}
+
+    with server(ON | {"dataDir": data}) as one:
+        client = one.client()
+        zxid = client.create("/app", include_data=True)[1].czxid
+        client.set("/app", b"mistake")
+        client.stop()
+        assert notes() == {None}
+    assert run_zkd("restore", "--data", data, "--at", zxid, "--replace")[0] == 0
+    with server(ON | {"dataDir": data}) as one:
+        assert notes() == {
+            "The history shown begins with a restore or a recovery. "
+            "zkd history has the earlier changes."
+        }
+        assert "setData" in run_zkd("history", "/app", data)[1]
 
 
 def test_a_deleted_closed_znode_stays_closed(running: Server, alice: KazooClient) -> None:

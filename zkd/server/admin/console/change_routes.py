@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from zkd.archive.changes import ChangeFinder
+from zkd.archive.server import ServerTimeline
 from zkd.base.units import hexadecimal
 from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
@@ -42,7 +43,9 @@ def subtree_changes(call: Call) -> Json:
     position = cursors.place(cursor) if cursor else Position(MAX_ZXID, {})
     _, after = history_routes.allowed(call, path)
     page = Page(position, limit, only_deletions=bool(call.text("op")))
-    _fill(call, page, path, after, position.upto)
+    with past.opened(call.config, history_routes.committed(call)) as timeline:
+        _fill(timeline, page, path, after, position.upto)
+        earlier = past.earlier_changes(timeline)
     shows_deleted = call.may_on_root(Perm.ADMIN)
     names, has_gaps = _names(call, path, page.entries, shows_deleted=shows_deleted)
     shown = [(entry, own) for entry, own in zip(page.entries, names, strict=True) if own]
@@ -53,22 +56,22 @@ def subtree_changes(call: Call) -> Json:
         "next": None if following is None else cursors.add(following),
         "shows_deleted": shows_deleted,
         "unknown_acls": has_gaps,
+        "earlier_changes": earlier,
         "changes": [_fields(*one) | author for one, author in zip(shown, authors, strict=True)],
     }
 
 
-def _fill(call: Call, page: Page, path: str, after: int, upto: int) -> None:
+def _fill(timeline: ServerTimeline, page: Page, path: str, after: int, upto: int) -> None:
     began = time.monotonic()
-    with past.opened(call.config, history_routes.committed(call)) as timeline:
-        for part in past.parts(timeline, after, upto):
-            page.add(list(ChangeFinder(path, recursive=True).changes(part))[::-1], part.first_ms)
-            passed, has_more = time.monotonic() - began, part.after > after
-            if has_more and (passed > DELETION_WITHIN_S or page.count > DELETION_CHANGES):
-                page.give_up(part.after)
-            elif has_more and (passed > PAGE_WITHIN_S or page.count > PAGE_CHANGES):
-                page.close(part.after)
-            if page.is_done:
-                return
+    for part in past.parts(timeline, after, upto):
+        page.add(list(ChangeFinder(path, recursive=True).changes(part))[::-1], part.first_ms)
+        passed, has_more = time.monotonic() - began, part.after > after
+        if has_more and (passed > DELETION_WITHIN_S or page.count > DELETION_CHANGES):
+            page.give_up(part.after)
+        elif has_more and (passed > PAGE_WITHIN_S or page.count > PAGE_CHANGES):
+            page.close(part.after)
+        if page.is_done:
+            return
 
 
 def _names(

@@ -54,11 +54,13 @@ def changes(call: Call) -> Json:
                 cursor = low
                 break
         shown = _readable(call, timeline, found, node, is_newest=upto == MAX_ZXID)
+        earlier = past.earlier_changes(timeline)
     if found and not shown and node is None and upto == MAX_ZXID:
         raise closed(path)
     return {
         "path": path,
         "next": None if cursor is None else hexadecimal(cursor),
+        "earlier_changes": earlier,
         "changes": [_change(one) | by for one, by in zip(shown, authors(call, shown), strict=True)],
     }
 

@@ -13,6 +13,7 @@ from zkd.archive.changes import ChangeFinder, HistoryEntry
 from zkd.archive.packing import unpacked
 from zkd.archive.segment import Segment, zxid_of
 from zkd.archive.server import ServerTimeline
+from zkd.archive.timeline import timelines
 from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.server.admin.console.errors import ApiError
@@ -59,6 +60,17 @@ def opened(
     except (OperatorError, Malformed, apsw.Error, OSError) as error:
         text = "The history cannot be read; `zkd history` shows the reason."
         raise ApiError("unavailable", text) from error
+
+
+def earlier_changes(timeline: ServerTimeline) -> str | None:
+    """A note if other timelines have changes, which the console does not read; otherwise None."""
+    others = [one for one in timelines(timeline.store) if one.name != timeline.name and one.files]
+    if not others:
+        return None
+    before, now = others[-1].ensemble, timeline.ensemble
+    is_renewed = before.floor < now.floor and before.copy_of == now.copy_of
+    cause = "a restore or a recovery" if is_renewed else "a new timeline of this server"
+    return f"The history shown begins with {cause}. zkd history has the earlier changes."
 
 
 def backwards(

@@ -139,6 +139,7 @@ export function History({ path, revision, me, onChange }) {
         : html`<${Empty} icon="slow" title="No changes recorded">No changes to this znode were found in the history${scan.more && " so far"}.<//>`
     }
     <${More} scan=${scan} title="Show older changes" />
+    ${scan.page?.earlier_changes && html`<div class="remarks"><p class="note"><${Text} value=${scan.page.earlier_changes} /></p></div>`}
   `;
   return html`${view}<${Loaded} result=${scan}>${list}<//>`;
 }

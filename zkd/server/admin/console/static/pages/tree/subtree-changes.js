@@ -65,6 +65,7 @@ export function SubtreeChanges({ path, me, onChange }) {
   const scan = useScan("history/subtree", { path, op }, "changes", `${round} ${restores}`);
   const unknown = new Set(scan.data?.map((change) => change.author_unknown).filter(Boolean));
   const notes = [
+    scan.page?.earlier_changes,
     ...unknown,
     scan.page?.shows_deleted === false && "Deleted znodes are shown only to users with the admin permission on /.",
     scan.page?.unknown_acls && "Some changes are hidden, because the ACLs of their time were not found. zkd history shows them.",
