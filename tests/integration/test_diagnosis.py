@@ -31,6 +31,7 @@ from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import testing
 from zkd.config.keys import TABLE
+from zkd.logs.event_file import FILE_NAME
 from zkd.status.events import read_events
 from zkd.testing.throwaway import Server
 
@@ -175,6 +176,17 @@ def test_the_timeline_has_a_crash_whatever_the_level_of_the_log(
     assert "process.died" not in server.log.read_text()
     assert answer(run_zkd, "timeline", server.data_dir, "--to", "2020-01-01") == {"events": []}
     assert run_zkd("timeline", server.folder)[0] == 2
+
+
+def test_the_timeline_marks_an_event_in_the_future(
+    server: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    first = json.loads((server.data_dir / FILE_NAME).read_text().splitlines()[0])
+    later = first | {"time_ms": first["time_ms"] + 5 * 3_600_000}
+    lines = (json.dumps(one, separators=(",", ":")) + "\n" for one in (first, later))
+    (tmp_path / FILE_NAME).write_text("".join(lines))
+    shown = run_zkd("timeline", tmp_path, "--markdown")[1].splitlines()[2:]
+    assert ["dated in the future" in line for line in shown] == [True, False]
 
 
 def test_top_in_a_terminal_survives_a_restart(server: Server) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tarfile
+import time
 import zlib
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -17,7 +18,7 @@ from zkd.local.members import Replies
 from zkd.local.processes import folder_of_server
 from zkd.local.server_files import is_configuration
 from zkd.logs.event_file import FILE_BYTES_MAX, FILE_NAME
-from zkd.status.events import Event, parse_events
+from zkd.status.events import Event, judged, parse_events, place_in_time
 
 BYTES_MAX: Final = 16 * FILE_BYTES_MAX
 _MEND: Final = "specify a server's CONFIG, its dataDir, or a bundle from `zkd doctor bundle`"
@@ -38,8 +39,9 @@ def events_of(
     if target.is_named or not sources:
         targets.append(target)
     read = [_content(one) for one in targets]
-    timelines = [parse_events(content, since_ms, until_ms) for content, _ in read]
-    members = (one for one, (_, is_member) in zip(targets, read, strict=True) if is_member)
+    timelines = [_events(content, folder, since_ms, until_ms) for content, folder in read]
+    pairs = zip(targets, read, strict=True)
+    members = (one for one, (_, folder) in pairs if folder and (folder / "myid").exists())
     sockets = next(filter(None, map(_sockets_of, members)), None) if of_all else None
     if sockets is None:
         return merged(timelines), Replies()
@@ -50,6 +52,14 @@ def events_of(
         return merged(timelines), Replies()
     others = [one for sid, one in found.events if sid != found.replies.own_id]
     return merged([*timelines, others]), views.of_others(found.replies)
+
+
+def _events(
+    content: bytes, data_dir: Path | None, since_ms: int, until_ms: int | None
+) -> list[Event]:
+    """The events of a source. This host's clock judges only the events in a data directory."""
+    events, now_ms = parse_events(content, since_ms, until_ms), int(time.time() * 1000)
+    return events if data_dir is None else [judged(one, now_ms) for one in events]
 
 
 def _sockets_of(target: Target) -> Path | None:
@@ -68,20 +78,20 @@ def merged(timelines: Iterable[Sequence[Event]]) -> list[Event]:
             own.setdefault((one.time_ms, one.server, one.event), []).append(one)
         for key, same in own.items():  # an older bundle has only the beginning of a storm
             found[key] = max(found.get(key, []), same, key=lambda some: sum(e.count for e in some))
-    return sorted((one for same in found.values() for one in same), key=lambda one: one.time_ms)
+    return sorted((one for same in found.values() for one in same), key=place_in_time)
 
 
-def _content(target: Target) -> tuple[bytes, bool]:
-    """Return the bytes of the timeline of a server or in a bundle, and whether they are from the
-    data directory of a member."""
+def _content(target: Target) -> tuple[bytes, Path | None]:
+    """Return the bytes of the timeline of a server or in a bundle, and the data directory if
+    they are from one."""
     source = target.path
     if source is not None and source.is_file():
         with source.open("rb") as file:
             head = file.read(16)
         if head.startswith(b"\x1f\x8b"):
-            return _of_bundle(source), False
+            return _of_bundle(source), None
         if head.startswith(b'{"time_ms":'):
-            return source.read_bytes(), False
+            return source.read_bytes(), None
         if not is_configuration(source):
             raise OperatorError(
                 "this file is neither a configuration nor a bundle", str(source), _MEND
@@ -89,7 +99,7 @@ def _content(target: Target) -> tuple[bytes, bool]:
     if source is None or source.is_file():
         source = target.files.data_dir
     try:
-        return (source / FILE_NAME).read_bytes(), (source / "myid").exists()
+        return (source / FILE_NAME).read_bytes(), source
     except (FileNotFoundError, NotADirectoryError):
         what = (
             (f"this directory has no {FILE_NAME}")

@@ -16,7 +16,7 @@ from zkd.base.units import hexadecimal
 from zkd.local import members
 from zkd.local.members import Replies
 from zkd.status.connections import Connection, Paging
-from zkd.status.events import Event
+from zkd.status.events import Event, judged, place_in_time
 from zkd.status.top import Row, TopLists, joined_lists
 
 Ask = Callable[[str, Mapping[str, Any]], Replies]
@@ -154,8 +154,8 @@ def slow_requests(ask: Ask, limit: int) -> tuple[list[dict[str, Any]], Replies]:
 
 @dataclass(frozen=True, slots=True)
 class Timeline:
-    """Events with the IDs of their servers, the oldest first by each server's own clock. `more`
-    says whether earlier events were left out."""
+    """Events with the IDs of their servers, the oldest first by each server's own clock, but
+    misdated events before all others. `more` says whether earlier events were left out."""
 
     events: list[tuple[int, Event]]
     more: bool
@@ -165,7 +165,9 @@ class Timeline:
 def timeline(ask: Ask, since_ms: int, until_ms: int | None, limit: int | None = None) -> Timeline:
     """The last `limit` events of all members between two Unix times."""
     replies = ask("events", {"since_ms": since_ms, "until_ms": until_ms, "limit": limit})
-    events = _by_time(replies, "events")
+    found = _by_time(replies, "events")
+    events = [(sid, judged(one, replies.answers[sid]["time_ms"])) for sid, one in found]
+    events.sort(key=lambda pair: place_in_time(pair[1]))
     last = events[-limit:] if limit else events
     more = len(last) < len(events) or any(one["more"] for one in replies.answers.values())
     return Timeline(last, more, replies)

@@ -18,6 +18,7 @@ from zkd.base.escape import printable
 from zkd.jute.names import op_name
 from zkd.logs.event_feed import COUNTED, KINDS
 from zkd.logs.event_file import FILE_NAME
+from zkd.status.clocks import STEP_MS
 
 STORM_GAP_MS: Final = 5000
 """Repetitions of an event that are at most this far apart become one counted event."""
@@ -143,6 +144,18 @@ class Event:
     count: int = 1
     until_ms: int = 0
     """Unix time of the last event of a storm; `time_ms` for a single event."""
+    misdated: bool = False
+    """Whether the event is dated after the present time of its server. See `judged`."""
+
+
+def judged(event: Event, now_ms: int) -> Event:
+    """The event with `misdated` set by its server's present time."""
+    return replace(event, misdated=event.time_ms - now_ms >= STEP_MS)
+
+
+def place_in_time(event: Event) -> tuple[bool, int]:
+    """The sort key of a timeline. Misdated events come first, so they do not hide the latest."""
+    return not event.misdated, event.time_ms
 
 
 def read_events(data_dir: Path) -> list[Event]:

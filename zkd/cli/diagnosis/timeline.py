@@ -20,6 +20,7 @@ from zkd.logs.format import stamp
 from zkd.status.events import Event
 
 _COLOURS: Final = {"warning": "yellow", "error": "red"}
+_MISDATED: Final = " (dated in the future: the clock was set back)"
 
 
 @click.command()
@@ -83,7 +84,7 @@ def as_markdown(events: Iterable[Event]) -> str:
     for one in events:
         server, text = (
             re.sub(r"([\\`*_\[\]<>|&~$])", r"\\\1", cell)
-            for cell in (printable(one.server), one.text)
+            for cell in (printable(one.server), _text(one))
         )
         lines.append(f"| {_time(one)} | {server} | {one.kind} | {one.severity} | {text} |")
     return "\n".join(lines)
@@ -94,10 +95,14 @@ def _print(events: Sequence[Event]) -> None:
     room = terminal.columns()
     for one in events:
         head = f"{_time(one)}  {printable(one.server):<{width}}  {one.severity:<7}  {one.kind:<8}"
-        line = f"{head}  {one.text}"
+        line = f"{head}  {_text(one)}"
         if room is not None and terminal.width(line) > room:
-            line = "\n".join(terminal.filled([f"{head} ", *one.text.split()], room))
+            line = "\n".join(terminal.filled([f"{head} ", *_text(one).split()], room))
         click.secho(line, fg=_COLOURS.get(one.severity))
+
+
+def _text(event: Event) -> str:
+    return event.text + _MISDATED * event.misdated
 
 
 def _time(event: Event) -> str:

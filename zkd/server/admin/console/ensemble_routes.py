@@ -206,6 +206,7 @@ def recent_events(call: Call) -> Json:
                 "server": sid,
                 "time_ms": one.time_ms,
                 "until_ms": one.until_ms,
+                "misdated": one.misdated,
                 "count": one.count,
                 "kind": one.kind,
                 "event": one.event,

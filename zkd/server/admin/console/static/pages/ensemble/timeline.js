@@ -39,7 +39,7 @@ function Lanes({ events, from, span }) {
     const time = from + share * span;
     return span > 86400000 ? dateAndClock(time).slice(5, 10) : clock(time).slice(0, 5);
   };
-  const inLane = (lane) => events.filter((event) => laneOf(event) === lane);
+  const inLane = (lane) => events.filter((event) => laneOf(event) === lane && !event.misdated);
   return html`
     <div class="lanes" role="img" aria-label=${LANES.map((title, lane) => `${title}: ${inLane(lane).length}`).join(", ")}>
       ${LANES.map((title, lane) => html`<span>${title}</span><div class="lane">${inLane(lane).map(mark)}</div>`)}
@@ -52,7 +52,7 @@ function Events({ events, truncated, standalone }) {
   const [all, setAll] = useState(false);
   const line = (event) => html`
     <li><time>${moment(event.time_ms)}</time><span class="mark lane-${laneOf(event)}"></span>
-      <span>${!standalone && html`<span class="muted">Server ${event.server}: </span>`}<${Text} value=${standalone ? capital(event.text) : event.text} /></span>
+      <span>${!standalone && html`<span class="muted">Server ${event.server}: </span>`}<${Text} value=${standalone ? capital(event.text) : event.text} />${event.misdated && html`<span class="muted"> (dated in the future: the clock was set back)</span>`}</span>
     </li>
   `;
   if (!events.length) return html`<p class="card-foot">No events in this time range.</p>`;
