@@ -1,4 +1,4 @@
-"""Which errors in a member's log, and which exits, the faults of an episode explain."""
+"""Which logged errors, exits and refused requests the faults of an episode explain."""
 
 from __future__ import annotations
 
@@ -41,6 +41,12 @@ def is_explained(line: str, sid: int, faults: Iterable[Fault]) -> bool:
         if pattern is not None and re.search(pattern, line):
             return True
     return False
+
+
+def may_refuse(answer: str, faults: Iterable[Fault]) -> bool:
+    """Whether one of these faults explains a violation of the check `answers`. A member refuses a
+    request with DATAINCONSISTENCY if its disk cannot read the znode."""
+    return answer.endswith(": error -3") and any(fault.kind == "disk-fails" for fault in faults)
 
 
 def may_exit(sid: int, faults: Iterable[Fault]) -> bool:

@@ -152,8 +152,12 @@ async def disk_fails(site: Site, fault: Fault) -> None:
 
 
 async def power(site: Site, fault: Fault) -> None:
+    """The processes stop first, without a wait for their syncs: a machine without power does not
+    tell its clients that reads fail."""
     disks = [site.disks[sid] for sid in fault.members]
     async with site.held(*fault.members):
+        for server in (site.servers[sid] for sid in fault.members):
+            process_tree.signal_all(server.pids() if server.alive else (), signal.SIGSTOP)
         await asyncio.gather(*(asyncio.to_thread(disk.power_off) for disk in disks))
         await site.crash(*fault.members)
         returns = (asyncio.to_thread(disk.power_on) for disk in disks)

@@ -263,7 +263,12 @@ class _Run:
     def judge(self) -> Result:
         """The result, when all members have ended."""
         history, found = self.history, self.outcome.violations
-        found += verdict.judge(history, leases=len(self.zkd) == len(self.site.places))
+        for one in verdict.judge(history, leases=len(self.zkd) == len(self.site.places)):
+            during = self._played_at(one.tick)
+            if not (
+                during and one.check == "answers" and errors.may_refuse(one.text, during.faults)
+            ):
+                found.append(one)
         for zxid, tree in self.operator.copies:
             found += [Violation("backup", text, 0) for text in wrong_in_copy(history, zxid, tree)]
         if self.is_complete and self.zkd:
@@ -276,13 +281,16 @@ class _Run:
             gap_s = verdict.longest_without_writes(history, played.begin_s, played.end_s)
             played.result.without_writes_s = round(gap_s, 3)
         for violation in found:
-            if before := [played for played in self.played if played.tick <= violation.tick]:
-                before[-1].result.violations += 1
+            if during := self._played_at(violation.tick):
+                during.result.violations += 1
         result = Result(self.options.server, self.plan.seed, str(self.plan.topology))
         result.episodes = [played.result for played in self.played]
         result.violations = [f"{v.check}: {v.text}; {history.fault_before(v.tick)}" for v in found]
         result.writes = verdict.acknowledged_writes(history)
         return result
+
+    def _played_at(self, tick: int) -> _Played | None:
+        return next((played for played in reversed(self.played) if played.tick <= tick), None)
 
     def keep(self, target: Path) -> None:
         shutil.rmtree(target, ignore_errors=True)

@@ -113,3 +113,5 @@ def test_a_fault_explains_only_its_own_errors_on_its_own_member() -> None:
     assert not errors.is_explained("ERROR storage log.full", 1, full)
     assert not errors.is_explained("ERROR peer member.diverged", 2, full)
     assert not errors.is_explained("ERROR storage log.full", 2, [Fault("kill", (2,))])
+    assert errors.may_refuse("client 1's list: error -3", [Fault("disk-fails", (2,))])
+    assert not errors.may_refuse("client 1's list: error -3", [Fault("power", (2,))])
