@@ -8,9 +8,9 @@ from collections.abc import Iterable
 from tests.nemesis.plan import Fault
 
 _STALLED = r"member\.disk_stalled"
-_REFUSED_TO_START = r"process\.died name=storage status=2 "
+_REFUSED = r"process\.died name=(storage|peer) status=2 "
 """The line before this one has the reason, which must be explained too."""
-_NO_SPACE = rf"log\.full|log\.not_accepting|disk is full|No space left|{_REFUSED_TO_START}"
+_NO_SPACE = rf"log\.full|log\.not_accepting|disk is full|No space left|{_REFUSED}"
 _EXPLAINED = {
     "disk-full": _NO_SPACE,
     "disk-slow": _STALLED,
