@@ -7,6 +7,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from zkd.base.errors import BAD_JSON
+
 OPEN: Final = (1 << 63) - 1
 """`Caller.last` of a connection that has not ended."""
 JOURNAL: Final = "callers.jsonl"
@@ -31,7 +33,7 @@ class Caller(NamedTuple):
 
     @classmethod
     def of(cls, fields: Any) -> Caller:
-        """The caller in a list of JSON. Raises ValueError or TypeError for another value."""
+        """The caller in a list of JSON. Raises one of BAD_JSON for another value."""
         session, first, last, address, identity, server = fields
         return cls(int(session), int(first), int(last), str(address), str(identity), int(server))
 
@@ -109,7 +111,7 @@ def read_journal(folder: Path) -> Callers:
     for line in _journal(folder).splitlines():
         try:
             found.add(Caller.of(json.loads(line)))
-        except (ValueError, TypeError):
+        except BAD_JSON:
             continue
     return found
 
@@ -120,7 +122,7 @@ def read_reached(folder: Path) -> dict[int, int]:
         try:
             reached = json.loads(rest.partition(b"\n")[0].removesuffix(b"]"))
             return {int(server): int(zxid) for server, zxid in reached.items()}
-        except (ValueError, TypeError, AttributeError):
+        except BAD_JSON:
             continue
     return {}
 

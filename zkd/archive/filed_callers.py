@@ -12,6 +12,7 @@ from zkd.archive.names import SegmentFile, parse
 from zkd.archive.packing import Damaged, unpacked
 from zkd.archive.store import Missing, Store
 from zkd.archive.timeline import Timeline, put_segment
+from zkd.base.errors import BAD_JSON
 
 PIECE_BYTES: Final = 16 << 10
 """The first line of a segment is read in pieces of this size."""
@@ -35,7 +36,7 @@ def callers_in(store: Store, file: SegmentFile) -> list[Caller]:
     damaged or has been removed has none. Raises OperatorError."""
     pieces = []
     with (
-        suppress(Missing, Damaged, ValueError, KeyError, TypeError),
+        suppress(Missing, Damaged, *BAD_JSON),
         store.open(file.name) as stream,
     ):
         for piece in unpacked(stream, store.place(file.name), PIECE_BYTES):

@@ -8,7 +8,7 @@ from typing import Final
 
 from zkd.archive.packing import Damaged
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.base.errors import OperatorError
+from zkd.base.errors import BAD_JSON, OperatorError
 
 FORMAT: Final = 1
 """The version of all files of an archive. Readers ignore keys that they do not know."""
@@ -74,7 +74,7 @@ class Manifest:
                 tuple(map(str, found.get("rivals", ()))),
                 None if found.get("first") is None else int(found["first"]),
             )
-        except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as error:
+        except BAD_JSON as error:
             raise Damaged("this file is incomplete or damaged", where) from error
 
 

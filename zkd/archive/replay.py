@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -21,7 +21,7 @@ from zkd.archive.timeline import Timeline
 from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage import database, schema
-from zkd.storage.check import Progress
+from zkd.storage.check import Progress, wrong_types
 from zkd.storage.generation import remove_tree
 from zkd.storage.log import count_between
 from zkd.storage.reader import TreeReader
@@ -103,16 +103,28 @@ def write_tree_at(
                 timeline.store.where,
             )
     except BaseException as error:
+        cause = _damage_behind(error, path)
         remove_tree(path)
         if isinstance(error, apsw.Error | OSError) and database.is_full(error):
             mend = (
                 "this requires as much free space as the tree; set TMPDIR to use another directory"
             )
             raise OperatorError("the disk is full", str(folder), mend) from error
-        if isinstance(error, apsw.Error | Malformed | UnicodeDecodeError):
-            raise Damaged(f"the tree cannot be rebuilt: {error}", timeline.store.where) from error
+        if cause:
+            raise Damaged(f"the tree cannot be rebuilt: {cause}", timeline.store.where) from error
         raise
     return path
+
+
+def _damage_behind(error: BaseException, tree: Path) -> str | None:
+    """The damage that explains the error of a replay; None if there is none. The types of the rows
+    are examined only now, because that reads the whole tree."""
+    if isinstance(error, apsw.Error | Malformed | UnicodeDecodeError):
+        return str(error)
+    if isinstance(error, Exception) and not isinstance(error, OperatorError | OSError):
+        with suppress(apsw.Error), closing(database.open_reader(tree, 1 << 20)) as db:
+            return "; ".join(wrong_types(db)) or None
+    return None
 
 
 def _write_base(timeline: Timeline, zxid: int, path: Path) -> tuple[int, bool]:

@@ -24,6 +24,7 @@ from zkd.archive.callers import Caller
 from zkd.archive.manifest import FORMAT, require_format
 from zkd.archive.names import SegmentFile
 from zkd.archive.packing import Damaged
+from zkd.base.errors import BAD_JSON
 from zkd.base.omitted import MARK
 from zkd.jute.txn import HEADER_BYTES
 
@@ -187,5 +188,5 @@ class Segment(Sequence[bytes]):
             callers = list(map(Caller.of, head["callers"]))
             is_filtered = lacks_values or "filtered" in head
             return cls(int(head["after"]), content, lengths, callers, is_filtered=is_filtered)
-        except (ValueError, KeyError, TypeError, struct.error) as error:
+        except (*BAD_JSON, struct.error) as error:
             raise Damaged("this file is not a transaction segment", where) from error

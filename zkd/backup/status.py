@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import time
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
+from zkd.base.errors import BAD_JSON
 from zkd.system import ownership
 from zkd.system.files import replacing
 
@@ -46,12 +48,18 @@ def read(data_dir: Path, name: str) -> Status | None:
     try:
         fields = json.loads((data_dir / FOLDER / name).read_bytes())
         good_s, seconds = (
-            None if fields[key] is None else float(fields[key]) for key in ("good_s", "seconds")
+            None if fields[key] is None else _finite(fields[key]) for key in ("good_s", "seconds")
         )
-        found = float(fields.get("shortfall_s", 0)), bool(fields.get("ambiguous"))
-        return Status(float(fields["first_s"]), good_s, seconds, str(fields["error"]), *found)
-    except (OSError, ValueError, TypeError, KeyError):
+        found = _finite(fields.get("shortfall_s", 0)), bool(fields.get("ambiguous"))
+        return Status(_finite(fields["first_s"]), good_s, seconds, str(fields["error"]), *found)
+    except (OSError, *BAD_JSON):
         return None
+
+
+def _finite(value: Any) -> float:
+    if not math.isfinite(number := float(value)):
+        raise ValueError("a time must be finite")
+    return number
 
 
 def record_success(

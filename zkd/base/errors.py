@@ -9,6 +9,9 @@ from __future__ import annotations
 
 INTERRUPTED = 130
 """The exit status of a program that was interrupted by Ctrl-C, as shells report it."""
+BAD_JSON = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
+"""What is raised when damaged JSON is parsed and its values are converted. `int` overflows at
+1e999, and `float` at a long number; the parser calls itself for each bracket."""
 
 
 class OperatorError(Exception):

@@ -19,7 +19,7 @@ from typing import Final
 from zkd.archive.callers import Caller, Callers
 from zkd.archive.changes import HistoryEntry
 from zkd.backup.shell_command import ShellCommand
-from zkd.base.errors import OperatorError
+from zkd.base.errors import BAD_JSON, OperatorError
 from zkd.base.escape import printable
 from zkd.config import Config
 
@@ -89,7 +89,7 @@ def _ask(text: str, question: str) -> list[Caller]:
         with command.output(source=source) as printed:
             try:
                 return [Caller.of(json.loads(line)) for line in printed]
-            except (ValueError, TypeError):
+            except BAD_JSON:
                 raise OperatorError(
                     "this is not the output of `zkd history callers`", KEY
                 ) from None

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base.errors import BAD_JSON
 from zkd.base.escape import printable
 from zkd.jute.names import op_name
 from zkd.logs.event_feed import COUNTED, KINDS
@@ -217,9 +218,10 @@ def _entry(line: bytes) -> Event | None:
         until_ms, count = int(raw.get("until_ms", time_ms)), int(raw.get("count", 1))
         severity = raw["level"] if raw["level"] in ("info", "warning") else "error"
         origin = str(raw["server"]), str(raw["process"])
-    except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+    except BAD_JSON:
         return None
-    if not 0 <= time_ms < TIME_MS_MAX or not isinstance(fields.get("ms", 0), int | float):
+    in_range = 0 <= time_ms < TIME_MS_MAX and until_ms < TIME_MS_MAX
+    if not in_range or not isinstance(fields.get("ms", 0), int | float):
         return None
     kind = KINDS.get(name, "other")
     return Event(time_ms, kind, severity, "", fields, name, *origin, count, max(time_ms, until_ms))

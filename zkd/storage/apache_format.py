@@ -110,7 +110,7 @@ class SummingReader:
         there = len(parts[0])
         self._before += self._at
         while there < size:
-            part = self._read(max(CHUNK, size - there))
+            part = self._read(CHUNK)  # not `size`, which may be wrong: a file would reserve it
             if not part:
                 break
             parts.append(part)
@@ -175,14 +175,19 @@ def read_acls(source: SummingReader) -> dict[int, bytes | None]:
     """The lists by their number."""
     found: dict[int, bytes | None] = {NO_ACL: None}
     start = source.offset
+
+    def require_room() -> None:
+        if source.offset - start > ACLS_MAX:
+            raise source.error(f"more than {ACLS_MAX} bytes of ACLs")
+
     for _ in range(source.int_()):
         number = source.long()
         entries: list[acls.AclEntry] = []
         for _ in range(source.int_()):
             entries.append((source.int_(), source.text(), source.text()))
+            require_room()
         found[number] = acls.compact(acls.encode(entries))
-        if source.offset - start > ACLS_MAX:
-            raise source.error(f"more than {ACLS_MAX} bytes of ACLs")
+        require_room()
     return found
 
 

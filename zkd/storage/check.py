@@ -25,6 +25,7 @@ from zkd.storage.files import TREES, find_log, find_mark
 from zkd.storage.log import LogMeta, LogReader, follows
 from zkd.storage.mark import Claims, read_mark
 from zkd.storage.reader import TreeReader, tree_path
+from zkd.storage.schema import OMITTED
 from zkd.tree import ephemeral, stat
 from zkd.tree.digest import MASK, node_digest
 from zkd.tree.settings import TreeSettings
@@ -49,6 +50,19 @@ REPLAYED: Final = (
 )
 STEPS_BETWEEN_REPORTS: Final = 1_000_000
 """Steps of SQLite between two reports of progress while it checks the structure of a tree."""
+_OWNED: Final = "typeof(owner) = 'integer' AND typeof(path) = 'text'"
+_TYPES: Final = {
+    "node": "typeof(parent) = 'text' AND typeof(name) = 'text'",
+    "session": "typeof(id) = 'integer' AND typeof(timeout) = 'integer'",
+    "ephemeral": _OWNED,
+    "special": _OWNED,
+    OMITTED: "typeof(path) = 'text' AND typeof(size) = 'integer' AND size BETWEEN 0 AND 0x7FFFFFFF",
+}
+"""The condition that each row of a tree's table meets."""
+_NODE_VALUES: Final = (
+    f"typeof(stat) = 'blob' AND length(stat) = {stat.STAT_BYTES}"
+    " AND typeof(data) IN ('blob', 'null') AND typeof(acl) IN ('blob', 'null')"
+)
 
 Progress = Callable[[str, int, int], None]
 """(what is being read, done, of how many)"""
@@ -235,12 +249,24 @@ def check_tree_file(
         texts = _structure(reader.db)
         reader.db.set_progress_handler(None)
         if contents and not texts:
-            texts = _TreeCheck(reader, progress).run()
+            texts = wrong_types(reader.db, values=False) or _TreeCheck(reader, progress).run()
     except (apsw.Error, UnicodeDecodeError) as e:
         texts = [f"cannot be read: {e}"]
     finally:
         reader.close()
     return [Finding(where, text) for text in texts]
+
+
+def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:
+    """A finding for each table of a tree that has a value of a wrong type, which SQLite allows.
+    `values`: whether the data, stats and ACLs of znodes are examined. Raises apsw errors."""
+    rules = _TYPES | {"node": f"{_TYPES['node']} AND {_NODE_VALUES}"} if values else _TYPES
+    return [
+        f"types: the table {table} has an invalid row"
+        for table, rule in rules.items()
+        if db.table_exists(None, table)
+        and db.execute(f"SELECT 1 FROM {table} WHERE NOT ({rule}) LIMIT 1").fetchall()
+    ]
 
 
 def scan_all(reader: TreeReader) -> Iterator[tuple[str, bytes | None, bytes, bytes | None]]:

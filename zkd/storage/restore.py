@@ -381,6 +381,7 @@ class Restore:
         number = max(old, default=0) + 1
         fresh = self.log_dir / NEW_LOG
         remove_tree(fresh)
+        rows = self._readable(rows) if fuzzy else rows
         rows = with_ended_sessions(rows) if ends_sessions else iter(rows)
         try:
             tree_id, count, end = self._write_log(fresh, number, rows, epochs)
@@ -404,6 +405,21 @@ class Restore:
             remove_tree(tree_path(self.data_dir, number))
             raise
         return count
+
+    def _readable(self, rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
+        """The rows of another server's log. Raises OperatorError at a row that no start could
+        apply. Whether a row can be read does not depend on the tree, so each batch begins with the
+        snapshot, and memory does not grow with the log."""
+        for number, (zxid, body) in enumerate(rows):
+            if number % ROWS_A_COMMIT == 0:
+                apply = self.effects_of(self.reader)
+            try:
+                apply(body)
+            except Malformed as error:
+                what = f"transaction 0x{zxid:x} cannot be read: {error}"
+                mend = "use the directories of another member; see `zkd log dump`"
+                raise OperatorError(what, "the log of the snapshot", mend) from error
+            yield zxid, body
 
     def _put_aside(self, files: Iterable[Path], *more: Move) -> None:
         moves = moves_aside(files, self.folders.new_set(REPLACED))

@@ -18,6 +18,8 @@ from zkd.base.errors import OperatorError
 MAGIC = b"\x82SNAPPY\0"
 HEADER_BYTES = 16
 BLOCK_MAX = 512 << 20
+LENGTH_BYTES_MAX = 5
+READ_BYTES = 1 << 20
 BLOCK_BYTES = 32 << 10
 """How many bytes are compressed at a time, as snappy-java does."""
 VERSION = 1
@@ -39,17 +41,20 @@ def decode_block(block: bytes) -> bytes:
         raise SnappyError("a block is truncated") from e
 
 
+def _decoded_length(block: bytes) -> tuple[int, int]:
+    """The number with which a block begins, and the position behind it."""
+    length = 0
+    for at in range(LENGTH_BYTES_MAX):
+        length |= (block[at] & 0x7F) << 7 * at
+        if length > BLOCK_MAX:
+            raise SnappyError(f"invalid block size of {length} bytes")
+        if block[at] < 0x80:
+            return length, at + 1
+    raise SnappyError(f"the size of a block has more than {LENGTH_BYTES_MAX} bytes")
+
+
 def _decode(block: bytes) -> bytes:
-    length = shift = at = 0
-    while True:
-        byte = block[at]
-        at += 1
-        length |= (byte & 0x7F) << shift
-        shift += 7
-        if byte < 0x80:
-            break
-    if length > BLOCK_MAX:
-        raise SnappyError(f"invalid block size of {length} bytes")
+    length, at = _decoded_length(block)
     out = bytearray()
     end = len(block)
     while at < end:
@@ -119,7 +124,7 @@ class SnappyReader(io.RawIOBase):
             if not head:
                 return 0
             size = int.from_bytes(head, "big")
-            block = self._source.read(size) if size <= BLOCK_MAX else b""
+            block = self._read(size) if size <= BLOCK_MAX else b""
             if len(head) < 4 or len(block) < size:
                 raise SnappyCutOff("the stream ends within a block")
             self._block, self._at = decode_block(block), 0
@@ -127,6 +132,14 @@ class SnappyReader(io.RawIOBase):
         buffer[: len(some)] = some
         self._at += len(some)
         return len(some)
+
+    def _read(self, size: int) -> bytes:
+        """Read in pieces: a file reserves what it is asked for, and `size` may be wrong."""
+        parts = []
+        while size and (part := self._source.read(min(size, READ_BYTES))):
+            parts.append(part)
+            size -= len(part)
+        return b"".join(parts)
 
 
 class SnappyWriter(io.RawIOBase):

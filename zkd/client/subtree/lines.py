@@ -12,7 +12,6 @@ the number of znodes, so that a file that was cut off is noticed.
 from __future__ import annotations
 
 import base64
-import binascii
 import json
 import re
 from collections.abc import Iterable, Iterator
@@ -203,7 +202,7 @@ def _data(fields: dict[str, Any]) -> bytes | None:
         raise Refused("the data is not a string")
     try:
         return data.encode() if "data" in fields else base64.b64decode(data, validate=True)
-    except (binascii.Error, UnicodeEncodeError) as error:
+    except ValueError as error:
         raise Refused(f"the data cannot be read: {error}") from None
 
 
