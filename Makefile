@@ -278,7 +278,7 @@ published-tests: $(VENV)/.dev $(VENV)/.compiled system
 	@./.ci/system-packages iproute2
 	$(BIN)/python -m tests.clients.published $(PUBLISHED_TESTS)
 
-# A million inputs for all that strangers can send: docs/security.md.
+# Changed inputs for all ports and parsers: docs/development/conformance.md.
 fuzz: $(VENV)/.dev
 	$(BIN)/python -m tests.fuzz $(FUZZ_ARGS)
 

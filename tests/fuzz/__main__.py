@@ -1,4 +1,4 @@
-"""Fuzz what strangers can send: `python -m tests.fuzz [TARGET ...] [--runs N]`.
+"""Fuzz the ports and the parsers: `python -m tests.fuzz [TARGET ...] [--runs N]`.
 
 Each target runs in a process of its own, with what it has found interesting before in
 tests/fuzz/corpus. Findings that were mended are in tests/fuzz/found, and are tried again.
@@ -18,11 +18,13 @@ from pathlib import Path
 
 NAMES = (
     "stranger", "either", "client", "learner", "voter", "asker", "remote", "heartbeats", "login",
-    "web",
+    "web", "segment", "replay", "snapshot", "manifest", "records", "apache_snapshot", "apache_log",
+    "migration", "subtree", "extensions", "snap", "answer", "token",
 )  # fmt: skip
 """Of targets.py, which is not imported here."""
 FOLDER = Path(__file__).parent
-RUNS = 1_000_000
+RUNS = 100_000
+"""For each target, by default."""
 
 
 def fuzz(
@@ -54,15 +56,17 @@ def fuzz(
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description="Fuzz what strangers can send.")
+    parser = argparse.ArgumentParser(description="Fuzz the ports and the parsers.")
     parser.add_argument("targets", nargs="*", choices=[*NAMES, []], help="all by default")
-    parser.add_argument("--runs", type=int, default=RUNS, help="inputs, of all targets together")
+    parser.add_argument(
+        "--runs", type=int, help="inputs, of all targets together; slow ones count more"
+    )
     parser.add_argument("--seconds", type=int, default=0, help="for each target; 0: no limit")
     parser.add_argument("--seed", type=int, default=0, help="0: another one each time")
     parser.add_argument("--jobs", type=int, default=os.cpu_count())
     chosen = parser.parse_args()
     names = chosen.targets or NAMES
-    each = -(-chosen.runs // len(names))
+    each = RUNS if chosen.runs is None else -(-chosen.runs // len(names))
     failed = 0
     with ThreadPoolExecutor(chosen.jobs) as pool:
         for name, (status, told) in zip(
@@ -74,7 +78,7 @@ def main() -> int:
         ):
             failed += status != 0
             done = re.search(r"number_of_executed_units: (\d+)", told)
-            count = done[1] if done else each
+            count = done[1] if done else "some"
             print(f"{name}: {count} inputs, {'a finding' if status else 'nothing found'}")
             if status:
                 print(told)

@@ -1,4 +1,4 @@
-"""What strangers can send, each as a function of bytes, with examples to begin from.
+"""All targets, each a function of bytes with examples to begin from, and those of the ports.
 
 A target raises nothing for any input: what the code under test may raise for bad bytes is caught
 here, everything else is a finding. Objects live over many inputs, as a server does.
@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache, partial
 
-from tests.fuzz import web
+from tests.fuzz import archives, imports, members, tokens, web
 from tests.fuzz.front import PASSWORD, SESSION, Front
 from tests.harness import wire
 from tests.zab.group import SETTINGS, Group
@@ -47,6 +47,15 @@ class Target:
     examples: Callable[[], Iterator[bytes]]
     elsewhere: bool = False
     """What reads the inputs is another process: their coverage cannot be seen."""
+    cost: int = 1
+    """An input counts as this many, because it takes longer."""
+    is_json: bool = False
+    """Whole JSON values in the inputs are replaced, too."""
+    is_parser: bool = False
+    """The target runs no server, so it gets little memory (one.py)."""
+
+
+_parser = partial(Target, is_parser=True)
 
 
 def pieces(data: bytes) -> Iterator[bytes]:
@@ -374,4 +383,17 @@ TARGETS = {
     "heartbeats": Target(heartbeats, members_beat),
     "login": Target(login, servers_log_in),
     "web": Target(lambda data: web.stranger(pieces(data)), web.examples, elsewhere=True),
+    "segment": _parser(archives.segment, archives.segments, cost=5, is_json=True),
+    "replay": _parser(archives.replay, archives.segments, cost=50),
+    "snapshot": _parser(archives.snapshot, archives.snapshots, cost=50, is_json=True),
+    "manifest": _parser(archives.manifest, archives.manifests, cost=2, is_json=True),
+    "records": _parser(archives.records, archives.written_records, cost=5, is_json=True),
+    "apache_snapshot": _parser(imports.apache_snapshot, imports.apache_snapshots, cost=10),
+    "apache_log": _parser(imports.apache_log, imports.apache_logs, cost=10),
+    "migration": _parser(imports.migration, imports.migrations, cost=250),
+    "subtree": _parser(imports.subtree, imports.subtrees, cost=2, is_json=True),
+    "extensions": _parser(members.extensions, members.extension_packets, cost=5),
+    "snap": _parser(members.snap, members.snaps, cost=20),
+    "answer": _parser(members.answer, members.answers, cost=2, is_json=True),
+    "token": _parser(tokens.token, tokens.tokens, cost=2, is_json=True),
 }
