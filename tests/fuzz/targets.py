@@ -1,4 +1,4 @@
-"""All targets, each a function of bytes with examples to begin from, and those of the ports.
+"""The targets of the ports, and the list of all targets: functions of bytes, with example inputs.
 
 A target raises nothing for any input: what the code under test may raise for bad bytes is caught
 here, everything else is a finding. Objects live over many inputs, as a server does.
