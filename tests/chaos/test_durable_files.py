@@ -21,6 +21,8 @@ from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
 from zkd.storage.stored_settings import is_member
 
+pytestmark = pytest.mark.slow  # not every machine has loop devices
+
 
 def files(disk: Disk) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in disk.directory.rglob("*") if path.is_file()}

@@ -37,6 +37,8 @@ from zkd import cli
 from zkd.storage.files import find_log
 from zkd.storage.log import LogReader
 
+pytestmark = pytest.mark.slow  # not every machine has loop devices
+
 BUSY = {
     "flush.interval": "20",
     "log.retain": "200",
@@ -143,7 +145,6 @@ def test_only_a_server_that_syncs_keeps_its_writes(disk: Disk, force_sync: str) 
         assert ("/acknowledged" in read_tree(server.address)) == (force_sync == "yes")
 
 
-@pytest.mark.slow
 def test_power_losses_under_load(disk: Disk) -> None:
     faults = 5 * ROUNDS
     with server_on(disk, BUSY) as server:
@@ -160,7 +161,6 @@ def test_power_losses_under_load(disk: Disk) -> None:
 # -- a standalone server, step by step -------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_first_start(disk: Disk) -> None:
     settings = {"dataLogDir": str(disk.directory / "log")}
     with server_on(disk, settings) as server, FileSteps(disk, SEED, ROUNDS) as steps:
@@ -181,7 +181,6 @@ def test_first_start(disk: Disk) -> None:
                 written(server, 1)
 
 
-@pytest.mark.slow
 def test_flushes_checkpoints_purges_snapshots_and_segments(disk: Disk) -> None:
     data = disk.directory / "data"
     wanted = (
@@ -217,7 +216,6 @@ def test_flushes_checkpoints_purges_snapshots_and_segments(disk: Disk) -> None:
                     restore_copy(server, snapshot)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("by_commands", [False, True])
 def test_backup_rounds(disk: Disk, by_commands: bool) -> None:
     """A round with transactions and a snapshot. The commands write to a disk that keeps power."""
@@ -250,7 +248,6 @@ def test_backup_rounds(disk: Disk, by_commands: bool) -> None:
                     zkd("backup", "verify", server.config)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("option", ["--replace", "--keep-log", "--undo"])
 def test_restore(disk: Disk, option: str) -> None:
     """The server has the old tree or the new tree, and the new tree after the command's end."""
@@ -277,7 +274,6 @@ def test_restore(disk: Disk, option: str) -> None:
                     assert moments.served(server.port) in allowed
 
 
-@pytest.mark.slow
 def test_import(disk: Disk) -> None:
     """An import that was interrupted can be repeated."""
     source = disk.directory.parent / "apache"
@@ -299,7 +295,6 @@ def test_import(disk: Disk) -> None:
             assert trees[-1] == trees[0]
 
 
-@pytest.mark.slow
 def test_migration_of_format_1(disk: Disk) -> None:
     seen = old_releases.unpacked("killed", disk.directory / "data")
     settings = {"maxSessionTimeout": "600000"}
@@ -316,7 +311,6 @@ def test_migration_of_format_1(disk: Disk) -> None:
 # -- a member, step by step ------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("way", [SNAP, TRUNC, "reconfig"])
 def test_member(folder: Path, way: str) -> None:
     """Member 3 writes its epochs, and installs a snapshot, cuts its log, or rewrites zoo.cfg."""
