@@ -188,10 +188,19 @@ class Standalone(Primary):
         is done first when it is back, as far as anyone can tell who was not answered."""
         self._refusing = True
         self.log.warning("storage.away", seconds=AWAY_S, held=len(self.held))
-        self._waiting.clear()
+        self._drop_waiting()
         self.held.replace([(zxid, 0, 0, 0, *rest) for zxid, _, _, _, *rest in self.held.txns()])
         for link in self.frontends.links.values():
             self._begin(link, [], forget=True)
+
+    def _drop_waiting(self) -> None:
+        """Drop the requests that wait for storage. Logins and ends of connections still count:
+        they get no answer, so a front-end would not notice their loss."""
+        waiting, self._waiting = self._waiting, []
+        for link, items in waiting:
+            for number, xid, op, payload in items:
+                if op in (GONE, IDENTITIES):
+                    self.handle_connection(link, number, xid, op, payload)
 
     # -- storage -------------------------------------------------------------------------------
 
@@ -214,7 +223,8 @@ class Standalone(Primary):
         assert durable >= storage.durable, (
             "the storage process has lost transactions that it had reported as durable"
         )
-        if validator.tree is None or (not self.held and durable != validator.zxid):
+        unwritten = len(self.held) + len(validator.batch)
+        if validator.tree is None or (not unwritten and durable != validator.zxid):
             self._load(durable)  # an append that was said to have failed may be there after all
         pending = self.held.txns()
         self.held.drop(durable)
@@ -256,6 +266,7 @@ class Standalone(Primary):
         """The state at `durable`: the tree on disk, then the log above it."""
         began = monotonic()
         validator = self.validator
+        validator.drop()
         base = validator.open_tree()
         tree = validator.state_over(base)
         log = LogReader(self._config.data_log_dir / LOG_NAME)
@@ -284,7 +295,7 @@ class Standalone(Primary):
         self.log.error("log.not_accepting", reason=reason, durable=hex(durable))
         self.validator.batch.clear()
         self.held.replace([])
-        self._waiting.clear()
+        self._drop_waiting()
         self._refusing = False
         self._load(durable)
         self._storage.durable = durable

@@ -6,6 +6,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Any
 
+import apsw
 import pytest
 from peer_support import FRONT_END, LIFE, Child, answers, configured, transactions
 
@@ -248,3 +249,40 @@ def test_statistics(server: Server) -> None:
     assert (found["session_count"], len(found["sessions"])) == (1, 1)
     assert found["metrics"]["global_sessions"] == 1
     assert found["metrics"]["zkd_queued_txns"] == {"peer": 1}
+
+
+def test_a_second_incarnation_right_behind_a_write_gives_no_zxid_twice(server: Server) -> None:
+    """Storage is asked each second while the disk is full, and may answer several times."""
+    server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
+    server.opened(2, 0)
+    server.peer._on_requests(FRONT_END, 0, [(5, 0, bus.NEW_SESSION, (10000, []))])  # same drain
+    server.opened(3, 0)
+    server.asks((6, 0, bus.NEW_SESSION, (10000, [])))
+    stored = [message for message in server.bus.take("storage") if message[1] == 3]
+    assert [(txn[ZXID], txn[CONN]) for txn in transactions(stored)] == [(1, 5), (2, 6)]
+    assert len(server.peer.sessions) == 2
+
+
+@pytest.mark.parametrize("full", [False, True])
+def test_logins_and_ends_of_connections_outlast_the_writes_that_waited_for_storage(
+    server: Server, full: bool
+) -> None:
+    server.session(5)
+    server.session(6)
+    server.lives(storage=0)
+    server.asks((5, 0, bus.IDENTITIES, [("digest", "a:b")]), (6, 0, bus.GONE, None))
+    if full:
+        server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
+    else:
+        server.peer.role.look(monotonic() + AWAY_S + 1)
+    conns = server.peer.frontends.links[FRONT_END].conns.values()
+    assert [(conn.number, conn.identities) for conn in conns] == [(5, (("digest", "a:b"),))]
+
+
+def test_a_full_disk_leaves_no_reader_that_keeps_the_wal_of_the_tree(server: Server) -> None:
+    tree: Any = server.peer.validator.tree
+    before = tree.base
+    assert before.db.in_transaction
+    server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
+    with pytest.raises(apsw.ConnectionClosedError):
+        before.db.execute("SELECT 1")
