@@ -15,6 +15,7 @@ from zkd.jute.protocol import Op
 from zkd.jute.quorum import Kind
 from zkd.server.peer.member.divergence import OPEN_NAME, Divergence
 from zkd.tree.apply import Applied
+from zkd.zab.inputs import Disconnected
 
 
 class Network:
@@ -82,3 +83,14 @@ def test_a_file_that_cannot_be_read_is_no_reason_to_trust_the_tree(tmp_path: Pat
     member = Member(tmp_path)
     (member.config.data_dir / OPEN_NAME).write_text("{")
     assert not divergence_of(member, []).sound
+
+
+def test_a_learner_whose_role_ends_with_the_difference_begins_anew(tmp_path: Path) -> None:
+    """Its disk answers nothing from then on, so the present core would never vote again."""
+    member = Member(tmp_path)
+    member.learn()
+    left: list[str] = []
+    assert divergence_of(member, left).fences(wrong(member))
+    member.driver.feed(Disconnected(1, "closed"))
+    member.loop.run()
+    assert left == ["the tree differs from the tree of server 3"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from time import monotonic
 from typing import Any
 from unittest.mock import Mock
 
@@ -20,8 +21,8 @@ from zkd.zab.votes import ServerState
 
 
 class Server:
-    def __init__(self, folder: Path) -> None:
-        self.child = Child(configured(folder, **SERVERS, **LIMITS))
+    def __init__(self, folder: Path, **keys: str) -> None:
+        self.child = Child(configured(folder, **SERVERS, **LIMITS, **keys))
         self.bus = self.child.bus
         self.loop = Loop()
         loop: Any = self.loop
@@ -134,3 +135,29 @@ def test_an_unfinished_snapshot_is_discarded_when_the_member_serves(server: Serv
     server.peer._serving(Serving(ServerState.OBSERVING, 1))
     unfinished.discard.assert_called_once()
     assert remote._assembly is None
+
+
+def test_a_role_ends_when_storage_begins_another_incarnation(server: Server) -> None:
+    """Storage is asked each second while the disk is full, and may answer several times."""
+    server.hears(opened(1))
+    server.loop.run()
+    link = server.peer.network.links[1] = Mock()
+    server.hears(opened(2))
+    link.abort.assert_called_once()
+    assert server.peer.driver.core is not None
+
+
+@pytest.mark.parametrize("doubt", ["", "differs", "outvoted", "halted"])
+def test_a_tree_that_may_be_wrong_is_not_served_in_read_only_mode(
+    tmp_path: Path, doubt: str
+) -> None:
+    server = Server(tmp_path, **{"readonlymode.enabled": "true"})
+    server.lives(storage=3)
+    if doubt == "differs":
+        server.peer.divergence.doubts = 3
+    elif doubt:
+        server.peer._halted(o.Halt("a reason", log_is_good=doubt == "outvoted"))
+    server.hears(opened(1))
+    server.loop.run()
+    server.peer._perhaps_read_only(monotonic() + 60)
+    assert server.asked()["serving"] == (not doubt)

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.validator import Validator
     from zkd.tree.apply import Applied
+    from zkd.zab.peer import Peer
 
 OPEN_NAME = "diverged.json"
 WITH_A_PATH = frozenset({fx.CREATED, fx.DELETED, fx.CHANGED, fx.ACL, fx.STAT})
@@ -106,13 +107,13 @@ class Divergence:
         self.doubts = role.leader
         paths = sorted({str(e[1]) for e in applied.effects if e[0] in WITH_A_PATH})
         self._keep(applied.zxid, told=f"{there:016x}", here=f"{here:016x}", paths=paths)
-        self._loop.call_soon(self._leave, role, applied.zxid, here)
+        self._loop.call_soon(self._leave, core, role, applied.zxid, here)
         return True
 
-    def _leave(self, role: Learner, zxid: int, digest: int) -> None:
-        """Tell the leader, and begin anew."""
-        core = self._driver.core
-        if core is None or core.role is not role:
+    def _leave(self, core: Peer, role: Learner, zxid: int, digest: int) -> None:
+        """Tell the leader, and begin anew. The role may have ended meanwhile, but the disk stays
+        fenced as long as the core lives."""
+        if self._driver.core is not core:
             return
         link = self._network.links.get(role.conn or 0)
         if link is not None and role.conn is not None:

@@ -307,6 +307,7 @@ class MemberProcess:
         _, _, incarnation, durable, _, _, accepted, current, must, committed = message
         if not self.storage.answers(message):
             return
+        self._end_core("the storage process has reopened the log", keep=True)
         self.storage.opened(incarnation)
         self._full = False
         self._looking_since = monotonic()
@@ -581,7 +582,9 @@ class MemberProcess:
         self.service.take(self.roles.learner(), output)
 
     def _perhaps_read_only(self, now: float) -> None:
-        """Serve reads, when no leader has been found for a while."""
+        """Serve reads, when no leader has been found for a while, unless the tree may be wrong."""
+        if not self._trusted or not self.divergence.sound or self.divergence.doubts is not None:
+            return
         core = self.driver.core
         looking = core is not None and self._looking and not core.abstains()
         service = self.service
