@@ -362,14 +362,14 @@ class ElectionConnection(asyncio.Protocol):
         """Send this and close, before long even if the peer does not read."""
         self._says_last = True
         self.reason = self.reason or reason
-        if self._transport is not None:
+        if self._transport is not None and not self.ended:
             self._transport.write(election.frame(message))
             self._transport.close()
             self._loop.call_later(ANSWER_S, self._transport.abort)
 
     def say(self, message: bytes) -> None:
         """Send this beside the notifications."""
-        if self._transport is not None and not self._paused:
+        if self._transport is not None and not (self._paused or self.ended):
             self._transport.write(election.frame(message))
 
     def write(self, data: bytes) -> None:

@@ -642,7 +642,8 @@ class _Sink:
                 await self._link._writable.wait()
                 self._transport()
         finally:
-            transport.set_write_buffer_limits(high=HIGH_WATER, low=0)
+            if not self._link.closed:  # a closed transport would raise
+                transport.set_write_buffer_limits(high=HIGH_WATER, low=0)
 
     def fileno(self) -> int | None:
         self._transport()

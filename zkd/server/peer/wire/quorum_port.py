@@ -135,6 +135,10 @@ class LearnerListener:
         except OSError as e:
             self._entering.discard(link)
             log.warning("learner.refused", peer=where, reason=str(e) or "it has disconnected")
+        except asyncio.CancelledError:  # without a transport, the link never reports its end
+            if link.socket() is None:
+                self._entering.discard(link)
+            raise
 
     def entered(self, link: Link, packets: list[Packet]) -> None:
         """The first packet of a link has come: it is a learner's, perhaps with another one's

@@ -55,7 +55,9 @@ def unanswered_ms(transport: asyncio.Transport | None) -> int:
 async def acknowledges(transport: asyncio.Transport, within_s: float) -> bool:
     """Whether the kernel at the other end still knows this connection. It is asked by a keep-alive
     probe, which is sent as soon as the connection has been idle for a second."""
-    sock = transport.get_extra_info("socket")
+    sock = None if transport.is_closing() else transport.get_extra_info("socket")
+    if sock is None:
+        return False
     began = monotonic()
     try:
         before = [(level, key, sock.getsockopt(level, key)) for level, key in _PROBING]
