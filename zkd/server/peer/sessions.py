@@ -155,14 +155,18 @@ class Sessions:
         for session in self.owners:
             self.tracker.touch(session, now_ms)
 
+    def is_stalled(self, link: FrontEndLink, now_ms: float) -> bool:
+        """Whether a front-end's report of sessions is overdue."""
+        return now_ms - link.heard_ms > 2 * self._touch_ms + STALL_MS
+
     def touched(self, link: FrontEndLink, sent_ms: int, touches: list[tuple[int, int]]) -> None:
         """A front-end reports which sessions it has heard of."""
-        silent_ms = sent_ms - link.heard_ms
+        stalled = self.is_stalled(link, float(sent_ms))
         link.heard_ms = float(sent_ms)
         tracker = self.tracker
         for session, heard_ms in touches:
             tracker.touch(session, heard_ms)
-        if silent_ms > 2 * self._touch_ms + STALL_MS:
+        if stalled:
             for conn in link.conns.values():
                 tracker.touch(conn.session, sent_ms)
 
@@ -174,7 +178,7 @@ class Sessions:
         limit_ms = now_ms
         stalled = set()
         for link in links:
-            if now_ms - link.heard_ms > 2 * self._touch_ms + STALL_MS:
+            if self.is_stalled(link, now_ms):
                 stalled.add(link.life)
             else:
                 limit_ms = min(limit_ms, link.heard_ms)

@@ -24,6 +24,7 @@ from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import CONFIG
 from zkd.tree.stat import MZXID
 from zkd.zab.inputs import LearnerSync, RevalidateAnswer, Sync
+from zkd.zab.local_sessions import makes_ephemeral
 from zkd.zab.outputs import LearnerRequest, RevalidateAsked, Synced, Touched
 
 if TYPE_CHECKING:
@@ -238,6 +239,8 @@ class Leader(Primary):
         sessions, validator = self._sessions, self.validator
         session, op, cxid, body = request.session, request.op, request.cxid, request.body
         error = 0 if op in UNCHECKED else sessions.check(session, request.conn)
+        if session not in sessions.owners and makes_ephemeral(op, body):
+            error = Err.SESSION_EXPIRED  # a local session would have been upgraded first
         zxid = validator.zxid = validator.zxid + 1
         now_ms = int(time() * 1000)
         err, txn, effects, results = validator.preparer.prepare(

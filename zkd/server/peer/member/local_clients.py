@@ -123,7 +123,7 @@ class LocalClients:
     def expire(self, now_s: float) -> None:
         """End those that have been silent for too long."""
         sessions = self._sessions
-        for session in sessions.local.expired(int(now_s * 1000)):
+        for session in sessions.expired_local(now_s, self._frontends.links.values()):
             conn = sessions.owners.pop(session, None)
             self._log.info("session.expired", session=hex(session & (1 << 64) - 1))
             if isinstance(conn, Conn):

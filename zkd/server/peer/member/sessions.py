@@ -9,13 +9,13 @@ ZooKeeper; docs/development/quorum-protocol.md 9.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from zkd.jute.protocol import Err
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.server.peer.sessions import LearnerOwner, Sessions, shown
+from zkd.server.peer.sessions import STALL_MS, LearnerOwner, Sessions, shown
 from zkd.zab.local_sessions import LocalSessions
 
 if TYPE_CHECKING:
@@ -113,7 +113,9 @@ class MemberSessions(Sessions):
             return False, None
         old = self.owners[session]
         self.owners[session] = LearnerOwner(learner)
-        self.tracker.touch(session, int(now_s * 1000), timeout_ms)
+        now_ms = int(now_s * 1000)
+        if not self.tracker.touch(session, now_ms, timeout_ms):  # it was about to be expired
+            self.tracker.create(session, timeout_ms, now_ms)
         return True, old if isinstance(old, Conn) else None
 
     def heard_by_learner(self, sessions: Sequence[tuple[int, int]], now_s: float) -> None:
@@ -129,6 +131,8 @@ class MemberSessions(Sessions):
         if len(self.local):
             for session, heard_ms in touches:
                 self.local.touch(session, heard_ms)
+            if self.is_stalled(link, float(sent_ms)):
+                self._renew_local(link, sent_ms)
         if self.leading:
             super().touched(link, sent_ms, touches)
             return
@@ -150,6 +154,7 @@ class MemberSessions(Sessions):
             self.ended(conn.session)
 
     def frontend_died(self, link: FrontEndLink, now_s: float) -> None:
+        self._renew_local(link, int(now_s * 1000))
         if self.leading:
             super().frontend_died(link, now_s)
             return
@@ -170,6 +175,26 @@ class MemberSessions(Sessions):
         """Whom this learner has heard of since the last time."""
         table, self.table = self.table, {}
         return table
+
+    # -- the time of local sessions ------------------------------------------------------------
+
+    def stalled(self, late_s: float) -> None:
+        super().stalled(late_s)
+        if late_s * 1000 > STALL_MS:
+            self.local.tracker.give_back(int(late_s * 1000))
+
+    def _renew_local(self, link: FrontEndLink, now_ms: int) -> None:
+        """Give the local sessions of a front-end their full time."""
+        for conn in link.conns.values():
+            self.local.touch(conn.session, now_ms)
+
+    def expired_local(self, now_s: float, links: Iterable[FrontEndLink]) -> list[int]:
+        """End the local sessions whose time is over, except those of stalled front-ends."""
+        now_ms = int(now_s * 1000)
+        for link in links:
+            if len(self.local) and self.is_stalled(link, now_s * 1000):
+                self._renew_local(link, now_ms)
+        return self.local.expired(now_ms)
 
     # -- seen from outside ---------------------------------------------------------------------
 
