@@ -438,7 +438,9 @@ class CatchUp:
                 lists = lists_in(data.decode())
             except ValueError as fault:
                 raise PeerFault(f"NEWLEADER with an invalid configuration: {fault}") from fault
-            if state.settings.reconfig_enabled:
+            if state.settings.reconfig_enabled and self._snapshot is None:
+                state.see_next(config)
+            elif state.settings.reconfig_enabled:
                 state.see(config)
         if self._snapshot is not None and self._is_newcomer():
             self._put_aside(

@@ -113,8 +113,22 @@ class State:
     def see(self, membership: Membership) -> None:
         """A configuration is proposed, or is the last one that the leader has seen."""
         if membership.version != self.last_seen.version:
+            dropped = self._is_reconfiguring() and membership.version <= self.committed.version
             self.configure(self.committed, membership)
-            self.out.append(ConfigurationSeen(membership))
+            if not dropped:  # the stored one counts after a crash that leaves it in the log
+                self.out.append(ConfigurationSeen(membership))
+
+    def see_next(self, membership: Membership) -> None:
+        """The same, from a history that continues this server's log. A leader proposes one
+        reconfiguration at a time, so a later one proves that the one before it is committed."""
+        later = membership.version > self.last_seen.version and not is_new_epoch(membership.version)
+        if later and self._is_reconfiguring():
+            self.activate()
+        self.see(membership)
+
+    def _is_reconfiguring(self) -> bool:
+        seen = self.last_seen.version
+        return seen > self.committed.version and not is_new_epoch(seen)
 
     def forget_unreceived(self) -> None:
         """A role has ended. NEWLEADER may have named a proposed configuration whose transaction has
@@ -216,7 +230,10 @@ class State:
         """Look for a reconfiguration in what goes to the log: its configuration is kept first."""
         membership = last_configuration(txns)
         if membership is not None and membership.version > self.last_seen.version:
-            self.see(membership)
+            before = last_configuration([txn for txn in txns if txn[0] < membership.version])
+            if before is not None and before.version > self.last_seen.version:
+                self.see_next(before)
+            self.see_next(membership)
 
     def appended(self, upto: int) -> None:
         self.positions.log(upto)

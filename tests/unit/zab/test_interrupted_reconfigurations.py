@@ -18,6 +18,7 @@ from tests.zab.bodies import reconfiguration
 from tests.zab.checks import is_quorum
 from tests.zab.group import SETTINGS, Group, membership, membership_of
 from zkd.config.servers import Membership
+from zkd.zab.catch_up import Phase
 
 ENABLED = replace(
     SETTINGS, reconfig_enabled=True, election=replace(SETTINGS.election, reconfig_enabled=True)
@@ -75,6 +76,40 @@ def test_the_only_server_of_the_next_configuration_weighs_nothing_before() -> No
     assert before.weights[7] == 0
     logged = dict.fromkeys((1, 2, 5, 6, 7), 3) | {3: 0, 4: 0}
     assert all_serve(interrupted(before, membership_of([7]), logged))
+
+
+def test_a_follower_that_syncs_during_two_reconfigurations_does_not_skip_the_first() -> None:
+    """Servers 1 and 2 are a majority before the first and after the second, but not in between."""
+    group = Group(3, spares=2, settings=ENABLED)
+    group.network.delay_ms = (1, 2)
+    group.start()
+    assert group.run(10_000, group.all_serve)
+    one, two, leader, four, five = group.nodes.values()
+    assert group.leader() is leader
+    assert group.write(b"before")
+    group.run(100)
+    two.crash()
+    two.disk_stalled_until_ms = group.now + 500
+    two.start()
+    assert group.run(200, lambda: two.peer.role and two.peer.role.phase is Phase.PERSISTING)
+
+    assert group.reconfigure(membership_of([3, 4, 5]))
+    assert group.run(100, lambda: one.writing)
+    group.network.cut_links.add((3, 1))
+    assert group.run(100, lambda: 4 in four.members.servers and 5 in five.members.servers)
+    group.network.partition([4, 5])
+    assert group.reconfigure(membership(3))
+    group.run(20)
+    leader.crash()
+
+    assert group.run(10_000, lambda: group.leader() in (four, five))
+    group.run(2000)
+    assert not one.serving
+    assert not two.serving
+    assert group.write(b"after")
+    group.heal()
+    assert group.run(10_000, lambda: group.all_serve(1, 2, 4, 5))
+    assert group.history[-1][1] == b"after"
 
 
 def somebody_can_lead(

@@ -11,7 +11,7 @@ import pytest
 
 from tests.zab.bodies import reconfiguration
 from tests.zab.group import membership, membership_of
-from tests.zab.hand import Hand, ack_epoch, bare, new_leader, of, sent
+from tests.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader, of, sent
 from tests.zab.rows import rows, z
 from zkd.config.servers import Membership, PeerAddress
 from zkd.jute.quorum import Kind, Packet
@@ -212,6 +212,46 @@ def test_a_configuration_counts_after_a_crash_only_if_its_transaction_is_in_the_
     seen = replace(membership(5), version=z("2:4"))
     assert peer_with("1:1-2", "2:1-4", seen=seen).state.last_seen == seen
     assert peer_with("1:1-2", "2:1-3", seen=seen).state.last_seen == OLD
+
+
+def test_a_reconfiguration_in_the_history_proves_that_the_one_before_is_committed() -> None:
+    state = peer_with("1:1-2", seen=OLD).state
+    zxids = (z("2:1"), z("2:2"), z("2:3"))
+    state.append([(zxid, reconfiguration(zxid, membership(n))) for n, zxid in enumerate(zxids, 4)])
+    assert (state.committed.version, state.last_seen.version) == zxids[1:]
+
+
+def syncing_with_a_logged_reconfiguration(head: int) -> Hand:
+    """Server 1 has logged one at 2:1, and awaits NEWLEADER of epoch 3. A snapshot lacks 2:1."""
+    hand = following()
+    hand.packets(1, (Kind.PROPOSAL, z("2:1"), reconfiguration(z("2:1"), membership(4)), None))
+    hand.disk()
+    hand.feed(i.Disconnected(1, "reset"))
+    hand.learn(2, conn=2)
+    hand.packets(2, leader_info(3))
+    hand.disk()
+    hand.packets(2, bare(head, z("1:2" if head == Kind.SNAP else "2:1")))
+    if head == Kind.SNAP:
+        hand.feed(i.SnapshotReceived(z("1:2")))
+    return hand
+
+
+@pytest.mark.parametrize(("head", "committed"), [(Kind.DIFF, "2:1"), (Kind.SNAP, "1:0")])
+def test_a_later_configuration_in_newleader_commits_only_what_the_leader_has(
+    head: int, committed: str
+) -> None:
+    hand = syncing_with_a_logged_reconfiguration(head)
+    hand.packets(2, new_leader(3, replace(membership(5), version=z("3:1"))))
+    assert hand.peer.state.committed.version == z(committed)
+
+
+def test_a_configuration_stays_stored_while_a_snapshot_replaces_its_transaction() -> None:
+    """After a crash the old log is back, and this server may commit it as the leader."""
+    hand = syncing_with_a_logged_reconfiguration(Kind.SNAP)
+    outputs = hand.packets(2, new_leader(3, OLD))
+    assert of(outputs, o.InstallSnapshot)
+    assert not of(outputs, o.ConfigurationSeen)
+    assert hand.peer.state.last_seen == OLD
 
 
 def test_a_transaction_that_says_reconfiguration_and_has_none_is_a_fault() -> None:
