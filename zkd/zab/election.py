@@ -223,7 +223,8 @@ class Election:
         self._polls = 0
         """How many have ended since the search began."""
         self._reached: set[int] = set()
-        """The servers that have been heard since the search began."""
+        """The servers that have been heard in the last two rounds of this search."""
+        self._reached_in_round: set[int] = set()
         self._greeted: set[int] = set()
         """The servers that got the proposal again with their first vote of this search."""
         self._lost: int | None = None
@@ -317,7 +318,7 @@ class Election:
         self._candidate = candidate
         self._ensemble_exists = False
         self._polls = 0
-        self._reached = {self.sid}
+        self._reached, self._reached_in_round = {self.sid}, {self.sid}
         self._greeted.clear()
         self._cut_off = False
         self._begin_poll(now_ms, self.settings.min_interval_ms)
@@ -518,6 +519,7 @@ class Election:
             outputs += self._answer_voter(from_sid, theirs.round) if looking else []
         elif self.searching:
             self._reached.add(from_sid)
+            self._reached_in_round.add(from_sid)
             if self._cut_off and self._reaches_quorum():
                 outputs += self._stand_again()
             if looking and theirs.round < self.round and self.sid in self.electorate.voters:
@@ -751,6 +753,7 @@ class Election:
         """Begin a later round with this proposal."""
         self._finalizing = False
         self.round = round_
+        self._reached, self._reached_in_round = self._reached_in_round, {self.sid}
         self._votes.clear()
         self._propose(vote)
         return self._notify_all()

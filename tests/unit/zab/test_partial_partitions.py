@@ -31,6 +31,20 @@ def test_the_only_voter_that_reaches_a_quorum_is_elected(voters: int, hub: int, 
     assert len(group.leaders) == epochs
 
 
+@pytest.mark.parametrize("seed", range(2))
+def test_a_voter_that_has_heard_a_quorum_one_by_one_does_not_block_the_others(seed: int) -> None:
+    """Server 5 has the best vote. It hears server 4 at first, and later only server 1."""
+    group = serving(5, seed)
+    for node in group.nodes.values():
+        node.crash()
+    group.start(4, 5)
+    group.run(1000)
+    group.nodes[4].crash()
+    group.network.cut_links |= {(5, 2), (2, 5), (5, 3), (3, 5)}
+    group.start(1, 2, 3)
+    assert group.run(20_000, lambda: group.all_serve(1, 2, 3))
+
+
 def test_a_voter_that_reaches_all_does_not_lead_with_a_log_that_lacks_commits() -> None:
     group = serving(5, 0)
     group.nodes[1].crash()
