@@ -75,7 +75,7 @@ class Peer:
         )
         self.role: Leader | Learner | None = None
         self.disk = DiskWatch()
-        self._suspicion = Suspicion(state, self.election)
+        self._suspicion = Suspicion(state, self.election, self._notify)
         self._lost: int | None = None
         """The leader of the last role, if this server has served in that role."""
         self._asked_ms: dict[int, int] = {}
@@ -282,13 +282,16 @@ class Peer:
                 state.out.append(Stranger(sid, strangers[sid], own))
             if sid in strangers or said.leader in strangers:
                 if said.state is ServerState.LOOKING:
-                    self._elect(election.answer_outsider(sid))
+                    self._notify(sid)
                 return
         self._elect(election.received(sid, said, state.now_ms))
         if said.state is not ServerState.LOOKING:
             self._agree_among_learners()
         elif sid not in election.voters and election.is_prompt(sid):
             self._asked_ms[sid] = state.now_ms
+
+    def _notify(self, sid: int) -> None:
+        self._elect(self.election.answer_outsider(sid))
 
     def _agree_among_learners(self) -> None:
         """Under a leader that knows no identities, take the best identity of its other learners.
@@ -304,7 +307,7 @@ class Peer:
         assert state.identity is not None
         for sid, theirs in others.items():
             if not theirs.settled and identities.rank(theirs) < identities.rank(state.identity):
-                self._elect(self.election.answer_outsider(sid))
+                self._notify(sid)
 
     def abstains(self) -> bool:
         """Whether this server's data must not take part in an election."""
@@ -495,7 +498,7 @@ class Peer:
         asked, self._asked_ms = self._asked_ms, {}
         for sid, asked_ms in asked.items():
             if state.now_ms - asked_ms <= ASKED_WITHIN_MS:
-                self._elect(self.election.answer_outsider(sid))
+                self._notify(sid)
 
 
 def _missing(awaited: electing.Awaited) -> str:

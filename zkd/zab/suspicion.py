@@ -13,7 +13,7 @@ The rules and their reasons: docs/development/zab.md, "A silent leader".
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from zkd.jute.election import OVER, QUESTION, SILENT, Doubt
@@ -22,6 +22,7 @@ from zkd.zab.leader import Leader
 from zkd.zab.learner import Learner
 from zkd.zab.outputs import SendDoubt, Suspected
 from zkd.zab.state import State
+from zkd.zab.zxid import is_new_epoch
 
 REASON: Final = "a quorum of voters does not hear the leader"
 
@@ -29,9 +30,11 @@ REASON: Final = "a quorum of voters does not hear the leader"
 class Suspicion:
     """This server's part in the agreement; writes to `state.out`."""
 
-    def __init__(self, state: State, election: Election) -> None:
+    def __init__(self, state: State, election: Election, notify: Callable[[int], None]) -> None:
+        """`notify` sends a server this server's notification, which states its identity."""
         self._state = state
         self._election = election
+        self._notify = notify
         self._since_ms: int | None = None
         """When this server began to suspect its leader; None if it does not."""
         self._agreed: dict[int, int] = {}
@@ -54,11 +57,19 @@ class Suspicion:
                 assert role.heartbeats is not None
                 self._since_ms, self._agreed = state.now_ms, {}
                 state.out.append(Suspected(role.leader, role.heartbeats.silent_ms(state.now_ms)))
+                self._introduce()
             self._send(
                 self._election.voters, Doubt(QUESTION, role.leader, role.epoch, state.now_ms)
             )
         else:
             self._since_ms = None
+
+    def _introduce(self) -> None:
+        """State this server's identity to the voters. A reconfiguration adds members without an
+        election, so they may not know each other's identities."""
+        if not is_new_epoch(self._state.last_seen.version):
+            for sid in sorted(self._election.voters - {self._state.sid}):
+                self._notify(sid)
 
     def received(self, sid: int, doubt: Doubt, role: Leader | Learner | None, serves: bool) -> None:
         """Take a message of another server. `serves`: this server serves in `role`."""

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.zab.group import Group
+from tests.zab.group import Group, membership_of
 from zkd.jute.election import OVER, SILENT, Doubt
 from zkd.jute.quorum import Kind
 from zkd.zab import inputs as i
@@ -83,6 +83,21 @@ def test_nobody_waits_for_the_vote_of_a_killed_leader(voters, seed):
     group.nodes[voters].crash()
     took_ms = until_next_epoch(group, *set(group.nodes) - {voters})
     assert took_ms < SETTINGS.election.finalize_ms
+
+
+@pytest.mark.parametrize("voters", [(2, 3, 4), (1, 2, 3, 4, 5), (3, 4, 5)], ids=str)
+def test_voters_that_a_reconfiguration_has_added_help_to_replace_a_silent_leader(voters):
+    election = ElectionSettings(reconfig_enabled=True)
+    group = Group(spares=2, settings=replace(SETTINGS, reconfig_enabled=True, election=election))
+    group.identifying, group.beating = set(group.nodes), dict.fromkeys(group.nodes, 1000)
+    group.network.delay_ms = (1, 2)
+    group.start()
+    assert group.run(10_000, group.all_serve)
+    assert group.reconfigure(membership_of(voters))
+    group.run(1000)
+    assert group.leader().sid == 3
+    group.nodes[3].stall(30_000)
+    assert until_next_epoch(group, *set(voters) - {3}) < 2 * SOON_MS
 
 
 def test_the_vote_of_another_absent_voter_is_awaited():
