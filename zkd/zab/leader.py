@@ -492,6 +492,9 @@ class Leader(Establishing):
         if handing is None or link.sid is None or not self._electable(link.sid):
             return
         handing.willing[link.sid] = link.acked
+        for sid in list(handing.willing):
+            if sid not in self._acks or not self._electable(sid):
+                del handing.willing[sid]  # it has left, or has lost its vote, since its answer
         leader = handing.decided(self.state.sid, self.state.verifiers)
         if leader is None:
             return

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.zab.test_disputes import leader_of_two
+from tests.unit.zab.test_reconfiguration import ack, leading, propose
+from tests.zab.group import membership_of
 from tests.zab.hand import Hand, bare, leader_info, new_leader, of, sent
 from zkd.jute.quorum import Kind, Packet, appoint
 from zkd.zab import inputs as i
@@ -61,6 +63,22 @@ def test_a_leader_that_stops_needs_a_quorum_of_the_others() -> None:
     outputs = hand.packets(2, ANSWER)
     assert sent(outputs, 1) == sent(outputs, 2) == [(Kind.HAND_OVER, 0)]
     assert not hand.peer.serving
+
+
+@pytest.mark.parametrize("change", ["disconnected", "removed"])
+def test_an_answer_counts_only_while_its_server_can_take_over(change: str) -> None:
+    hand = leading(1, 2, 4)
+    propose(hand, membership_of([2, 3, 4]))
+    hand.disk()
+    hand.feed(i.HandOver(1))
+    hand.packets(1, ANSWER)
+    if change == "disconnected":
+        hand.feed(i.Disconnected(1, "reset"))
+    else:
+        assert of(ack(hand, 2, "2:1"), o.ConfigurationActivated)
+    hand.packets(2, ANSWER)
+    assert hand.peer.serving
+    assert of(hand.tick(1001), o.HandOverRefused)
 
 
 def test_a_server_that_does_not_follow_is_refused() -> None:
