@@ -275,7 +275,7 @@ class _Run:
             last = max(op.zxid for op in history.ops if op.answered and op.writes)
             found += verdict.backed_up(history, TOP, self.operator.backup_directory, upto=last)
             for sid in self.zkd:
-                recorded = verdict.recorded(history, TOP, self.site.data(sid))
+                recorded = verdict.recorded(history, TOP, self.site.data(sid), upto=last)
                 found += [replace(one, text=f"member {sid}: {one.text}") for one in recorded]
         for played in self.played:
             gap_s = verdict.longest_without_writes(history, played.begin_s, played.end_s)
