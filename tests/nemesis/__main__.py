@@ -89,6 +89,7 @@ def main(
         raise click.UsageError(reason)
     if not set(without) >= ON_DISKS and (reason := disks.missing()):
         raise click.UsageError(f"{reason}; use --without {' --without '.join(sorted(ON_DISKS))}")
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # background jobs ignore it
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     options = Options(out, server, heals_within, pace, click.echo if verbose else lambda _: None)
     end, failed = time.monotonic() + 60 * minutes, []
