@@ -8,6 +8,7 @@ reads everything else from the file; when the file has moved on, they are forgot
 
 from __future__ import annotations
 
+import gc
 from collections import deque
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
@@ -92,6 +93,7 @@ class Validator:
         """The tree's state has more to forget that is on disk now."""
         self.digests: deque[tuple[int, int]] = deque(maxlen=DIGESTS_MAX)
         """Zxids, and the tree's digest after each."""
+        self._has_dropped = False
         self._clock = WallClock(int(monotonic() * 1000), int(time() * 1000))
 
     # -- the tree's state ----------------------------------------------------------------------
@@ -135,6 +137,8 @@ class Validator:
         )
         self.tenants.use(tree.tenants)
         self._metrics.loaded(base, tree, zxid, took_s)
+        if self._has_dropped:  # the earlier state has cycles, and this one has little in its cache
+            gc.collect()
 
     def reloaded(self) -> None:
         """Apply the limits of the configuration, which has been read again."""
@@ -151,6 +155,7 @@ class Validator:
         if self.tree is not None:
             base = self.tree.base
             self.tree = None
+            self._has_dropped = True
             self.tenants.use(None)
             assert isinstance(base, TreeReader)
             base.close()

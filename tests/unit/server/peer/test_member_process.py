@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Iterator
 from pathlib import Path
 from time import monotonic
@@ -15,6 +16,7 @@ from peer_support import FRONT_END, LIFE, Child, configured
 from zkd.bus import messages as bus
 from zkd.server.peer.member.process import MemberProcess
 from zkd.storage.log import MAX_ZXID
+from zkd.tree.state import TreeState
 from zkd.zab import outputs as o
 from zkd.zab.outputs import Serving
 from zkd.zab.votes import ServerState
@@ -161,3 +163,17 @@ def test_a_tree_that_may_be_wrong_is_not_served_in_read_only_mode(
     server.loop.run()
     server.peer._perhaps_read_only(monotonic() + 60)
     assert server.asked()["serving"] == (not doubt)
+
+
+def test_a_tree_that_is_loaded_again_frees_the_one_before(server: Server) -> None:
+    """Each has a cache of a share of `cache.bytes`, and the peer's collector is off."""
+    gc.freeze()
+    gc.disable()
+    try:
+        for incarnation in (1, 2, 3):
+            server.hears(opened(incarnation))
+            server.loop.run()
+        assert sum(type(one) is TreeState for one in gc.get_objects()) == 1
+    finally:
+        gc.enable()
+        gc.unfreeze()

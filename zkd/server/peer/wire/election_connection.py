@@ -232,6 +232,7 @@ class ElectionConnection(asyncio.Protocol):
         self._events.lost(self)
         if self._talk is not None:
             self._talk.ended(self)
+        self._exchange = self._talk = None  # they refer to this connection
 
     # -- before the first notification ---------------------------------------------------------
 

@@ -602,6 +602,7 @@ class Link(asyncio.Protocol):
         self._end()
         if self._producing is not None:
             self._producing.cancel()
+        self._exchange = None  # it refers to this link
         self.events.on_closed(self, self.reason)
 
 

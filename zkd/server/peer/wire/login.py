@@ -162,6 +162,7 @@ class ServerLogin(_Side):
         try:
             answer = step.result()
         except (SaslFailed, OperatorError) as error:
+            error.__traceback__ = None  # a cycle through `step`
             return self._failed(f"its authentication failed: {error}")
         assert self._mechanism is not None
         if not self._mechanism.done:
@@ -216,6 +217,7 @@ class ClientLogin(_Side):
         try:
             answer = step.result()
         except (SaslFailed, OperatorError) as error:
+            error.__traceback__ = None  # a cycle through `step`
             raise Malformed(f"this server cannot authenticate: {error}") from None
         if not self._success:
             return packet(GOES_ON, answer or b"")

@@ -205,6 +205,8 @@ class LearnerListener:
         for task in list(self._tasks):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        self._acceptor = None  # it refers to this listener, as the links do
+        self._learners.clear()
         for link in list(self.links):
             link.close(reason)
         for link in list(self._entering):
@@ -342,11 +344,11 @@ async def _link(
     link.dialed = address
     await sockets.adopt(loop, link, sock, settings.security, host)
     try:
-        await asyncio.shield(link.ready)
+        await asyncio.wait([link.ready])  # raising its exception here would form a cycle
     except BaseException:
         link.abort("no longer needed")
         raise
-    inner.given = True
+    inner.given = link.ready.exception() is None
     if link.closed:
         raise ConnectionError(link.reason)
     return link

@@ -215,7 +215,7 @@ async def _drop(tasks: set[asyncio.Task[socket.socket]]) -> None:
 async def _dial_one(
     loop: asyncio.AbstractEventLoop, address: Address, options: SocketOptions
 ) -> socket.socket:
-    error: OSError = OSError(f"{address[0]} has no address")
+    reason = f"{address[0]} has no address"
     for family, where in await resolve(loop, address):
         sock = socket.socket(family, socket.SOCK_STREAM)
         try:
@@ -224,13 +224,13 @@ async def _dial_one(
             await loop.sock_connect(sock, where)
         except OSError as e:
             sock.close()
-            error = e
+            reason = str(e)  # the exception itself would form a cycle with this frame
         except BaseException:
             sock.close()
             raise
         else:
             return sock
-    raise error
+    raise OSError(reason)
 
 
 async def adopt(
@@ -420,5 +420,6 @@ class Acceptor:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        self._tasks.clear()
         for sock in self._listeners:
             sock.close()
