@@ -14,6 +14,10 @@ MEND_ROW = (
     "run `zkd check` to list all damaged data; then stop the server and run `zkd restore SNAPSHOT "
     "--keep-log`, which rebuilds the tree and replays the log (docs/repair.md)"
 )
+MEND_READ = (
+    "first look for disk errors in `dmesg`, because SQLite reports a failed read as a malformed "
+    f"file; if the disk works, {MEND_ROW}"
+)
 
 
 class LogFull(Exception):
@@ -71,7 +75,7 @@ class RowDamaged(TreeDamaged, ClientRefusal):
     """A row of the tree does not agree with its checksum, or its page cannot be read. Whoever asked
     for it on a client's behalf refuses that client (DATAINCONSISTENCY); nobody else is harmed."""
 
-    def __init__(self, what: str, where: str) -> None:
-        Exception.__init__(self, what, where, MEND_ROW)
-        self.what, self.where, self.mend = what, where, MEND_ROW
+    def __init__(self, what: str, where: str, mend: str = MEND_ROW) -> None:
+        Exception.__init__(self, what, where, mend)
+        self.what, self.where, self.mend = what, where, mend
         self.code = Err.DATA_INCONSISTENCY

@@ -17,7 +17,7 @@ from typing import Any
 import apsw
 
 from zkd.storage import database
-from zkd.storage.errors import RowDamaged, TreeDamaged
+from zkd.storage.errors import MEND_READ, MEND_ROW, RowDamaged, TreeDamaged
 from zkd.storage.files import find_log
 from zkd.storage.files import tree_path as tree_path
 from zkd.storage.schema import TreeMeta, join
@@ -100,7 +100,7 @@ class TreeReader:
     def refresh(self) -> int:
         """Move to the newest snapshot; its zxid. What was handed out before stays as it was."""
         self._cursor.close()
-        self.db.execute("COMMIT")
+        self.db.execute("ROLLBACK")  # COMMIT would fail after a page could not be read
         self._cursor = self.db.cursor()
         self._execute = self._cursor.execute
         self.db.execute("BEGIN")
@@ -134,7 +134,8 @@ class TreeReader:
     def _damaged(self, path: str, error: Exception | None = None) -> RowDamaged:
         """The error to raise for a damaged row, after it has been reported."""
         why = f"cannot be read ({error})" if error else "does not match its checksum"
-        damaged = RowDamaged(f"the data of {path} {why}", str(self.path))
+        mend = MEND_READ if isinstance(error, apsw.CorruptError) else MEND_ROW
+        damaged = RowDamaged(f"the data of {path} {why}", str(self.path), mend)
         if self._on_damage is not None:
             self._on_damage(damaged)
         return damaged

@@ -1,4 +1,4 @@
-"""An SQLite VFS that fails where a test wants it: the n-th write or sync of a file."""
+"""An SQLite VFS that fails where a test wants it: the n-th read, write or sync of a file."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ class Faults:
 
     `op` is "write" or "sync"; `action`: "full" (SQLITE_FULL, nothing written), "eio", "short" (half
     of it written, then eio). It lasts for `times` hits from the `first` on, 0 for ever.
+    The `op` "read" always fails with EIO.
     """
 
     op: str = ""
@@ -47,6 +48,11 @@ class _File(apsw.VFSFile):
         self._faults = faults
         self._name = name.filename() if isinstance(name, apsw.URIFilename) else str(name)
         super().__init__("", name, flags)
+
+    def xRead(self, amount: int, offset: int) -> bytes:
+        if self._faults.op == "read" and self._faults.strikes("read", self._name):
+            raise apsw.CorruptError("a failed read, by the test")  # what SQLite makes of EIO
+        return super().xRead(amount, offset)
 
     def xWrite(self, data: bytes, offset: int) -> None:
         if self._faults.strikes("write", self._name):
