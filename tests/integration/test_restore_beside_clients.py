@@ -7,7 +7,7 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -15,11 +15,14 @@ from kazoo.exceptions import BadVersionError
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 import zkd.testing
+from tests.harness import wire
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
+from zkd.restore.live import LiveRestore
 from zkd.testing import Server
 
 MAXBUFFER = 20_000
+CREATE_CONTAINER = 19
 
 
 @pytest.fixture(scope="module", name="server")
@@ -109,3 +112,70 @@ def test_sigterm_leaves_no_temporary_tree(server: Server, tmp_path: Path) -> Non
         process.terminate()
         until(lambda: process.poll() is not None)
     assert (process.returncode, list(tmp_path.iterdir())) == (-signal.SIGTERM, [])
+
+
+def create_containers(server: Server, *paths: str) -> None:
+    with wire.Client(server.port) as client:
+        for path in paths:
+            client.ask(CREATE_CONTAINER, wire.create(path, b"", wire.OPEN, 4))
+
+
+def after_the_plan(monkeypatch: pytest.MonkeyPatch, action: Callable[[], object]) -> None:
+    carry_out = LiveRestore.carry_out
+    monkeypatch.setattr(LiveRestore, "carry_out", lambda *given: (action(), carry_out(*given))[1])
+
+
+def test_a_parent_that_a_client_creates_as_a_container_keeps_the_restored_children(
+    server: Server, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Curator creates missing parents as containers."""
+    client = server.client()
+    client.create("/raced", b"top")
+    client.create("/raced/child", b"value")
+    arguments = restore(server, "/raced", client.last_zxid)
+    client.delete("/raced", recursive=True)
+    after_the_plan(monkeypatch, lambda: create_containers(server, "/raced"))
+    assert run_zkd(*arguments)[0] == 0
+    assert [client.get(path)[0] for path in ("/raced", "/raced/child")] == [b"top", b"value"]
+
+
+def test_a_znode_that_a_new_child_saves_from_replacement_gets_its_data(
+    server: Server, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = server.client()
+    client.create("/saved", b"top")
+    arguments = restore(server, "/saved", client.last_zxid)
+    client.delete("/saved")
+    create_containers(server, "/saved")
+    after_the_plan(monkeypatch, lambda: client.create("/saved/new"))
+    assert run_zkd(*arguments)[0] == 0
+    assert (client.get("/saved")[0], client.get_children("/saved")) == (b"top", ["new"])
+
+
+@pytest.mark.parametrize("options", [(), ("--only-missing",)])
+def test_children_come_back_if_their_empty_container_is_removed_meanwhile(
+    server: Server, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
+) -> None:
+    client, top = server.client(), f"/emptied-{len(options)}"
+    create_containers(server, top, f"{top}/queue")
+    item = client.create(f"{top}/queue/item-", b"value", sequence=True)
+    arguments = restore(server, top, client.last_zxid)
+    client.delete(item)
+    after_the_plan(monkeypatch, lambda: client.delete(top, recursive=True))  # as the server does
+    assert run_zkd(*arguments, *options)[0] == 0
+    assert client.get(item)[0] == b"value"
+    assert client.create(f"{top}/queue/item-", sequence=True) > item
+
+
+def test_znodes_below_a_present_ephemeral_are_not_reported_as_created(
+    server: Server, run_zkd: RunZkd
+) -> None:
+    client = server.client()
+    client.create("/held/child", makepath=True)
+    zxid = client.last_zxid
+    client.delete("/held", recursive=True)
+    client.create("/held", ephemeral=True)
+    status, printed = run_zkd(*restore(server, "/held/child", zxid))
+    assert (status, "ephemeral" in printed) == (2, True)
+    done = json.loads(run_zkd(*restore(server, "/held", zxid), "--only-missing", "--json")[1])
+    assert (done["created"], len(done["ephemerals_kept"])) == (0, 1)

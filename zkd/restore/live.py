@@ -11,9 +11,10 @@ from __future__ import annotations
 import shlex
 import tempfile
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -21,12 +22,15 @@ from zkd.archive.omitted_files import has_omitted
 from zkd.archive.recording import base_of
 from zkd.archive.replay import no_such_znode
 from zkd.base.errors import OperatorError
+from zkd.base.omitted import is_omitted
 from zkd.config import Config
 from zkd.config.derived import tree_settings
+from zkd.jute.codec import int_at
 from zkd.local import rewriting
 from zkd.local.histories import server_history
 from zkd.local.processes import folder_of_server
 from zkd.local.server_files import arguments_for
+from zkd.local.trusted import HEADER_BYTES
 from zkd.restore.past import PastTree, require_same_ensemble
 from zkd.snapshots.current import CurrentTree, open_current
 from zkd.snapshots.taking import DEFAULT_FORMAT, take
@@ -37,9 +41,10 @@ from zkd.storage.log import MAX_ZXID
 from zkd.storage.recovery import explained
 from zkd.storage.rows import Row, Rows
 from zkd.storage.schema import join
-from zkd.tree import rewrite
-from zkd.tree.paths import ROOT
-from zkd.tree.stat import CZXID, MZXID
+from zkd.tree import ephemeral, rewrite
+from zkd.tree.paths import ROOT, parent_and_name
+from zkd.tree.settings import TreeSettings
+from zkd.tree.stat import CVERSION, CZXID, MZXID, VERSION, num_children, owner
 
 CREATE: Final = "create"
 CHANGE: Final = "change"
@@ -120,6 +125,7 @@ class LiveRestore:
         if not plan.size or request.only_missing:
             return plan.counts
         leaves = _not_left_over(plan, self.began)
+        request = replace(request, keeps_types=True)  # no pass follows that could create them again
         with ExitStack() as stack:
             with present_tree(request.server, self.session.zxid) as present:
                 rest = stack.enter_context(planned(present, self.past.reader, request, leaves))
@@ -133,7 +139,42 @@ class LiveRestore:
                     progress("writes", done, plan.size)
                 yield part
 
-        rewriting.write(self.session, counted(), self.request.server.jute_maxbuffer)
+        server = self.request.server
+        parts = _with_removable_parents(counted(), self.past.reader, server)
+        rewriting.write(self.session, parts, server.jute_maxbuffer)
+
+
+def _with_removable_parents(parts: Iterable[bytes], past: Rows, server: Config) -> Iterator[bytes]:
+    """Add the creation of containers and TTL znodes just before their children. The server may have
+    removed them since the plan, because they were empty. A create ignores an existing znode."""
+    settings = tree_settings(server)
+
+    def creates(path: str) -> Iterator[bytes]:
+        node = past.node(path)
+        if node is None or is_omitted(node[0]):
+            return
+        data, stat, acl = node
+        if ephemeral.kind(owner(stat), settings) not in (ephemeral.CONTAINER, ephemeral.TTL):
+            return
+        yield from creates(above := parent_and_name(path)[0])
+        counter = int_at(parent[1], CVERSION) if (parent := past.node(above)) else 0
+        version = int_at(stat, VERSION)
+        part = rewrite.create(
+            path, data, acl, raw_owner=owner(stat), version=version, parents_counter=counter
+        )
+        # The rest of a shortened part would change an existing znode.
+        yield (
+            part
+            if len(part) + HEADER_BYTES <= server.jute_maxbuffer
+            else rewrite.shortened(part)[0]
+        )
+
+    last = ROOT
+    for part in parts:
+        parent = parent_and_name(rewrite.path_of(part))[0] if part[:1] == rewrite.CREATE else last
+        if parent != last:
+            yield from creates(last := parent)
+        yield part
 
 
 @contextmanager
@@ -152,11 +193,13 @@ def first_plan(past: PastTree, request: Request, committed: int | None) -> Itera
     used. Raises OperatorError."""
     if past.reader.node(request.below) is None:
         raise no_such_znode(request.below, past.reader.zxid)
-    leaves = _existing if request.only_missing else None
+    settings = tree_settings(request.server)
+    leaves = partial(_existing, settings) if request.only_missing else None
     with ExitStack() as stack:
         with present_tree(request.server, committed) as present:
             if not request.other_ensemble:
                 require_same_ensemble(past, request.server, present, present.node_count)
+            _require_no_ephemeral_above(request.below, present, settings)
             plan = stack.enter_context(planned(present, past.reader, request, leaves))
         yield plan
 
@@ -196,8 +239,19 @@ def planned(present: Rows, past: Rows, request: Request, leaves: Leaves | None) 
         yield plan
 
 
-def _existing(present: Row | None, wanted: Row | None) -> bool:
-    """Leaves alone every znode that exists."""
+def _require_no_ephemeral_above(path: str, present: Rows, settings: TreeSettings) -> None:
+    while path != ROOT:
+        node = present.node(path := parent_and_name(path)[0])
+        if node is not None and ephemeral.kind(owner(node[1]), settings) == ephemeral.NORMAL:
+            what = "this ancestor is now ephemeral, so it cannot have children"
+            raise OperatorError(what, path, "stop its client, or delete it")
+
+
+def _existing(settings: TreeSettings, present: Row | None, wanted: Row | None) -> bool:
+    """Leaves alone every znode that exists. The comparison itself keeps and reports an ephemeral
+    that is in the way of children."""
+    if present is not None and wanted is not None and num_children(wanted[3]):
+        return ephemeral.kind(owner(present[3]), settings) != ephemeral.NORMAL
     return present is not None
 
 
@@ -207,11 +261,14 @@ def _not_left_over(first: Plan, began: int) -> Leaves:
     def leaves(present: Row | None, wanted: Row | None) -> bool:
         if wanted is None:
             return True
+        path = join(wanted[0], wanted[1])
+        above = (path[:at] for at in range(len(path) + 1) if path[at : at + 1] in ("/", ""))
+        is_replaced = bool(first.replaced) and not first.replaced.isdisjoint(above)
         if present is None:
-            path = join(wanted[0], wanted[1])
-            above = (path[:at] for at in range(len(path) + 1) if path[at : at + 1] in ("/", ""))
-            return not first.replaced or first.replaced.isdisjoint(above)
+            return not is_replaced
         created, changed = (int.from_bytes(present[3][at : at + 8]) for at in (CZXID, MZXID))
+        if is_replaced and changed <= began:  # a new child has prevented its deletion
+            return False
         return created <= began or changed != created
 
     return leaves
