@@ -26,6 +26,7 @@ from zkd.restore.live import CHANGE, CREATE, DELETE, Plan, Request
 from zkd.restore.past import PastTree, RestoreSource
 from zkd.restore.stopped import StoppedServer
 from zkd.snapshots.current import require_data
+from zkd.storage.files import find_log
 from zkd.storage.renewal import ZXID_MAX, Renewal, line_of
 from zkd.storage.restore import ExistingData, Restored
 from zkd.storage.undo import Undone
@@ -210,7 +211,7 @@ def _restore(
         if done.replayed:
             click.echo(f"and {done.replayed} later transactions from the log")
         _print_files(server, done)
-        if done.moved and existing is ExistingData.REPLACE:
+        if any(find_log(folder).exists() for folder in done.moved):
             way_back = shlex.join(["zkd", "restore", "--undo", *arguments_for(server)])
             click.echo(f"to undo: {way_back}")
         if other_ensemble:

@@ -24,10 +24,12 @@ from zkd.restore.past import PastTree, RestoreSource, require_same_ensemble
 from zkd.snapshots.origin import seal_history
 from zkd.snapshots.reading import native_file
 from zkd.storage.check import Progress, check
-from zkd.storage.files import find_log
+from zkd.storage.files import PENDING_RESTORES, find_log
+from zkd.storage.generation import remove_tree
 from zkd.storage.renewal import Renewal
 from zkd.storage.replay import replayer
-from zkd.storage.restore import ExistingData, Restored, locked, restore
+from zkd.storage.restore import ExistingData, Restored, locked, restore, writing
+from zkd.storage.snapshot import require_related
 from zkd.storage.undo import Undone, undo
 from zkd.tree.paths import ROOT
 
@@ -74,7 +76,7 @@ class StoppedServer:
             settings,
             effects_of=replayer(settings),
             folder=None if folder is None else folder.absolute(),
-            before_replacing=lambda: seal_history(server),
+            before_replacing=self._before_replacing,
             renewal=self._with_archives(self.renewal),
         )
 
@@ -90,7 +92,7 @@ class StoppedServer:
             effects_of=replayer(settings),
             progress=self.progress,
             existing=existing,
-            before_replacing=lambda: seal_history(server),
+            before_replacing=self._before_replacing,
             renewal=renewal,
             other_ensemble=other_ensemble,
         )
@@ -98,6 +100,14 @@ class StoppedServer:
             for first in check(server.data_dir, server.data_log_dir, settings.tree, self.progress):
                 raise OperatorError(f"restored, but {first.what}", first.where, first.mend)
         return done
+
+    def _before_replacing(self) -> None:
+        """Seal the history, and cancel an HTTP restore that a crash has interrupted: the next start
+        would put its snapshot in place of the restored data."""
+        seal_history(self.server)
+        with writing(self.server.data_dir):
+            for upload in self.server.data_dir.glob(PENDING_RESTORES):
+                remove_tree(upload)
 
     def _with_archives(self, renewal: Renewal, *, backup: bool = True) -> Renewal:
         """Add what the server's history and configured backup know. Their errors are warnings."""
@@ -138,5 +148,8 @@ def _require_own(past: PastTree, server: Config) -> None:
         try:
             present = stack.enter_context(present_tree(server, None))
         except (OperatorError, apsw.Error):  # lost or damaged data is a reason to restore
+            if not past.is_own:
+                folders = server.data_dir, server.data_log_dir
+                require_related(past.ensemble, past.where, *folders, "--other-ensemble")
             return
         require_same_ensemble(past, server, present, present.node_count)

@@ -40,7 +40,8 @@ class Folders:
 
     @property
     def all(self) -> tuple[Path, ...]:
-        return tuple(dict.fromkeys((self.log, self.data, self.data / SNAPSHOTS_NAME)))
+        folders = self.log, self.data, self.data / SNAPSHOTS_NAME
+        return tuple({one.resolve(): one for one in folders}.values())
 
     def sets(self, *kinds: str) -> list[str]:
         """The names of all that was put aside in these ways, the newest first."""
@@ -76,8 +77,11 @@ class Move:
 
 
 def moves_aside(files: Iterable[Path], name: str) -> list[Move]:
-    """The moves of files into the directory `name` beside each."""
-    return [Move(path, path.parent / name / path.name, aside=True) for path in files]
+    """The moves of files into the directory `name` beside each. A directory may have two paths:
+    dataLogDir can be a link to dataDir."""
+    first: dict[Path, Path] = {}
+    once = dict.fromkeys(first.setdefault(p.parent.resolve(), p.parent) / p.name for p in files)
+    return [Move(path, path.parent / name / path.name, aside=True) for path in once]
 
 
 def put_aside(folders: Folders, files: Iterable[Path], kind: str = REPLACED) -> tuple[Path, ...]:

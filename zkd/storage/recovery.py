@@ -41,7 +41,7 @@ from zkd.storage.files import (
     TREE_FILE,
     UNPACKED,
 )
-from zkd.storage.log import LogWriter
+from zkd.storage.log import MAX_ZXID, LogWriter
 from zkd.storage.logkeeper import WAL_START_BYTES
 from zkd.storage.lost_log import replace_lost_log
 from zkd.storage.mark import Mark
@@ -435,10 +435,11 @@ def replay(
     effects_of: EffectsOf,
     settings: StorageSettings,
     progress: Progress | None,
+    upto: int = MAX_ZXID,
 ) -> int:
-    """Bring the rows above T into the tree writer; how many there were."""
+    """Bring the rows above T up to `upto` into the tree writer; how many there were."""
     log, tree = opened.log, opened.tree
-    total = log.count(tree.zxid)
+    total = log.count(tree.zxid) - log.count(upto)
     done = 0
     while done < total:
         with _reading(tree, settings) as reader:
@@ -477,6 +478,6 @@ def _replay_some(
         count += 1
         if progress is not None and (done + count) % PROGRESS_ROWS == 0:
             progress(done + count, total)
-        if count >= REPLAY_ROWS and not opened.tree.fuzzy:
+        if done + count == total or (count >= REPLAY_ROWS and not opened.tree.fuzzy):
             break
     return count

@@ -401,8 +401,9 @@ class Restore:
             self._put_aside([*old_files, *later, *old_identity], *new_identity, new_log)
         except BaseException:
             (self.data_dir / NEW_IDENTITY).unlink(missing_ok=True)
+            if fresh.exists():  # otherwise it has become the server's log, which needs the tree
+                remove_tree(tree_path(self.data_dir, number))
             remove_tree(fresh)
-            remove_tree(tree_path(self.data_dir, number))
             raise
         return count
 
@@ -464,14 +465,25 @@ class Restore:
             log = LogWriter(path, cache_bytes=self.settings.log_cache_bytes)
         with closing(log):
             old = log.meta.generation
-            self._compare(log)
-            replayed = self._replay(log, old + 1)
+            upto = self._committed(log)
+            if not self._compare(log) and upto == self.reader.zxid:
+                upto = log.end
+            replayed = self._replay(log, old + 1, upto)
         name = tree_path(self.data_dir, old).name
         self._put_aside([p for p in files_of(self.data_dir) if p.name.startswith(name)])
         return replayed
 
-    def _compare(self, log: LogWriter) -> None:
-        """OperatorError unless the log goes on from the snapshot, and has its digest there."""
+    def _committed(self, log: LogWriter) -> int:
+        """The zxid up to which the log is replayed. A member's leader decides about the rows that
+        the old tree did not have."""
+        claims, _ = read_mark(self.log_dir / MARK_NAME)
+        if self.settings.commit_on_append or claims is None or claims.log_id != log.meta.id:
+            return log.end
+        return max(claims.tree_synced, self.reader.zxid)
+
+    def _compare(self, log: LogWriter) -> bool:
+        """OperatorError unless the log goes on from the snapshot, and has its digest there. False
+        if only the tree after the replay can show that."""
         zxid, where = self.reader.zxid, str(log.path)
         if not log.meta.purged_to <= zxid <= log.end:
             raise OperatorError(
@@ -480,21 +492,21 @@ class Restore:
                 where,
                 "use a snapshot within the range of the log, or --replace",
             )
-        if log.meta.id == self.reader.id:
-            return
-        digest = _digest_at(log, zxid)
-        if digest is None:
+        if log.meta.id == self.reader.id:  # a copy of the directories has that ID too
+            if not self.reader.digest or _digest_in(log, zxid) in (None, self.reader.digest):
+                return True
+        elif (digest := _digest_at(log, zxid)) is None:
             if self.reader.digest and log.end > zxid:
-                return  # the tree after the replay will be compared
+                return False
         elif digest == self.reader.digest:
-            return
+            return True
         raise OperatorError(
             "this snapshot cannot be identified as part of this server's history",
             where,
             "use a snapshot of this server, or --replace",
         )
 
-    def _replay(self, log: LogWriter, number: int) -> int:
+    def _replay(self, log: LogWriter, number: int, upto: int) -> int:
         """Write the next tree, bring the log into it, check it, and name it."""
         path = self._write_tree(number, log.meta.id)
         mark = Mark(self.log_dir)
@@ -504,7 +516,7 @@ class Restore:
             total = log.count(tree.zxid)
             # What is good is replayed; the start will say that more is missing.
             with suppress(LogCorrupt, apsw.CorruptError):
-                replay(now, self.effects_of, self.settings, partial(self.progress, "log"))
+                replay(now, self.effects_of, self.settings, partial(self.progress, "log"), upto)
             tree.flush()
             replayed = total - log.count(tree.zxid)
             self.node_count = tree.node_count
@@ -529,6 +541,14 @@ def later_snapshots(data_dir: Path, zxid: int) -> list[Path]:
     found = (data_dir / SNAPSHOTS_NAME).glob("snapshot.*")
     later = sorted(path for path in found if path.is_file() and zxid_of(path.name) > zxid)
     return later + [mark for path in later if (mark := by_hand_mark(path)).exists()]
+
+
+def _digest_in(log: LogWriter, zxid: int) -> int | None:
+    """The digest that transaction `zxid` carries; None if its row is missing or damaged."""
+    with suppress(OperatorError, apsw.CorruptError, Malformed):
+        for found, body in log.verify(zxid - 1) if zxid > log.meta.purged_to else ():
+            return txn.decode(body).digest if found == zxid else None
+    return None
 
 
 def _digest_at(log: LogWriter, zxid: int) -> int | None:

@@ -114,8 +114,6 @@ def _wanted(folders: Folders, folder: Path | None) -> str:
         [name for name in folders.sets(kind) if find_log(folders.log / name).exists()]
         for kind in (REPLACED, UNDONE)
     )
-    if folder is None and replaced:
-        return replaced[0]
     known = ", ".join(str(folders.log / name) for name in (*replaced, *undone))
     mend = (
         f"specify one of these directories: {known}"
@@ -123,6 +121,14 @@ def _wanted(folders: Folders, folder: Path | None) -> str:
         else "only a restore with --replace can be undone"
     )
     if folder is None:
+        for name in folders.sets(REPLACED):
+            if name in replaced:
+                return name
+            if (folders.data / name / IDENTITY_NAME).exists():
+                what = "the last restore found no log to save, so it cannot be undone"
+                again = "run `zkd restore FILE CONFIG --replace` with the tree-N.db there"
+                older = f"; for older data, {mend}" if known else ""
+                raise OperatorError(what, str(folders.data / name), again + older)
         raise OperatorError("there is no restore to undo", str(folders.log), mend)
     beside = {one.resolve() for one in folders.all}
     if folder.name not in (*replaced, *undone) or folder.resolve().parent not in beside:

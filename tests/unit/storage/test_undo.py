@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import shutil
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,10 +14,18 @@ import pytest
 from storage_model import SMALL, Model, dump, effects_of, expected, feed, open_engine
 
 from tests.harness.snapshot_files import take
+from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.storage import aside
 from zkd.storage.aside import Folders, take_back
-from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME, DiskReserve
+from zkd.storage.files import (
+    LOG_NAME,
+    MARK_NAME,
+    OLD_LOG_NAME,
+    OLD_MARK_NAME,
+    DiskReserve,
+    pending_restore,
+)
 from zkd.storage.log import LogReader
 from zkd.storage.renewal import NEW_IDENTITY
 from zkd.storage.restore import ExistingData, Restored, restore
@@ -250,3 +259,87 @@ def test_a_tree_comes_with_its_own_log(tmp_path: Path, damage: str) -> None:
     done = replaced(tmp_path, tree)
     assert done.refusal is None
     assert dump(tmp_path) == expected(early if damage else model)
+
+
+def test_an_interruption_after_the_last_move_keeps_the_restored_tree(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    killed(tmp_path, Model())
+    early = kept(tmp_path)
+    killed(tmp_path, Model(), "/a")
+
+    def interrupted(_: Path) -> None:
+        if not (tmp_path / "data" / aside.JOURNAL).exists():
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(aside, "sync_folder", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        replaced(tmp_path, early)
+    open_engine(tmp_path).close()
+    assert dump(tmp_path) == expected(Model())
+
+
+def test_an_older_restore_is_not_undone_in_place_of_one_that_found_no_log(tmp_path: Path) -> None:
+    killed(tmp_path, Model())
+    early = kept(tmp_path)
+    killed(tmp_path, Model(), "/ancient")
+    first = replaced(tmp_path, early).moved[0]
+    for path in (tmp_path / "log").glob("transactions.*"):
+        path.unlink()
+    replaced(tmp_path, early)
+    with pytest.raises(OperatorError, match="found no log"):
+        undone(tmp_path)
+    assert undone(tmp_path, first).zxid == 1
+
+
+def test_the_log_directory_may_be_a_link_to_the_data_directory(tmp_path: Path) -> None:
+    (tmp_path / "data").mkdir()
+    (tmp_path / "log").symlink_to("data")
+    killed(tmp_path, Model())
+    early = kept(tmp_path)
+    killed(tmp_path, Model(), "/a")
+    assert replaced(tmp_path, early).zxid == 0
+    assert undone(tmp_path).zxid == 1
+
+
+def test_the_log_is_not_kept_for_the_tree_of_a_copy_that_has_diverged(tmp_path: Path) -> None:
+    """Both have the ID of one log, and no later transaction shows the difference."""
+    original, copy = tmp_path / "original", tmp_path / "copy"
+    killed(original, Model())
+    shutil.copytree(original, copy)
+    killed(original, Model(), "/a")
+    killed(copy, Model(), "/b")
+    open_engine(copy).close()
+    with pytest.raises(OperatorError, match="this server's history"):
+        replaced(original, copy / "data" / "tree-1.db", ExistingData.KEEP_LOG)
+
+
+@pytest.mark.parametrize("option", ["--replace", "--undo"])
+def test_an_upload_that_a_crash_has_left_does_not_replace_a_later_restore(
+    tmp_path: Path, option: str
+) -> None:
+    killed(tmp_path, Model())
+    early = kept(tmp_path)
+    replaced(tmp_path, early)
+    upload = shutil.copy(early, pending_restore(tmp_path / "data", "1"))
+    source = [early] if option == "--replace" else []
+    words = ["restore", *source, option, "--data", tmp_path / "data", "--log-dir", tmp_path / "log"]
+    assert cli.main(list(map(str, words))) == 0
+    assert not upload.exists()
+
+
+def test_a_member_that_keeps_its_log_does_not_commit_its_proposals(tmp_path: Path) -> None:
+    member, model = replace(LAZY, commit_on_append=False), Model()
+    killed(tmp_path, model)
+    early = kept(tmp_path)
+    killed(tmp_path, model, "/committed")
+    open_engine(tmp_path).close()
+    engine = open_engine(tmp_path, member)
+    engine.open_incarnation()
+    engine.append([model.create("/proposed")])
+    engine.close()
+    places = tmp_path / "data", tmp_path / "log"
+    keep = ExistingData.KEEP_LOG
+    restore(early, *places, member, effects_of=effects_of, progress=lambda *_: None, existing=keep)
+    with closing(open_engine(tmp_path, member)) as engine:
+        assert (engine.committed, engine.durable) == (1, 2)
