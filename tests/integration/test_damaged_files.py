@@ -27,7 +27,7 @@ from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli, testing
 from zkd.storage.database import PAGE_BYTES
-from zkd.storage.log import LogReader
+from zkd.storage.log import LogReader, LogWriter
 from zkd.storage.reader import TreeReader
 from zkd.testing.throwaway import Server, ServerFailed
 
@@ -83,6 +83,8 @@ def _image() -> Iterator[Image]:
         with testing.server({**SETTINGS, "dataDir": str(data)}) as server:
             fill(image, server, range(FIRST))
             server.stop()
+            # The server leaves its WAL if a reader outlives the storage process.
+            LogWriter(data / "transactions.db", cache_bytes=0).close()
             image.snapshot = folder / "kept.zkd"
             take_snapshot(data, image.snapshot)
             image.first_end = log_end(data)
