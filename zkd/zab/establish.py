@@ -107,7 +107,7 @@ class Establishing:
         """The last one that was asked: does a quorum follow?"""
         self._followed = 0
         """Up to here a quorum has acknowledged: it has followed since that was proposed."""
-        self.sides = Sides(state, self.links, self.report)
+        self.sides = Sides(state, self.links)
         self._reports: deque[tuple[int, int | None, int]] = deque()
         """To be confirmed: the question to wait for, the side connection or None, the tag."""
         self._disputes = Disputes()
@@ -499,9 +499,6 @@ class Establishing:
             self._drop(link, reason, dead=dead)
 
     # ---- what the leader that serves makes of it
-
-    def report(self, side: int | None, tag: int) -> None:
-        raise NotImplementedError
 
     def _serve(self) -> None:
         raise NotImplementedError

@@ -335,7 +335,7 @@ class Leader(Establishing):
             self.state.out.append(SendPackets(conn, (packet,)))
 
     def received(self, conn: int, packets: Sequence[Packet]) -> None:
-        if self.sides.takes(conn, packets):
+        if self.sides.takes(conn, packets, self.report):
             if self._syncs or self._reports:
                 self._ask()
             return

@@ -80,7 +80,7 @@ class ObserverMaster:
         self.state = state
         self.epoch = epoch
         self.links: dict[int, LearnerLink] = {}
-        self.sides = Sides(state, self.links, reports.ask)
+        self.sides = Sides(state, self.links)
         self._ask = ask
         self._reports = reports
         self._informed = state.positions.delivered
@@ -198,7 +198,7 @@ class ObserverMaster:
         self.links[conn] = LearnerLink(conn, now + settings.init_ms, now)
 
     def received(self, conn: int, packets: Sequence[Packet]) -> None:
-        if self.sides.takes(conn, packets):
+        if self.sides.takes(conn, packets, self._reports.ask):
             return
         link = self.links.get(conn)
         if link is None:

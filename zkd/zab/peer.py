@@ -381,6 +381,8 @@ class Peer:
             # Operators grep for "no more": docs/runbooks/leader-flapping.md.
             state.out.append(Warned(f"{self.server_state.name} no more: {role.over}", role.over))
             self.role = None
+            if isinstance(role, Learner):
+                role.reports = role.master = None  # they refer to the role
             if isinstance(role, Leader) and role.halt is not None:
                 self._outvoted = role
             elif role.halt is not None:

@@ -26,19 +26,19 @@ from zkd.zab.learner_link import LearnerLink, LinkPhase
 from zkd.zab.outputs import Close, SendPackets, Touched
 from zkd.zab.state import State
 
+Confirm = Callable[[int, int], None]
+"""Has a report confirmed, given its side connection and its number."""
+
 
 class Sides:
     """The side connections of one leader or observer master; writes to `state.out`."""
 
-    def __init__(
-        self, state: State, links: dict[int, LearnerLink], confirm: Callable[[int, int], None]
-    ) -> None:
-        """`links`: the owner's connections. `confirm(side, number)` has a report confirmed."""
+    def __init__(self, state: State, links: dict[int, LearnerLink]) -> None:
+        """`links`: the owner's connections."""
         self.state = state
         self.mains: dict[int, LearnerLink] = {}
         """The main connection of each side connection."""
         self._links = links
-        self._confirm = confirm
 
     def offer(self, link: LearnerLink) -> bytes | None:
         """The data of UPTODATE. They fit no other connection, also of an earlier process."""
@@ -46,7 +46,7 @@ class Sides:
             return None
         return f"side {self.state.current} {link.sid} {link.conn}".encode()
 
-    def takes(self, conn: int, packets: Sequence[Packet]) -> bool:
+    def takes(self, conn: int, packets: Sequence[Packet], confirm: Confirm) -> bool:
         """Handle these packets if they belong to a side connection, or begin one."""
         if conn not in self.mains:
             if not packets or packets[0][0] != Kind.SIDE:
@@ -59,7 +59,7 @@ class Sides:
         if main is not None and main.conn in self._links:
             try:
                 for packet in packets:
-                    self._handle(conn, main, packet)
+                    self._handle(conn, main, packet, confirm)
             except Malformed as fault:
                 self._close(conn, str(fault))
         return True
@@ -74,14 +74,14 @@ class Sides:
                 return
         self._close(conn, "a side connection that was not offered")
 
-    def _handle(self, conn: int, main: LearnerLink, packet: Packet) -> None:
+    def _handle(self, conn: int, main: LearnerLink, packet: Packet, confirm: Confirm) -> None:
         kind, zxid, data, _ = packet
         if kind == Kind.PING:
             touches = read_touches(data)
             if touches:
                 self.state.out.append(Touched(main.conn, touches))
             if zxid:
-                self._confirm(conn, zxid)
+                confirm(conn, zxid)
         elif kind == Kind.QUESTION:
             main.answered = max(main.answered, zxid)
         elif kind == Kind.ACK:
