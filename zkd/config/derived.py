@@ -117,3 +117,9 @@ def election_wait_s(config: Config) -> float:
 def grant_length_s(config: Config) -> float:
     """How long a learner's front-ends may serve after it has last heard the leader."""
     return config.sync_limit * config.tick_time / 1000 + election_wait_s(config)
+
+
+def listen_backlog(config: Config) -> int:
+    """How many connections may wait to be accepted by a front-end. With Apache ZooKeeper's default
+    of 50, clients meet SYN retransmissions when a few hundred of them reconnect at once."""
+    return config.client_port_listen_backlog if config.client_port_listen_backlog > 0 else 1024

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Any, Final
 
 from zkd.bus.places import trusted_place
+from zkd.config.derived import listen_backlog
 from zkd.server.frontend.admin_clients import AdminClient
 from zkd.server.frontend.connection import Connection
 from zkd.server.frontend.shared import Shared, start_task
@@ -45,11 +47,12 @@ class Listener:
 
         async def serve() -> None:
             listener, secure_listener = child.listener, child.secure_listener
+            # The loop calls listen() again, by default with a backlog of 100.
+            create = partial(shared.loop.create_server, backlog=listen_backlog(shared.config))
             if listener is not None:
-                self._servers.append(await shared.loop.create_server(plain, sock=listener))
+                self._servers.append(await create(plain, sock=listener))
             if secure_listener is not None:
-                secure = self._tls.secure
-                self._servers.append(await shared.loop.create_server(secure, sock=secure_listener))
+                self._servers.append(await create(self._tls.secure, sock=secure_listener))
             await self._listen_inside()
             if ready:
                 child.ready()

@@ -11,12 +11,8 @@ from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
+from zkd.config.derived import listen_backlog
 from zkd.http.listener import listen_on_all
-
-DEFAULT_BACKLOG = 1024
-"""Used for clientPortListenBacklog=-1; Apache ZooKeeper has Java's 50, and clients then meet SYN
-retransmissions when a few hundred of them reconnect at once."""
-
 
 PLACES: Final = ("listen_address", "listen_port", "secure_listen_address", "secure_listen_port")
 """The attributes of a configuration that say where clients are served."""
@@ -74,13 +70,12 @@ def _port(config: Config, host: str, port: int, key: str) -> Sequence[socket.soc
             raise _taken(e, host, port, key) from None
     finally:
         probe.close()
-    backlog = config.client_port_listen_backlog
     sockets = []
     for _ in range(config.frontends):
         s = _socket(family)
         s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         s.bind(address)
-        s.listen(backlog if backlog > 0 else DEFAULT_BACKLOG)
+        s.listen(listen_backlog(config))
         s.setblocking(False)
         sockets.append(s)
     return sockets
