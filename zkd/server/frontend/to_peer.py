@@ -4,7 +4,9 @@
 
 Three things hold clients back, down to their sockets:
 
-- Too much is in flight: the connection is not read from.
+- Too much is in flight: further writes are kept here, their connections are not read from, and
+  they take turns. Too many requests do not hold up a connection that has none at the peer. Too
+  many bytes hold up only bulky writes.
 - A multi of a thousand operations takes the peer ten milliseconds. Of large ones a connection may
   have one at the peer, and its next one is kept here until the peer has handed that one out: a
   write of another client waits for one, and not for all that one client sends ahead.
@@ -52,6 +54,10 @@ MULTIS_BYTES: Final = 64 << 10
 """Large multis with fewer bytes together are not kept here."""
 MULTIS_UNANSWERED: Final = 3
 """This many larger ones a connection may have under way: at the peer, in the log, to be applied."""
+BULKY: Final = 8 << 10
+"""A write with this many bytes counts as bulky."""
+BULKY_BYTES: Final = 8 << 20
+"""The limit on a server's bulky writes in flight. Each process of each member holds copies."""
 
 
 class ToPeer:
@@ -97,7 +103,14 @@ class ToPeer:
         """How many large multis of a connection the peer may have that it has not handed out. That
         of a member does so when they are committed, and would have nothing to do meanwhile."""
         self._kept_writes: dict[Client, deque[tuple[int, int, bytes]]] = {}
-        """Writes (xid, opcode, body) that wait: the last ones in the client's `pending`."""
+        """Writes (xid, opcode, body) that wait: the last ones in the client's `pending`. The
+        connection whose turn is next comes first."""
+        self._sent = 0
+        """Counts the writes that were sent."""
+        self._bulky: deque[tuple[int, int]] = deque()
+        """The bulky ones that may be in flight: their number in that count, and their size."""
+        self._bulky_bytes = 0
+        self._bulky_max: int = max(BULKY_BYTES // config.frontends, 1)
         self._requests: list[tuple[int, int, int, Any]] = []
         """For the next message to the peer."""
         self._looks_again = False
@@ -181,6 +194,10 @@ class ToPeer:
         """Put a write into the next message to the peer, or into the throttle's line."""
         if client.login_ends and client.login_is_over():
             return
+        self._sent += 1
+        if len(body) >= BULKY:
+            self._bulky.append((self._sent, len(body)))
+            self._bulky_bytes += len(body)
         if self.throttle.limit and self._holds(client, xid, op, body):
             return
         self.in_flight += 1
@@ -206,7 +223,7 @@ class ToPeer:
         self.in_flight = max(self.in_flight - len(requests), 0)
         self._kept_writes[client] = requests
         if not self._crowded():
-            self._send_kept(client)
+            self._send_kept(client, len(requests))
         if requests:
             self._pause(client)
 
@@ -245,12 +262,26 @@ class ToPeer:
             or replica.pinned_bytes > replica.cache_bytes * MULTIS_PERCENT // 100
         )
 
+    def _is_full(self, client: Client, xid: int, body: bytes) -> bool:
+        """Whether too much is in flight for this write, the client's first that is not sent."""
+        outstanding = self.outstanding()
+        if len(body) >= BULKY:
+            bulky = self._bulky
+            while bulky and bulky[0][0] <= self._sent - outstanding:  # answers come in order
+                self._bulky_bytes -= bulky.popleft()[1]
+            if self._bulky_bytes >= self._bulky_max:
+                return True
+        return outstanding > self.in_flight_max and bool(client.pending[0][states.XID] != xid)
+
     def _keeps(self, client: Client, xid: int, op: int, body: bytes) -> bool:
-        """Keep a write here if it has to wait for the tree on disk, or for other large multis."""
+        """Keep a write here if it has to wait for the tree on disk, or for other writes."""
         waiting = self._kept_writes.get(client)
         if waiting is None:
             if _is_large_multi(op, body) and not self._has_room(client, 1, body):
                 waiting = deque()
+            elif self._is_full(client, xid, body):
+                waiting = deque()
+                self._metrics.throttle_waits.value += 1
             elif op in (Op.SYNC, Op.CLOSE_SESSION) or not self._crowded():
                 return False
             elif client not in self.sated:
@@ -316,32 +347,41 @@ class ToPeer:
         is room."""
         if (self.sated or self._kept_writes) and not self._crowded():
             self.sated.clear()
+            share = max(self.in_flight_max // max(len(self._kept_writes), 1), 1)
             for client in list(self._kept_writes):
-                self._send_kept(client)
+                self._send_kept(client, share)
         if len(self.paused) == len(self._kept_writes):
             return
-        if self.outstanding() < max(self.in_flight_max * 3 // 4, 1):
-            for client in [
-                one
-                for one in self.paused
-                if len(one.pending) < self.in_flight_max
-                and one not in self._kept_writes
-                and one.standing != states.WAITING
-            ]:
-                self.paused.discard(client)
-                client.read_again()
+        has_room = self.outstanding() < max(self.in_flight_max * 3 // 4, 1)
+        below = self.in_flight_max if has_room else 1
+        for client in [
+            one
+            for one in self.paused
+            if len(one.pending) < below
+            and one not in self._kept_writes
+            and one.standing != states.WAITING
+        ]:
+            self.paused.discard(client)
+            client.read_again()
 
-    def _send_kept(self, client: Client) -> None:
-        """Send what is kept of a client's writes, up to a large multi that still has to wait."""
+    def _send_kept(self, client: Client, most: int) -> None:
+        """Send at most so many of a client's kept writes, up to one that still has to wait."""
         kept = self._kept_writes[client]
-        while kept:
-            _, op, body = kept[0]
+        sent = 0
+        while kept and sent < most:
+            xid, op, body = kept[0]
+            if self._is_full(client, xid, body):
+                break
             if _is_large_multi(op, body):
                 multis = sum([_is_large_multi(op, body) for _, op, body in kept])
                 if not self._has_room(client, multis, body):
-                    return
+                    break
             self._send(client, *kept.popleft())
-        del self._kept_writes[client]
+            sent += 1
+        if not kept:
+            del self._kept_writes[client]
+        elif sent:
+            self._kept_writes[client] = self._kept_writes.pop(client)
 
     def remove(self, client: Client) -> None:
         """The client's connection has ended: nothing is kept for it."""
