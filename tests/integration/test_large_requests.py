@@ -17,7 +17,7 @@ from tests.integration.test_change_stream import STREAM, Listener, began
 from zkd.cli.check import check
 from zkd.diagnosis.transactions import newest
 from zkd.jute.protocol import Err
-from zkd.server.frontend.connection import OUT_LIMIT_BYTES
+from zkd.server.frontend.unread import OUT_LIMIT_BYTES
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
 

@@ -34,8 +34,6 @@ monotonic: Final = time.monotonic
 REFUSED_HEAD_BYTES: Final = 4096
 """How much of a request that is too long is searched for its path."""
 
-OUT_LIMIT_BYTES: Final = 64 << 20
-"""A client so slow to take its replies and events that more than this waits for it is closed."""
 AT_ONCE_BYTES: Final = 1 << 20
 """After this much of answers others are served, and the client has to take them."""
 COPIED_BYTES: Final = 4096
@@ -104,6 +102,7 @@ class Connection(Client):
         shared.rates.limit(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self.shared.unread.remove(self)
         if self.state != states.CLOSED:
             self._gone("client closed" if exc is None else str(exc))
 
@@ -115,13 +114,16 @@ class Connection(Client):
     def pause_writing(self) -> None:
         """Its further requests wait, but are read: pings show that it lives."""
         self.write_paused = self.full = True
+        self.shared.unread.add(self)
         if self.state == states.OPEN:
             self.line_held = True
             self.hold()
 
     def resume_writing(self) -> None:
         self.write_paused = False
-        self.answer_more()
+        if self.state != states.CLOSED:
+            self.shared.unread.hand_over(self)
+            self.answer_more()
 
     def answer_more(self) -> None:
         """Answer what waited until the client had taken more, or others were served."""
@@ -666,12 +668,11 @@ class Connection(Client):
             data = b"".join(self.out)
             self.out.clear()
             shared.counters.bytes_sent += len(data)
-            self.transport.write(data)
-            self.answered = monotonic()
             if self.write_paused:
-                waited = self.transport.get_write_buffer_size() - len(data)
-                if waited > OUT_LIMIT_BYTES:  # without what the client could not have taken yet
-                    self.refuse("client.slow", limit=OUT_LIMIT_BYTES)
+                shared.unread.append(self, data)
+            else:
+                self.transport.write(data)
+            self.answered = monotonic()
 
     # -- the end -------------------------------------------------------------------------------
 
@@ -704,7 +705,10 @@ class Connection(Client):
     def close(self, reason: str) -> None:
         if self.state == states.CLOSED:
             return
+        self.shared.unread.hand_over(self)
         self.transport.close()
+        if self.transport.get_write_buffer_size():
+            self.shared.unread.add(self)
         self._gone(reason)
 
     def _gone(self, reason: str) -> None:

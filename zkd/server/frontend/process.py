@@ -94,6 +94,7 @@ from zkd.server.frontend.slow_requests import SlowRequests
 from zkd.server.frontend.tenants import Tenants
 from zkd.server.frontend.to_peer import ToPeer
 from zkd.server.frontend.traces import Traces
+from zkd.server.frontend.unread import Unread
 from zkd.server.frontend.word_answers import WordAnswers
 from zkd.storage.log import count_between
 from zkd.system.cgroup import ControlGroup
@@ -223,6 +224,7 @@ class FrontEnd:
             config, loop, counters, auth, metrics.registry, lambda: self.callers.admin
         )
         shared.word_answers = WordAnswers()
+        shared.unread = Unread()
         shared.undecided = {}
         shared.serving = False
         shared.lapsed = self.lapsed
@@ -650,7 +652,8 @@ class FrontEnd:
             self.replica.applied == self._applied_at_tick,
             self.replica.applied,
         )
-        if stands_still and self.to_peer.resumes and self.to_peer.in_flight:
+        waits = stands_still or bool(self.to_peer.paused)
+        if waits and self.to_peer.resumes and self.to_peer.in_flight:
             self.resumption.reassure(now)
         if self.from_peer.tree_version != self.from_peer.newest_tree_version:
             self._read_newest_tree()
@@ -664,6 +667,7 @@ class FrontEnd:
         clients.touched |= to_peer.paused
         self.renewals.send_touches(now)
         self.other_frontends.send_counts()
+        self.shared.unread.tick(self._tick_s)
         self.memory.look(now)
         if now >= self._collect_at:
             self._collect_at = now + COLLECT_EVERY_S

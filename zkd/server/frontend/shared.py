@@ -26,6 +26,7 @@ from zkd.server.frontend.slow_requests import SlowRequests
 from zkd.server.frontend.tenants import Tenants
 from zkd.server.frontend.to_peer import ToPeer
 from zkd.server.frontend.traces import Traces
+from zkd.server.frontend.unread import Unread
 from zkd.server.frontend.word_answers import WordAnswers
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ class Shared:
     rates: RateLimits
     tenants: Tenants
     clients: Clients
+    unread: Unread
     grant: Grant
     renewals: Renewals
     resumption: Resumption

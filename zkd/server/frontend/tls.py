@@ -29,6 +29,7 @@ from zkd.tls.names import stands_for
 
 AT_ONCE_S: Final = 0.004
 """How long handshakes go on before other clients are served."""
+RECORD_BYTES: Final = 16384
 READ_BYTES: Final = 65536
 """More than a record of TLS can hold."""
 HANDSHAKE: Final = 0x16
@@ -347,15 +348,18 @@ class TlsTransport(asyncio.Protocol):
         whether the record held more. It would wait for them until something else comes."""
         write = self._tls.write
         last = last_frame(data)
+        records: list[bytes] = []
         try:
             for part in (data[:last], data[last:]) if last else (data,):
-                sent = write(part)
-                while sent < len(part):  # a record holds 16 KB
-                    sent += write(memoryview(part)[sent:])
+                sent = write(part[:RECORD_BYTES])
+                while sent < len(part):
+                    records.append(self._out.read())  # a MemoryBIO never shrinks
+                    sent += write(part[sent : sent + RECORD_BYTES])
         except ssl.SSLError:  # the client has broken TLS, and does not take what was sent before
             self.abort()
             return
-        self.transport.write(self._out.read())
+        records.append(self._out.read())
+        self.transport.write(b"".join(records))
 
     def _send(self) -> None:
         if self._out.pending:

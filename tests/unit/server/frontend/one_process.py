@@ -42,6 +42,8 @@ class Transport:
         self.address = address
         self.written = b""
         self.closing = False
+        self.aborted = False
+        self.unread = 0
         self.reading = True
         self.protocol: Any = None
 
@@ -61,7 +63,8 @@ class Transport:
     def close(self) -> None:
         self.closing = True
 
-    abort = close
+    def abort(self) -> None:
+        self.closing = self.aborted = True
 
     def is_closing(self) -> bool:
         return self.closing
@@ -76,7 +79,7 @@ class Transport:
         self.reading = True
 
     def get_write_buffer_size(self) -> int:
-        return 0
+        return self.unread
 
 
 class Peer:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 
 import pytest
@@ -9,6 +10,7 @@ from one_process import InOneProcess
 
 from tests.harness import wire
 from zkd.server.frontend.connection import PIECE_BYTES
+from zkd.server.frontend.to_peer import BULKY_BYTES
 
 Begin = Callable[..., InOneProcess]
 LONG_PATH = "/" + "x" * 1000
@@ -55,3 +57,66 @@ def test_a_connection_is_not_read_from_while_much_of_it_is_unhandled(begin: Begi
     front.until(lambda: connection.sent == 4001)
     assert client.transport.reading
     assert [reply[0] for reply in client.replies()] == list(range(1, 4001))
+
+
+def test_many_connections_share_the_outstanding_limit_and_take_turns(begin: Begin) -> None:
+    front = begin(globalOutstandingLimit="40")
+    clients = [front.client() for _ in range(10)]
+    for client in clients:
+        client.send(frames(40, wire.SET_DATA, wire.set_data("/", b"", -1)))
+    order: list[int] = []
+    while requests := front.peer.requests():
+        assert len(requests) <= 41 + len(clients)
+        order += [request[0] for request in requests]
+        front.peer.work(requests)
+        front.iterate()
+    assert min(order[:200].count(client.connection.number) for client in clients) > 10
+    for client in clients:
+        assert [reply[0] for reply in client.replies()] == list(range(1, 41))
+        assert client.transport.reading
+
+
+def test_clients_with_one_request_each_do_not_starve_one_that_pipelines(begin: Begin) -> None:
+    front = begin(globalOutstandingLimit="2")
+    pipelining, *others = [front.client() for _ in range(6)]
+    write = wire.set_data("/", b"", -1)
+    for other in others:
+        other.request(wire.SET_DATA, write)
+    assert len(front.peer.requests()) == len(others)
+    pipelining.send(frames(3, wire.SET_DATA, write))
+    for _ in range(3):
+        front.peer.work()
+        front.iterate()
+    assert [reply[0] for reply in pipelining.replies()] == [1, 2, 3]
+    assert pipelining.transport.reading
+
+
+def test_the_bytes_in_flight_are_limited_but_a_small_write_passes(begin: Begin) -> None:
+    front, size = begin(frontends="64"), 20_000
+    most = BULKY_BYTES // 64 // size + 1
+    quiet, *clients = [front.client() for _ in range(3 * most)]
+    for client in clients:
+        client.request(wire.SET_DATA, wire.set_data("/", bytes(size), -1))
+    quiet.request(wire.SET_DATA, wire.set_data("/", b"", -1))
+    order: list[int] = []
+    while requests := front.peer.requests():
+        assert len(requests) <= most + 1
+        order += [request[0] for request in requests]
+        front.peer.work(requests)
+        front.iterate()
+    assert order == [one.connection.number for one in (*clients[:most], quiet, *clients[most:])]
+    assert all(client.transport.reading for client in clients)
+
+
+def test_a_member_pings_a_client_whose_writes_wait_for_their_turn(begin: Begin) -> None:
+    front = begin(globalOutstandingLimit="1")
+    front.shared.to_peer.resumes = True
+    waiting, other = front.client(), front.client()
+    write = wire.set_data("/", b"", -1)
+    waiting.connection.heard = waiting.connection.answered = time.monotonic() - 19
+    for xid in (1, 2, 3):
+        front.shared.to_peer.send_write(waiting.connection, xid, wire.SET_DATA, write)
+    other.request(wire.SET_DATA, write)
+    front.peer.work(front.peer.requests()[-1:])
+    front.frontend.tick()
+    assert [reply[0] for reply in waiting.replies()] == [wire.PING_XID]
