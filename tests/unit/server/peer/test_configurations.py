@@ -47,6 +47,15 @@ def test_the_last_configuration_counts_at_the_next_start(zoo: Path) -> None:
     assert zoo.with_name("zoo.cfg.dynamic.9").exists()
 
 
+def test_a_proposed_configuration_outlasts_the_activation_of_an_earlier_one(zoo: Path) -> None:
+    """The core repeats an activation at the end of a step, which may have brought the next one."""
+    first = begin(zoo)
+    first.activate(agreed(7))
+    first.saw(agreed(9))
+    first.activate(agreed(7))
+    assert begin(zoo).seen == agreed(9)
+
+
 def test_a_server_that_may_not_write_its_files_remembers_all_the_same(zoo: Path) -> None:
     before = zoo.read_text()
     zoo.with_name(".zoo.cfg.dynamic.7.new").mkdir()  # stands for any failure to write

@@ -68,7 +68,8 @@ class Configurations:
     def activate(self, membership: Membership) -> None:
         """Keep a configuration that is committed."""
         self.committed = membership
-        self.seen = None
+        if self.seen is not None and self.seen.version <= membership.version:
+            self.seen = None
         self._keep()
         if self._config.reconfig_enabled and membership.version:
             self._write_files()
