@@ -55,7 +55,7 @@ from zkd.zab.outputs import (
     Warned,
 )
 from zkd.zab.quorum import verifier_of
-from zkd.zab.reconfiguration import is_participant, role_of
+from zkd.zab.reconfiguration import is_participant, last_configuration, role_of
 from zkd.zab.state import State
 from zkd.zab.votes import ServerState, Vote
 from zkd.zab.zxid import epoch_of, is_new_epoch, text
@@ -438,10 +438,8 @@ class CatchUp:
                 lists = lists_in(data.decode())
             except ValueError as fault:
                 raise PeerFault(f"NEWLEADER with an invalid configuration: {fault}") from fault
-            if state.settings.reconfig_enabled and self._snapshot is None:
-                state.see_next(config)
-            elif state.settings.reconfig_enabled:
-                state.see(config)
+            if state.settings.reconfig_enabled:
+                self._see(config)
         if self._snapshot is not None and self._is_newcomer():
             self._put_aside(
                 f"the data belongs to ensemble {state.identity}, but the leader does not support "
@@ -464,6 +462,18 @@ class CatchUp:
         else:
             state.install(self._snapshot, self._held, self.committed, self.epoch)
             self._snapshot, self._held = None, []
+
+    def _see(self, config: Membership) -> None:
+        """Take the configuration of NEWLEADER. After a snapshot, the reconfiguration before it is
+        among the leader's transactions, not in this server's log."""
+        state = self.state
+        if self._snapshot is not None:
+            before = last_configuration([txn for txn in self._held if txn[0] < config.version])
+            if before is None or before.version <= state.committed.version:
+                state.see(config)
+                return
+            state.see(before)
+        state.see_next(config)
 
     def _up_to_date(self, offer: bytes | None) -> None:
         state = self.state

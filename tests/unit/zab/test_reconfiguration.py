@@ -245,6 +245,14 @@ def test_a_later_configuration_in_newleader_commits_only_what_the_leader_has(
     assert hand.peer.state.committed.version == z(committed)
 
 
+def test_a_reconfiguration_behind_a_snapshot_is_not_skipped() -> None:
+    hand = syncing_with_a_logged_reconfiguration(Kind.SNAP)
+    hand.packets(2, (Kind.PROPOSAL, z("3:1"), reconfiguration(z("3:1"), membership(5)), None))
+    hand.packets(2, new_leader(3, replace(membership(6), version=z("3:2"))))
+    state = hand.peer.state
+    assert (state.committed.version, state.last_seen.version) == (z("3:1"), z("3:2"))
+
+
 def test_a_configuration_stays_stored_while_a_snapshot_replaces_its_transaction() -> None:
     """After a crash the old log is back, and this server may commit it as the leader."""
     hand = syncing_with_a_logged_reconfiguration(Kind.SNAP)
