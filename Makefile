@@ -42,7 +42,7 @@ COMPILED := $(shell $(PYTHON) hatch_build.py --list)
 # $(call outdated,FILE,SOURCES): a shell condition, true if FILE is missing or older than a source.
 outdated = { [ ! -e $(1) ] || [ -n "$$(find $(2) -newer $(1))" ]; }
 
-.PHONY: announce quick access logins applications clients run test compile check docs bench chaos crashes soak simulation large moments backups crowds apache-folders ensembles elections spark regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
+.PHONY: announce quick access logins applications clients run test compile check docs bench chaos crashes soak overload simulation large moments backups crowds apache-folders ensembles elections spark regions repetitions runbooks alerts log-shipping console console-screenshots console-libraries differential configurations kazoo published-tests fuzz installs pythons deb packages secured-pages system downloads setup clean
 
 run: $(VENV)/.run $(VENV)/.compiled
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
@@ -166,6 +166,12 @@ crashes: $(VENV)/.dev $(VENV)/.compiled
 soak: MINUTES = 120
 soak: $(VENV)/.dev $(VENV)/.compiled
 	$(BIN)/python -m tests.soak --minutes $(MINUTES) $(SOAK_ARGS)
+
+# Three members under more load than they can serve: docs/development/overload.md.
+overload: $(VENV)/.dev $(VENV)/.compiled
+	@./.ci/system-packages gcc libssl-dev
+	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins  # as installed; restarts are faster
+	$(BIN)/python -m tests.overload $(OVERLOAD_ARGS)
 
 # Every HTTP route for every caller, and strangers at every port: docs/security.md.
 access: $(VENV)/.dev $(VENV)/.compiled

@@ -1,0 +1,1 @@
+"""Three members under more load than they can serve: docs/development/overload.md."""
