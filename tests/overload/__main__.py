@@ -22,7 +22,14 @@ from tests.overload.stage import Row, Stage
 SCENE_WITHIN_S = 240
 
 
+def _report(loop: asyncio.AbstractEventLoop, context: dict[str, object]) -> None:
+    """uvloop would print a traceback for each TLS handshake that a client gives up."""
+    if not isinstance(context.get("exception"), ConnectionResetError):
+        loop.default_exception_handler(context)
+
+
 async def _play(stage: Stage) -> None:
+    asyncio.get_running_loop().set_exception_handler(_report)
     try:
         async with asyncio.timeout(SCENE_WITHIN_S):
             await stage.begin()
