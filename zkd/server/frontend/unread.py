@@ -6,6 +6,9 @@ keeps its socket and its bytes until the client has read them.
 
 from __future__ import annotations
 
+import fcntl
+import sys
+import termios
 from typing import Final
 
 from zkd.server.frontend import states
@@ -31,11 +34,23 @@ class _Output:
         """The bytes in the transport, at the last look."""
         self.behind = bytearray()
         """The bytes that follow. The transport would take about 700 bytes more for each write."""
+        self.in_kernel = 0
+        """The bytes in the socket, at the last tick. They change long before `writing` does."""
         self.idle_s = 0.0
 
     @property
     def size(self) -> int:
         return self.writing + len(self.behind)
+
+
+def _in_kernel(client: Client) -> int:
+    """The bytes in the client's socket that have not been acknowledged."""
+    sock = client.transport.get_extra_info("socket")
+    try:
+        queued = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)) if sock else b""
+    except (OSError, ValueError):  # the socket is closed
+        return 0
+    return int.from_bytes(queued, sys.byteorder)
 
 
 class Unread:
@@ -76,7 +91,8 @@ class Unread:
         """End the connections that have stalled for too long, the largest first. Time is counted in
         ticks, so that a stall of the server does not count against its clients."""
         for client, output in self._outputs.items():
-            output.idle_s += tick_s
+            before, output.in_kernel = output.in_kernel, _in_kernel(client)
+            output.idle_s = 0.0 if output.in_kernel < before else output.idle_s + tick_s
             self._measure(client)
         for client, output in sorted(self._outputs.items(), key=lambda item: -item[1].size):
             if (output.idle_s >= STALLED_S and self.total > OUT_LIMIT_BYTES) or (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 from one_process import Client, InOneProcess
 
@@ -72,3 +74,19 @@ def test_a_closed_connection_does_not_wait_for_its_client_forever(front: InOnePr
     front.shared.unread.tick(1)
     assert closed.transport.aborted
     assert not still_open.transport.closing
+
+
+def test_a_client_that_reads_from_the_kernels_buffer_is_not_stalled(front: InOneProcess) -> None:
+    """The transport's buffer shrinks only when a large part of the kernel's buffer is free."""
+    client = behind(front, 70 * MB)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        client.transport.get_extra_info = {"socket": ours}.get
+        for _ in range(4):
+            ours.send(b"x")
+        for _ in range(3):
+            theirs.recv(1)
+            front.shared.unread.tick(unread.STALLED_S / 2)
+        assert not client.transport.closing
+        front.shared.unread.tick(unread.STALLED_S)
+        assert client.transport.aborted
