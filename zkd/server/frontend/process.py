@@ -37,7 +37,6 @@ from zkd.bus.messages import (
     HOLD,
     JOIN,
     MOVED,
-    NEW_SESSION,
     NO_GRANT,
     QUERY,
     REFUSED,
@@ -379,6 +378,8 @@ class FrontEnd:
             to_peer = self.to_peer
             if to_peer.in_flight > 0:
                 to_peer.in_flight -= 1
+            if to_peer.opening:
+                to_peer.opening.discard(txn[CONN])
             conn = self.connections.get(txn[CONN])
             if conn is not None and conn.pending and conn.pending[0][states.STATE] != states.SENT:
                 conn.settle()
@@ -427,7 +428,9 @@ class FrontEnd:
             return
         to_peer = self.to_peer
         conn = self.connections.get(number)
-        if kind in (SYNCED, THROTTLED, UNREADABLE, MOVED, SESSION_CLOSED, DENIED):
+        opens = number in to_peer.opening  # a local session has no transaction
+        to_peer.opening.discard(number)
+        if opens or kind in (SYNCED, THROTTLED, UNREADABLE, MOVED, SESSION_CLOSED, DENIED):
             to_peer.in_flight = max(to_peer.in_flight - 1, 0)
         if conn is None or not conn.pending:
             return
@@ -442,7 +445,6 @@ class FrontEnd:
 
     def _deliver(self, conn: Connection, xid: int, kind: int, payload: Any) -> None:
         """Give an answer of the peer to the client whose oldest request it concerns."""
-        to_peer = self.to_peer
         if kind == SYNCED:
             conn.synced(xid)
         elif kind == THROTTLED:
@@ -457,8 +459,6 @@ class FrontEnd:
             conn.flush()
             conn.close("closed by the client")
         elif kind == ATTACHED:
-            if conn.pending[0][states.OP] == NEW_SESSION:  # a local one, without a transaction
-                to_peer.in_flight = max(to_peer.in_flight - 1, 0)
             old = self.clients.sessions.get(payload[0])
             if old is not None and old is not conn:
                 old.close("session moved to another connection")

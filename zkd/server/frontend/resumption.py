@@ -136,6 +136,7 @@ class Resumption:
         self._unclaimed.clear()
         self._to_peer.forget_requests()
         self._to_peer.in_flight = 0
+        self._to_peer.opening.clear()
         self._metrics.interrupted()
         closing = []
         for client in list(self._clients.connections.values()):

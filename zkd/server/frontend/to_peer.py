@@ -105,6 +105,8 @@ class ToPeer:
         self._kept_writes: dict[Client, deque[tuple[int, int, bytes]]] = {}
         """Writes (xid, opcode, body) that wait: the last ones in the client's `pending`. The
         connection whose turn is next comes first."""
+        self.opening: set[int] = set()
+        """The numbers of the connections, also of ended ones, whose new session is in flight."""
         self._sent = 0
         """Counts the writes that were sent."""
         self._bulky: deque[tuple[int, int]] = deque()
@@ -143,6 +145,8 @@ class ToPeer:
 
     def _pass_on(self, client: Client, xid: int, op: int, payload: Any, came: float = 0.0) -> None:
         """Put it there now. `came`: when it did, if it has waited (throttled_op_wait_time)."""
+        if op == NEW_SESSION:
+            self.opening.add(client.number)
         if came and self._config.throttled_op_wait_time and self.peer is not None:
             self.send_requests()
             request = (client.number, xid, op, payload)
@@ -279,7 +283,7 @@ class ToPeer:
         if waiting is None:
             if _is_large_multi(op, body) and not self._has_room(client, 1, body):
                 waiting = deque()
-            elif self._is_full(client, xid, body):
+            elif op != Op.CLOSE_SESSION and self._is_full(client, xid, body):
                 waiting = deque()
                 self._metrics.throttle_waits.value += 1
             elif op in (Op.SYNC, Op.CLOSE_SESSION) or not self._crowded():
@@ -430,6 +434,7 @@ class ToPeer:
     def forget_in_flight(self) -> None:
         """The peer will not answer what it has been asked."""
         self.in_flight = 0
+        self.opening.clear()
         self.throttle.line.clear()
 
     def send_requests(self) -> None:

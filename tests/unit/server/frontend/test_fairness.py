@@ -120,3 +120,24 @@ def test_a_member_pings_a_client_whose_writes_wait_for_their_turn(begin: Begin) 
     front.peer.work(front.peer.requests()[-1:])
     front.frontend.tick()
     assert [reply[0] for reply in waiting.replies()] == [wire.PING_XID]
+
+
+def test_the_end_of_a_session_does_not_wait_for_its_turn(begin: Begin) -> None:
+    front = begin(globalOutstandingLimit="2")
+    leaving, *others = [front.client() for _ in range(3)]
+    write = wire.set_data("/", b"", -1)
+    for client in (leaving, *others):
+        client.request(wire.SET_DATA, write)
+    leaving.request(wire.CLOSE_SESSION)
+    assert front.peer.requests()[-1][2] == wire.CLOSE_SESSION
+
+
+def test_a_client_that_leaves_before_it_has_a_local_session_leaves_nothing_in_flight(
+    front: InOneProcess,
+) -> None:
+    client = front.connect()
+    client.send(wire.frame(wire.connect_request()))
+    assert front.shared.to_peer.in_flight == 1
+    client.connection.connection_lost(None)
+    front.peer.work()
+    assert front.shared.to_peer.in_flight == 0
