@@ -23,9 +23,9 @@ from zkd.restore.live import present_tree
 from zkd.restore.past import PastTree, RestoreSource, require_same_ensemble
 from zkd.snapshots.origin import seal_history
 from zkd.snapshots.reading import native_file
+from zkd.storage.aside import Folders, put_aside
 from zkd.storage.check import Progress, check
 from zkd.storage.files import PENDING_RESTORES, find_log
-from zkd.storage.generation import remove_tree
 from zkd.storage.renewal import Renewal
 from zkd.storage.replay import replayer
 from zkd.storage.restore import ExistingData, Restored, locked, restore, writing
@@ -105,9 +105,9 @@ class StoppedServer:
         """Seal the history, and cancel an HTTP restore that a crash has interrupted: the next start
         would put its snapshot in place of the restored data."""
         seal_history(self.server)
-        with writing(self.server.data_dir):
-            for upload in self.server.data_dir.glob(PENDING_RESTORES):
-                remove_tree(upload)
+        folders = Folders(self.server.data_dir, self.server.data_log_dir)
+        with writing(folders.data):
+            put_aside(folders, folders.data.glob(PENDING_RESTORES))
 
     def _with_archives(self, renewal: Renewal, *, backup: bool = True) -> Renewal:
         """Add what the server's history and configured backup know. Their errors are warnings."""

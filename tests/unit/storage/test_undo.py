@@ -326,6 +326,7 @@ def test_an_upload_that_a_crash_has_left_does_not_replace_a_later_restore(
     words = ["restore", *source, option, "--data", tmp_path / "data", "--log-dir", tmp_path / "log"]
     assert cli.main(list(map(str, words))) == 0
     assert not upload.exists()
+    assert list(upload.parent.glob(f"replaced-*/{upload.name}"))
 
 
 def test_a_member_that_keeps_its_log_does_not_commit_its_proposals(tmp_path: Path) -> None:
