@@ -26,10 +26,10 @@ LDAP := python-ldap
 LDAP_PACKAGES := gcc libldap2-dev libsasl2-dev
 # What tests need of Debian: Apache ZooKeeper, the C client's library, Node.js, systemd, a wall clock
 # that jumps, curl, a Kerberos realm, an LDAP server, a browser, programs for backups, tools for Java
-# and Go.
+# and Go, and tools for network namespaces and disks.
 SYSTEM_PACKAGES := gcc zookeeper libzookeeper-mt-dev libssl-dev npm procps systemd faketime curl \
     prometheus krb5-kdc krb5-admin-server krb5-user chromium restic rclone maven \
-    default-jdk-headless golang-go slapd
+    default-jdk-headless golang-go slapd iproute2 e2fsprogs
 # This file exists when the cache has the jars that these sources name. All checkouts share it.
 DOWNLOADED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/zkd/downloaded-$(firstword $(shell cat \
     tests/downloads.py tests/clients/builds.py tests/harness/reference.py \
@@ -154,7 +154,6 @@ repetitions: $(VENV)/.dev $(VENV)/.compiled system
 MINUTES ?= 10
 SEED ?= 1
 chaos: $(VENV)/.dev $(VENV)/.compiled system
-	@./.ci/system-packages iproute2 e2fsprogs
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins  # as installed; restarts are faster
 	$(BIN)/python -m tests.nemesis --minutes $(MINUTES) --seed $(SEED) $(NEMESIS_ARGS)
 
@@ -225,12 +224,10 @@ ensembles: $(VENV)/.dev $(VENV)/.compiled system
 
 # A region behind a line of 200 ms and 20 Mbit/s, with zkd and with Apache ZooKeeper. Needs root.
 regions: $(VENV)/.dev $(VENV)/.compiled system
-	@./.ci/system-packages iproute2
 	$(BIN)/python -m tests.regions $(REGIONS_ARGS)
 
 # What writing clients notice of 100 elections, beside Apache ZooKeeper: docs/development/tests.md.
 elections: $(VENV)/.dev $(VENV)/.compiled system
-	@./.ci/system-packages iproute2
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins  # as installed; restarts are faster
 	$(BIN)/python -m tests.elections $(ELECTIONS_ARGS)
 
@@ -281,7 +278,6 @@ kazoo: $(VENV)/.dev $(VENV)/.compiled system
 
 # The tests that Apache ZooKeeper and Curator publish, against zkd: docs/development/published-tests.md.
 published-tests: $(VENV)/.dev $(VENV)/.compiled system
-	@./.ci/system-packages iproute2
 	$(BIN)/python -m tests.clients.published $(PUBLISHED_TESTS)
 
 # Changed inputs for all ports and parsers: docs/development/conformance.md.

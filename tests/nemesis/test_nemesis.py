@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 
 from tests.harness import clocks, disks, network
+from tests.harness.variants import slow
 from tests.nemesis.plan import plan
 from tests.nemesis.run import Options, run
 
-SEEDS = (22, 18)
+SEEDS = (22, 2, slow(18))
+"""The first two have only this checkout, so faults of other releases cannot fail `make test`."""
 HEALS_WITHIN_S = 300.0
 """More than a busy machine needs. This test judges safety, not speed."""
 PACE_S = 0.3
 
 
-@pytest.mark.slow
-@pytest.mark.apache
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_faults_break_no_promise(seed: int, tmp_path: Path) -> None:
     if reason := network.missing() or disks.missing() or clocks.missing():
