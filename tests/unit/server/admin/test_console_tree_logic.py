@@ -57,7 +57,7 @@ def test_a_number_may_have_more_digits_than_python_converts() -> None:
         (b"host=DB-1\n", "db-", ("host=", "DB-", "1\n")),
         ("Maße: Straße 1".encode(), "strasse", ("Maße: ", "Straße", " 1")),
         (b"\xff\x00db", "db", ("\ufffd\0", "db", "")),
-        (gzip.compress(b"a db"), "db", ("a ", "db", "")),
+        (gzip.compress(b"a db", mtime=0), "db", ("a ", "db", "")),
         (b"aaaa", "(a+)+", None),
     ],
 )
