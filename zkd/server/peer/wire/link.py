@@ -614,7 +614,8 @@ class _Sink:
 
     def _transport(self) -> asyncio.Transport:
         link = self._link
-        if link.closed or link._transport is None:
+        # A TLS transport ends one iteration of the loop before it reports that.
+        if link.closed or link._transport is None or link._transport.is_closing():
             raise ConnectionError(link.reason or "closed")
         return link._transport
 
@@ -643,7 +644,7 @@ class _Sink:
                 await self._link._writable.wait()
                 self._transport()
         finally:
-            if not self._link.closed:  # a closed transport would raise
+            if not transport.is_closing():  # a closed transport would raise
                 transport.set_write_buffer_limits(high=HIGH_WATER, low=0)
 
     def fileno(self) -> int | None:

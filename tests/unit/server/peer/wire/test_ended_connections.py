@@ -46,6 +46,33 @@ def test_a_learner_leaves_before_it_has_read_the_end_of_its_history(
     on_loop(work())
 
 
+def test_a_producer_runs_between_the_end_of_a_transport_and_its_report(
+    on_loop: OnLoop,  # noqa: F811
+    security: sockets.Security,
+) -> None:
+    """With TLS, the link learns of the end one iteration of the loop later."""
+
+    async def work() -> None:
+        settings, tasks, failures = LinkSettings(security=security), [], []
+        asyncio.get_running_loop().set_exception_handler(lambda _, what: failures.append(what))
+        async with Pair(settings, settings) as pair:
+
+            async def produce(sink: Sink) -> None:
+                tasks.append(asyncio.current_task())
+                while True:
+                    await sink.drained()
+                    await asyncio.sleep(0)
+
+            pair.leader.produce(produce)
+            await until(lambda: tasks)
+            pair.learner.reset("it has died")
+            (outcome,) = await asyncio.gather(*tasks, return_exceptions=True)
+            assert not isinstance(outcome, Exception)
+        assert not failures
+
+    on_loop(work())
+
+
 def test_a_connection_that_ends_during_the_search_for_a_duplicate_does_not_work(
     on_loop: OnLoop,  # noqa: F811
     security: sockets.Security,
