@@ -21,7 +21,7 @@ GROUPS = {
     "Start": "getting-started how-it-works limitations install migration compatibility performance",
     "Operate": "ensembles regions operations monitoring console limits tenants",
     "Secure": "secure-ensemble security tls sasl ../SECURITY",
-    "Protect data": "backup restore history repair",
+    "Protect data": "reliability backup restore history repair",
     "Troubleshoot": "runbooks/README diagnosis sql traces",
     "Develop": "clients testing plugins change-stream",
     "Applications": "applications/*",
