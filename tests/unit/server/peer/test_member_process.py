@@ -15,6 +15,7 @@ from peer_support import FRONT_END, LIFE, Child, configured
 
 from zkd.bus import messages as bus
 from zkd.server.peer.member.process import MemberProcess
+from zkd.server.peer.wire.link import Link
 from zkd.storage.log import MAX_ZXID
 from zkd.tree.state import TreeState
 from zkd.zab import outputs as o
@@ -143,9 +144,10 @@ def test_a_role_ends_when_storage_begins_another_incarnation(server: Server) -> 
     """Storage is asked each second while the disk is full, and may answer several times."""
     server.hears(opened(1))
     server.loop.run()
-    link = server.peer.network.links[1] = Mock()
+    network = server.peer.network
+    link = network.links[1] = Link(server.loop, network, where="a learner")
     server.hears(opened(2))
-    link.abort.assert_called_once()
+    assert (link.closed, link.reason) == (True, "the role has ended")
     assert server.peer.driver.core is not None
 
 
