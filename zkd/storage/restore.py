@@ -482,7 +482,7 @@ class Restore:
         return max(claims.tree_synced, self.reader.zxid)
 
     def _compare(self, log: LogWriter) -> bool:
-        """OperatorError unless the log goes on from the snapshot, and has its digest there. False
+        """OperatorError unless the log continues the snapshot, and has its digest there. False
         if only the tree after the replay can show that."""
         zxid, where = self.reader.zxid, str(log.path)
         if not log.meta.purged_to <= zxid <= log.end:

@@ -369,7 +369,7 @@ class ToPeer:
             client.read_again()
 
     def _send_kept(self, client: Client, most: int) -> None:
-        """Send at most so many of a client's kept writes, up to one that still has to wait."""
+        """Send up to `most` of a client's kept writes. Stop at the first that has to wait."""
         kept = self._kept_writes[client]
         sent = 0
         while kept and sent < most:

@@ -111,7 +111,7 @@ class Divergence:
         return True
 
     def _leave(self, core: Peer, role: Learner, zxid: int, digest: int) -> None:
-        """Tell the leader, and begin anew. The role may have ended meanwhile, but the disk stays
+        """Notify the leader, and restart the core. The role may have ended, but the disk stays
         fenced as long as the core lives."""
         if self._driver.core is not core:
             return

@@ -189,7 +189,7 @@ class MemberSessions(Sessions):
             self.local.touch(conn.session, now_ms)
 
     def expired_local(self, now_s: float, links: Iterable[FrontEndLink]) -> list[int]:
-        """End the local sessions whose time is over, except those of stalled front-ends."""
+        """End the expired local sessions, except the sessions of stalled front-ends."""
         now_ms = int(now_s * 1000)
         for link in links:
             if len(self.local) and self.is_stalled(link, now_s * 1000):
