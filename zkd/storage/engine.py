@@ -103,6 +103,9 @@ class Engine:
         """The history has not got the rows above this zxid yet: they are purged last."""
         self.learners_need_above = MAX_ZXID
         """The same for the rows that the peer of this incarnation has yet to send to learners."""
+        self.owns_next_tree = False
+        """The next generation was handed over for `switch_generation`. If that does not happen or
+        is refused, `open_incarnation` removes the file."""
         self._migrating = migrating
         began = time.monotonic()
         log_path = find_log(self.log_dir)
@@ -264,6 +267,8 @@ class Engine:
         what is not committed yet. LogFull while the disk is full."""
         self._alive()
         self.learners_need_above = MAX_ZXID
+        if self.owns_next_tree:
+            self._remove_next_tree()
         if self.full:
             # More than the room that the reserve itself has just given up: what goes on in nothing
             # but that is full again at once, and a voter that comes and goes unseats every leader.
@@ -282,6 +287,13 @@ class Engine:
         self.full = False
         self.tree.retry()
         return number
+
+    def _remove_next_tree(self) -> None:
+        """Free the space of a snapshot that was not installed. A refused commit that names it may
+        be complete in the WAL, and valid after a crash, until another commit overwrites it."""
+        self._guarded(self.log.open_incarnation)
+        remove_tree(tree_path(self.data_dir, self.generation + 1))
+        self.owns_next_tree = False
 
     def append(self, txns: list[Txn]) -> int:
         """Commit a batch of Txns, consecutive and not empty; the durable zxid.
@@ -369,16 +381,18 @@ class Engine:
         unflushed is gone, (accepted, current) epochs are set, all in one durable transaction.
         Readers open the new file. It may hold changes of the rows up to `fuzzy_upto` already."""
         number = self.generation + 1
-        new = TreeWriter(tree_path(self.data_dir, number), self.settings)
+        path = tree_path(self.data_dir, number)
+        new: TreeWriter = self._guarded(lambda: TreeWriter(path, self.settings))
         try:
             if (new.id, new.generation, new.zxid) != (self.log.meta.id, number, zxid):
                 raise TreeDamaged("this is not the expected tree", str(new.path))
-            new.set_fuzzy(fuzzy_upto)
-            self._configure(new)
+            self._guarded(lambda: new.set_fuzzy(fuzzy_upto))
+            self._guarded(lambda: self._configure(new))
             self._guarded(lambda: self.log.replace(number, zxid, epochs, rows))
         except BaseException:
             new.close()
             raise
+        self.owns_next_tree = False
         failpoints.hit("generation.switched")
         old, self.tree = self.tree, new
         new.version = old.version + 1

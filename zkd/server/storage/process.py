@@ -336,7 +336,11 @@ class Storage:
         elif kind == LEARNERS_NEED:
             if message[1] == self.engine.incarnation:
                 self.engine.learners_need_above = message[2]
-        elif message[1] == self.engine.incarnation and self.accepting:
+        elif message[1] == self.engine.incarnation:
+            if kind == INSTALL:
+                self.engine.owns_next_tree = True
+            if not self.accepting:
+                return
             if self.committed:
                 self._commit()
             try:
