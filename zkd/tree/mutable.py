@@ -48,6 +48,8 @@ class MutableTree(NodeStore):
         super().__init__(base, cache_bytes, settings)
         self.sessions: dict[int, int] = dict(base.sessions())
         """Timeouts in ms, by session id."""
+        self.lost_sessions: set[int] = set()
+        """Sessions that have ended, but may still own ephemerals that could not be read."""
         self.book = QuotaBook(self)
         self._limits = self.book.limits
         self.tenants = TenantBook(self)
@@ -264,9 +266,10 @@ class MutableTree(NodeStore):
         """A session ends: `paths` go first, in that order, then all others that it owns.
 
         A path that is gone still moves its parent's pzxid, and so does one that has children in a
-        fuzzy snapshot, which stays. QUOTA comes last, once a subtree. An ephemeral whose row on
-        disk is damaged stays: nothing says what to do with its parent.
+        fuzzy snapshot, which stays. QUOTA comes last, once a subtree. An ephemeral that cannot be
+        read, or whose parent cannot, stays until the session is closed again (`closable_sessions`).
         """
+        self.lost_sessions.discard(session)
         usage: dict[str, None] = {}
         for path in [*paths, *sorted(self.ephemerals(session).difference(paths))]:
             slash = path.rfind("/")
@@ -275,6 +278,7 @@ class MutableTree(NodeStore):
                 parent = self.get(parent_path)
                 node = self.get(path)
             except ClientRefusal:  # the base has reported it
+                self.lost_sessions.add(session)
                 continue
             if slash < 0 or parent is None:
                 continue
@@ -288,3 +292,24 @@ class MutableTree(NodeStore):
         effects.append((fx.CLOSED, session, self.digest if self.digest_known else 0))
         for prefix in usage:
             self.book.publish(prefix, zxid, effects)
+
+    def closable_sessions(self) -> list[int]:
+        """The lost sessions with an ephemeral that can be read now. Those without any ephemerals
+        are forgotten."""
+        found: list[int] = []
+        for session in sorted(self.lost_sessions):
+            paths = self.ephemerals(session)
+            if not paths or session in self.sessions:
+                self.lost_sessions.discard(session)
+            elif any(self._is_readable(path) for path in paths):
+                found.append(session)
+        return found
+
+    def _is_readable(self, path: str) -> bool:
+        """Whether a node and its parent can be read."""
+        try:
+            self.get(path[: path.rfind("/")] or ROOT)
+            self.get(path)
+        except ClientRefusal:
+            return False
+        return True

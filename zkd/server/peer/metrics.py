@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from zkd.server.child import Child
     from zkd.server.peer.sessions import Sessions
     from zkd.storage.errors import RowDamaged
-    from zkd.storage.reader import TreeReader
     from zkd.tree.state import TreeState
 
 ITERATIONS_MAX = 64
@@ -109,10 +108,10 @@ class PeerMetrics(Metrics):
         """The tree's file has been opened."""
         self._tree_opened_s = took_s
 
-    def loaded(self, base: TreeReader, tree: TreeState, zxid: int, took_s: float) -> None:
-        """The state has been made from base and the log."""
+    def loaded(self, ephemerals: int, tree: TreeState, zxid: int, took_s: float) -> None:
+        """The state has been made from the log and a tree on disk with so many ephemerals."""
         self._zxid = zxid
-        self._ephemerals_before = sum(count for _, count in base.ephemeral_owners())
+        self._ephemerals_before = ephemerals
         self._replayed = (tree.ephemerals_created, tree.ephemerals_deleted)
         self._replayed_ttl = (tree.ttl_created, tree.ttl_deleted)
         self.summary("startup_snap_load_time").add(round(self._tree_opened_s * 1000))

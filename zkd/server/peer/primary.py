@@ -44,6 +44,9 @@ LONG_MULTI: Final = 16 << 10
 """A multi with this many bytes takes milliseconds: what was prepared before is handed on first."""
 EXPIRED_AT_ONCE: Final = 16
 """This many expired sessions are ended before requests are looked at again."""
+REREAD_S: Final = 1.0
+REREAD_MAX_S: Final = 60.0
+"""The pause between attempts to read the ephemerals of an ended session doubles up to this."""
 
 
 class Primary(Role):
@@ -65,6 +68,8 @@ class Primary(Role):
         self.expiring = False
         """More sessions have expired: `expire_more` ends them."""
         self._expired: Iterator[int] = iter(())
+        self._reread_at = 0.0
+        self._reread_s = REREAD_S
 
     def hand_on(self) -> None:
         """Send the answers, and hand on the transactions that have been prepared."""
@@ -188,6 +193,23 @@ class Primary(Role):
             self._expired = self.sessions.expired(now, self.frontends.links.values())
         self.expire_more()
         self.validator.delete_containers(now)
+        if now >= self._reread_at:
+            self._close_lost_sessions(now)
+
+    def _close_lost_sessions(self, now: float) -> None:
+        """Close the sessions again whose end has left ephemerals, once these can be read.
+
+        A server that has deleted them the first time, or replays the log, gets the same tree."""
+        tree = self.validator.tree
+        assert tree is not None
+        for session in tree.closable_sessions():
+            self.log.warning("session.closed_again", session=hex(session & (1 << 64) - 1))
+            self._close_session(session)
+        if tree.lost_sessions:
+            self._reread_at = now + self._reread_s
+            self._reread_s = min(2 * self._reread_s, REREAD_MAX_S)
+        else:
+            self._reread_s = REREAD_S
 
     def expire_more(self) -> None:
         """End some of the sessions that have expired."""

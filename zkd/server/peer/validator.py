@@ -135,8 +135,12 @@ class Validator:
             int(monotonic() * 1000),
             self._clock,
         )
+        owners = base.ephemeral_owners()
+        for owner, _ in owners:
+            if owner > 0 and owner not in tree.sessions:  # a negative one may be a TTL of 3.5.3
+                tree.lost_sessions.add(owner)
         self.tenants.use(tree.tenants)
-        self._metrics.loaded(base, tree, zxid, took_s)
+        self._metrics.loaded(sum(count for _, count in owners), tree, zxid, took_s)
         if self._has_dropped:  # the earlier state has cycles, and this one has little in its cache
             gc.collect()
 
