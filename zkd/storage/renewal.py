@@ -61,10 +61,14 @@ class Renewal:
     archived: tuple[EnsembleIdentity, ...] = ()
     keep_sessions: bool = False
 
+    def source_of(self, in_snapshot: EnsembleIdentity) -> EnsembleIdentity:
+        """The identity of the restored data."""
+        return in_snapshot if self.source == EnsembleIdentity() else self.source
+
     def of_restore(self, source: EnsembleIdentity, folders: Folders, zxid: int) -> EnsembleIdentity:
         """The identity of data that end at `zxid` and replace the data in `folders`. A fork that
         takes data of its original stays a fork. Raises OperatorError."""
-        source = source if self.source == EnsembleIdentity() else self.source
+        source = self.source_of(source)
         highest = max(zxid, self.highest_zxid, highest_zxid(folders))
         line = line_of(source)
         kin = [one for one in self.archived if not line or line & line_of(one)]

@@ -19,7 +19,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import partial
 from itertools import islice
@@ -32,7 +32,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.jute import txn
 from zkd.jute.codec import Malformed
-from zkd.storage import apache_log
+from zkd.storage import apache_log, identity
 from zkd.storage.agreement import MEND_LOG
 from zkd.storage.apache_format import is_snapshot, zxid_of
 from zkd.storage.apache_tree import write_tree_file
@@ -46,6 +46,7 @@ from zkd.storage.aside import (
     take_back,
 )
 from zkd.storage.check import Progress, check_tree_file
+from zkd.storage.database import leaving_no_trace
 from zkd.storage.engine import Engine
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import (
@@ -69,14 +70,18 @@ from zkd.storage.renewal import (
     Renewal,
     end_sessions_in,
     identity_moves,
+    related,
     with_ended_sessions,
 )
+from zkd.storage.replay import REPLAY_CACHE_BYTES
 from zkd.storage.retention import by_hand_mark
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshot import ensemble_of, opened, require_related, restore_into
+from zkd.storage.stored_settings import is_member
 from zkd.storage.treewriter import TreeWriter
 from zkd.system.files import sync_file, sync_folder
 from zkd.system.ownership import give_to_owner, make_folder
+from zkd.tree.state import TreeState
 
 NEW_LOG = f"restore-{LOG_NAME}"
 DIGEST_ROWS = 1000
@@ -174,10 +179,12 @@ def restore(
                 imported = partial(renewal.of_import, job.folders, standalone=standalone)
                 replayed = job.anew(rows, fuzzy=True, identity_at=imported)
             else:
+                if related(renewal.source_of(source), identity.if_sound(data_dir)) is False:
+                    job.unrelated = snapshot
                 renewed = partial(renewal.of_restore, source, job.folders)
                 ends = not renewal.keep_sessions
                 replayed = job.anew(rows, fuzzy=foreign, identity_at=renewed, ends_sessions=ends)
-    zxid, nodes, refusal = opened_once(data_dir, log_dir, settings, effects_of)
+    zxid, nodes, refusal = opened_once(data_dir, log_dir, job.settings, effects_of)
     if refusal is not None:
         zxid = reader.zxid
     nodes = job.node_count if nodes is None else nodes
@@ -343,6 +350,8 @@ class Restore:
         self.progress = progress
         self.folders = Folders(data_dir, log_dir)
         self.moved: tuple[Path, ...] = ()
+        self.unrelated: Path | None = None
+        """The snapshot, if it belongs to another ensemble than the data that it replaces."""
         self.node_count = reader.node_count
         self.epochs = (0, 0)
         """The accepted and the current epoch of a new log."""
@@ -395,10 +404,9 @@ class Restore:
             verify(path, fresh)
             there = dict.fromkeys(files_of(self.log_dir) + files_of(self.data_dir))
             old_files = [p for p in there if not p.name.startswith(path.name)]
-            later = later_snapshots(self.data_dir, self.reader.zxid)
             old_identity, new_identity = identity_moves(self.data_dir, self.ensemble)
             new_log = Move(fresh, self.log_dir / LOG_NAME, aside=False)
-            self._put_aside([*old_files, *later, *old_identity], *new_identity, new_log)
+            self._put_aside([*old_files, *self._given_up(), *old_identity], *new_identity, new_log)
         except BaseException:
             (self.data_dir / NEW_IDENTITY).unlink(missing_ok=True)
             if fresh.exists():  # otherwise it has become the server's log, which needs the tree
@@ -406,6 +414,12 @@ class Restore:
             remove_tree(fresh)
             raise
         return count
+
+    def _given_up(self) -> list[Path]:
+        """The snapshots of the data that `anew` gives up: all if the ensemble changes."""
+        if self.unrelated is None:
+            return later_snapshots(self.data_dir, self.reader.zxid)
+        return [p for p in later_snapshots(self.data_dir, -1) if not p.samefile(self.unrelated)]
 
     def _readable(self, rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
         """The rows of another server's log. Raises OperatorError at a row that no start could
@@ -467,7 +481,7 @@ class Restore:
             old = log.meta.generation
             upto = self._committed(log)
             if not self._compare(log) and upto == self.reader.zxid:
-                upto = log.end
+                self._try_out(log)
             replayed = self._replay(log, old + 1, upto)
         name = tree_path(self.data_dir, old).name
         self._put_aside([p for p in files_of(self.data_dir) if p.name.startswith(name)])
@@ -475,11 +489,23 @@ class Restore:
 
     def _committed(self, log: LogWriter) -> int:
         """The zxid up to which the log is replayed. A member's leader decides about the rows that
-        the old tree did not have."""
-        claims, _ = read_mark(self.log_dir / MARK_NAME)
-        if self.settings.commit_on_append or claims is None or claims.log_id != log.meta.id:
+        the old tree did not have, by the mark or else by the tree itself."""
+        flushed, member = 0, is_member(self.reader.db)
+        old = tree_path(self.data_dir, log.meta.generation)
+        with (
+            suppress(apsw.Error, OperatorError, UnicodeDecodeError),
+            leaving_no_trace(),
+            closing(TreeReader(old, tree_id=log.meta.id)) as tree,
+        ):
+            flushed, member = tree.zxid, is_member(tree.db)
+        if member:  # also if the command was given only its dataDir
+            self.settings = replace(self.settings, commit_on_append=False)
+        if self.settings.commit_on_append:
             return log.end
-        return max(claims.tree_synced, self.reader.zxid)
+        claims, _ = read_mark(self.log_dir / MARK_NAME)
+        if claims is not None and claims.log_id == log.meta.id:
+            flushed = claims.tree_synced
+        return max(flushed, self.reader.zxid)
 
     def _compare(self, log: LogWriter) -> bool:
         """OperatorError unless the log continues the snapshot, and has its digest there. False
@@ -500,11 +526,18 @@ class Restore:
                 return False
         elif digest == self.reader.digest:
             return True
-        raise OperatorError(
-            "this snapshot cannot be identified as part of this server's history",
-            where,
-            "use a snapshot of this server, or --replace",
-        )
+        raise _unidentified(log)
+
+    def _try_out(self, log: LogWriter) -> None:
+        """Apply rows that may be uncommitted to the snapshot, only in memory. OperatorError if they
+        have digests, and none is the tree's."""
+        state = TreeState(self.reader, cache_bytes=REPLAY_CACHE_BYTES, settings=self.settings.tree)
+        with suppress(LogCorrupt, apsw.CorruptError):
+            for _, body in islice(log.verify(self.reader.zxid), DIGEST_ROWS):
+                if state.process(body).digest == state.digest:
+                    return
+        if state.digest_mismatches:
+            raise _unidentified(log)
 
     def _replay(self, log: LogWriter, number: int, upto: int) -> int:
         """Write the next tree, bring the log into it, check it, and name it."""
@@ -541,6 +574,14 @@ def later_snapshots(data_dir: Path, zxid: int) -> list[Path]:
     found = (data_dir / SNAPSHOTS_NAME).glob("snapshot.*")
     later = sorted(path for path in found if path.is_file() and zxid_of(path.name) > zxid)
     return later + [mark for path in later if (mark := by_hand_mark(path)).exists()]
+
+
+def _unidentified(log: LogWriter) -> OperatorError:
+    return OperatorError(
+        "this snapshot cannot be identified as part of this server's history",
+        str(log.path),
+        "use a snapshot of this server, or --replace",
+    )
 
 
 def _digest_in(log: LogWriter, zxid: int) -> int | None:

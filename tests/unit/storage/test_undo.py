@@ -16,7 +16,7 @@ from storage_model import SMALL, Model, dump, effects_of, expected, feed, open_e
 from tests.harness.snapshot_files import take
 from zkd import cli
 from zkd.base.errors import OperatorError
-from zkd.storage import aside
+from zkd.storage import aside, identity
 from zkd.storage.aside import Folders, take_back
 from zkd.storage.files import (
     LOG_NAME,
@@ -27,12 +27,15 @@ from zkd.storage.files import (
     pending_restore,
 )
 from zkd.storage.log import LogReader
+from zkd.storage.reader import TreeReader
 from zkd.storage.renewal import NEW_IDENTITY
 from zkd.storage.restore import ExistingData, Restored, restore
 from zkd.storage.retention import by_hand_mark
+from zkd.storage.settings import StorageSettings
 from zkd.storage.undo import Undone, undo
 
 LAZY = replace(SMALL, flush_interval_s=3600.0)
+MEMBER = replace(LAZY, commit_on_append=False)
 
 
 def killed(folder: Path, model: Model, *paths: str, epoch: int = 0) -> None:
@@ -329,18 +332,89 @@ def test_an_upload_that_a_crash_has_left_does_not_replace_a_later_restore(
     assert list(upload.parent.glob(f"replaced-*/{upload.name}"))
 
 
-def test_a_member_that_keeps_its_log_does_not_commit_its_proposals(tmp_path: Path) -> None:
-    member, model = replace(LAZY, commit_on_append=False), Model()
-    killed(tmp_path, model)
-    early = kept(tmp_path)
-    killed(tmp_path, model, "/committed")
-    open_engine(tmp_path).close()
-    engine = open_engine(tmp_path, member)
-    engine.open_incarnation()
-    engine.append([model.create("/proposed")])
-    engine.close()
-    places = tmp_path / "data", tmp_path / "log"
-    keep = ExistingData.KEEP_LOG
-    restore(early, *places, member, effects_of=effects_of, progress=lambda *_: None, existing=keep)
-    with closing(open_engine(tmp_path, member)) as engine:
-        assert (engine.committed, engine.durable) == (1, 2)
+def member_with_a_proposal(folder: Path) -> Path:
+    """A stopped member that has committed 0x2 and logged 0x3. Returns its snapshot of 0x1."""
+    model = Model()
+    killed(folder, model, "/early")
+    open_engine(folder).close()
+    early = kept(folder)
+    with closing(open_engine(folder, MEMBER)) as engine:
+        engine.open_incarnation()
+        engine.append([model.create("/committed"), model.create("/proposed")])
+        engine.commit(2)
+    return early
+
+
+def with_its_log(folder: Path, snapshot: Path, settings: StorageSettings) -> tuple[int, int]:
+    """The committed and the last zxid of a member after a restore with --keep-log."""
+    places, keep = (folder / "data", folder / "log"), ExistingData.KEEP_LOG
+    restore(
+        snapshot, *places, settings, effects_of=effects_of, progress=lambda *_: None, existing=keep
+    )
+    with closing(open_engine(folder, MEMBER)) as engine:
+        return engine.committed, engine.durable
+
+
+@pytest.mark.parametrize(
+    ("settings", "lost", "committed"),
+    [
+        (MEMBER, ["tree-1.db"], 2),
+        (MEMBER, [MARK_NAME], 2),
+        (MEMBER, [MARK_NAME, "tree-1.db"], 1),
+        (LAZY, [], 2),  # the command was given only the dataDir
+    ],
+)
+def test_a_member_that_keeps_its_log_does_not_commit_its_proposals(
+    tmp_path: Path, settings: StorageSettings, lost: list[str], committed: int
+) -> None:
+    early = member_with_a_proposal(tmp_path)
+    for name in lost:
+        next(tmp_path.glob(f"*/{name}")).write_bytes(b"damaged" * 1000)
+    assert with_its_log(tmp_path, early, settings) == (committed, 3)
+
+
+def test_proposals_that_identify_a_snapshot_are_not_committed(tmp_path: Path) -> None:
+    """The log begins at the snapshot, which has the ID of another member's log."""
+    snapshots = {}
+    for name in ("own", "foreign"):
+        killed(tmp_path / name, Model(), "/a", f"/{name}")
+        snapshots[name] = kept(tmp_path / name)
+    replaced(tmp_path, snapshots["own"])
+    with (
+        closing(TreeReader(snapshots["own"])) as own,
+        closing(open_engine(tmp_path, MEMBER)) as engine,
+    ):
+        engine.open_incarnation()
+        engine.append([Model(own.node, zxid=own.zxid, digest=own.digest).delete("/a")])
+    with pytest.raises(OperatorError, match="this server's history"):
+        with_its_log(tmp_path, snapshots["foreign"], MEMBER)
+    assert with_its_log(tmp_path, snapshots["own"], MEMBER) == (2, 3)
+
+
+@pytest.mark.parametrize("foreign", [True, False])
+def test_older_snapshots_stay_only_with_the_data_of_their_ensemble(
+    tmp_path: Path, foreign: bool
+) -> None:
+    other, data = tmp_path / "other", tmp_path / "data"
+    killed(other, Model(), "/x", "/y")
+    killed(tmp_path, Model(), "/a")
+    own = identity.settle(data)
+    identity.write(other / "data", own.named(identity.new_id(), settled=True) if foreign else own)
+    older = kept(data.parent, "data/snapshots")
+    by_hand_mark(older).touch()
+    source = kept(other, "../data/snapshots")
+    restore(
+        source,
+        data,
+        tmp_path / "log",
+        SMALL,
+        effects_of=effects_of,
+        progress=lambda *_: None,
+        existing=ExistingData.REPLACE,
+        other_ensemble=True,
+    )
+    assert older.exists() == by_hand_mark(older).exists() == (not foreign)
+    assert source.exists()
+    assert undone(tmp_path).ensemble is None
+    assert older.exists()
+    assert by_hand_mark(older).exists()
