@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     import socket
 
 LINGER_MS: Final = 500
-"""How long a single message waits for its receiver."""
+"""How long the messages of a closed outbox wait for their receiver."""
 
 
 class Bus:
@@ -41,6 +42,9 @@ class Bus:
         self._transport = transport
         self._context: zmq.Context[Any] = zmq.Context()
         self.inbox = Inbox(self._context, runtime_dir, name, life, listener)
+        self._kept: dict[tuple[str, int], Outbox] = {}
+        """The outboxes of `send`. A socket for each message would fragment the C library's heap."""
+        self._lock = threading.Lock()
 
     def connect(self, name: str, life: int) -> Outbox:
         """A way for what clients wait for."""
@@ -53,10 +57,18 @@ class Bus:
         return QueueOutbox(self._context, self.runtime_dir, name, life)
 
     def send(self, name: str, life: int, message: tuple[Any, ...]) -> None:
-        """Send a single message that may wait a moment."""
-        outbox = self.connect_queue(name, life)
-        outbox.send(message)
-        outbox.close(LINGER_MS)
+        """Send a single message that may wait a moment. Any thread may call this method."""
+        with self._lock:
+            if (name, life) not in self._kept:
+                self._kept[name, life] = self.connect_queue(name, life)
+            self._kept[name, life].send(message)
+        self._keep_only(self.lives)
+
+    def _keep_only(self, lives: dict[str, int]) -> None:
+        """Close the other outboxes of `send`: those to commands and to ended processes."""
+        with self._lock:
+            for key in self._kept.keys() - lives.items():
+                self._kept.pop(key).close(LINGER_MS)
 
     def ask(self, name: str, life: int, ident: int, form: dict[str, Any]) -> None:
         """Send a QUERY; the REPLY has the same `ident`."""
@@ -72,12 +84,15 @@ class Bus:
         self.send(name, life, (REPLY, ident, self.name, answer))
 
     def stay_reachable(self, runtime_dir: Path) -> None:
-        """Listen again, in this directory, if the sockets of the inbox have been removed."""
+        """Listen again, in this directory, if the sockets of the inbox have been removed. Stop
+        connecting to ended processes, and to the earlier directory."""
+        self._keep_only(self.lives if runtime_dir == self.runtime_dir else {})
         self.runtime_dir = runtime_dir
         with contextlib.suppress(OSError, zmq.ZMQError):  # the next call tries again
             self.inbox.listen_again(runtime_dir)
 
     def close(self) -> None:
         """End the inbox and all outboxes."""
+        self._keep_only({})
         self.inbox.close()
         self._context.destroy()

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.logs.event_file import Queue
 
-M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3
+M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
 """Parameters of mallopt(3)."""
 KEPT_BYTES = 16 << 20
 """How much freed memory a process keeps for what it needs next."""
@@ -59,10 +59,20 @@ def keep_freed_memory() -> None:
     """Let the C library keep some of the memory that is freed. By itself it returns the buffers of
     each large message to the system, which has to clear all pages of the next one: a third of a
     front-end's time with values of 10 kB."""
+    _mallopt(M_TRIM_THRESHOLD, KEPT_BYTES)
+    _mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES)
+
+
+def share_one_heap() -> None:
+    """Let all threads use one heap of the C library. By default there are up to eight heaps for
+    each core, and each grows to the size of the largest task that a thread has done in it."""
+    _mallopt(M_ARENA_MAX, 1)
+
+
+def _mallopt(parameter: int, value: int) -> None:
     libc = ctypes.CDLL(None)
     if hasattr(libc, "mallopt"):  # glibc's
-        libc.mallopt(M_TRIM_THRESHOLD, KEPT_BYTES)
-        libc.mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES)
+        libc.mallopt(parameter, value)
 
 
 def collect_cycles() -> None:

@@ -90,3 +90,36 @@ def test_frames_arrive_in_their_order(buses: dict[str, Bus]) -> None:
     assert decode(take(buses["storage"])) == (0,)
     assert [take(buses["storage"]) for _ in range(3)] == [b"1", b"2", b"3"]
     outbox.close()
+
+
+def descriptors() -> int:
+    return len(list(Path("/proc/self/fd").iterdir()))
+
+
+def test_single_messages_share_a_socket_and_keep_their_order(
+    buses: dict[str, Bus], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sender, opened = buses["admin"], []
+    connect = sender.connect_queue
+    monkeypatch.setattr(sender, "connect_queue", lambda *to: opened.append(to) or connect(*to))
+    for number in range(300):
+        sender.send("peer", 2, (QUERY, number))
+    assert [decode(take(buses["peer"]))[1] for _ in range(300)] == list(range(300))
+    assert opened == [("peer", 2)]
+
+
+def test_no_socket_stays_for_a_command_or_an_ended_process(
+    buses: dict[str, Bus], tmp_path: Path
+) -> None:
+    sender, before = buses["admin"], descriptors()
+    with closing(Bus("console 9", 1, tmp_path)) as command:
+        sender.send("console 9", 1, (QUERY, 0))
+        assert take(command)
+    sender.send("peer", 2, (QUERY, 0))
+    assert take(buses["peer"])
+    sender.lives = LIVES | {"peer": 4}
+    sender.stay_reachable(tmp_path)
+    end = time.monotonic() + LIMIT_S
+    while descriptors() > before:
+        assert time.monotonic() < end
+        buses["peer"].inbox.recv(0.01)

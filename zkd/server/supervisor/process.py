@@ -45,6 +45,7 @@ from zkd.server.child import (
     Child,
     keep_freed_memory,
     quiet_collector,
+    share_one_heap,
 )
 from zkd.server.supervisor import client_ports, signals
 from zkd.server.supervisor.reload_round import ReloadRound
@@ -240,7 +241,9 @@ class Supervisor:
         signal.signal(signal.SIGQUIT, child.tell_stacks)
         self._silent_stacks.register()
         log = logs.get(worker.name)
-        if worker.kind != "admin":
+        if worker.kind == "admin":
+            share_one_heap()
+        else:
             quiet_collector()
             keep_freed_memory()
         try:
