@@ -247,15 +247,16 @@ class Application:
         }
         asked = guard.GuardedRequest(environ["REQUEST_METHOD"], headers, harmless=True)
         if refusal := guard.refusal(asked, (), self._hosts):
-            status = f"{refusal.status} {HTTPStatus(refusal.status).phrase}"
-            start_response(status, [("Content-Type", "text/plain; charset=utf-8")])
-            return [f"{refusal.text}\n".encode()]
+            return _refuse(start_response, refusal.status, refusal.text)
         known = known and environ.get(SECURED, True)
         if self._scrapers is not None and self._scrapers.isdisjoint(environ.get(COMMON_NAMES, ())):
             known = False
         near = not self._closed and self._is_near(environ["REMOTE_ADDR"], headers)
         named = self._public or known or near
-        return (self._named if named else self._nameless)(environ, start_response)
+        try:
+            return (self._named if named else self._nameless)(environ, start_response)
+        except TimeoutError:
+            return _refuse(start_response, 503, "The admin process is busy. Try again.")
 
     def _is_near(self, address: str, headers: Mapping[str, str]) -> bool:
         """Return whether a request comes directly from a local program.
@@ -265,6 +266,12 @@ class Application:
         """
         own = guard.is_own(headers.get("Host", "localhost"), self._names, self._hosts)
         return is_loopback(address) and own and not headers.keys() & FORWARDED
+
+
+def _refuse(start_response: StartResponse, status: int, text: str) -> list[bytes]:
+    headers = [("Content-Type", "text/plain; charset=utf-8")]
+    start_response(f"{status} {HTTPStatus(status).phrase}", headers)
+    return [f"{text}\n".encode()]
 
 
 def is_loopback(address: str) -> bool:

@@ -104,6 +104,20 @@ def scrape(exporter: prometheus.PrometheusExporter) -> Callable[[Metrics], str]:
     return start
 
 
+@pytest.mark.parametrize("query", ["", "any=query"])
+def test_a_busy_server_answers_a_scrape_with_503(query: str) -> None:
+    def busy() -> list[MetricFamily]:
+        raise TimeoutError
+
+    environ = {"REQUEST_METHOD": "GET", "PATH_INFO": "/metrics", "QUERY_STRING": query}
+    statuses = []
+    body = prometheus.Application(busy, {})(
+        environ | {"REMOTE_ADDR": "127.0.0.1"}, lambda status, *more: statuses.append(status)
+    )
+    assert statuses == ["503 Service Unavailable"]
+    assert b"busy" in b"".join(body)
+
+
 def test_metrics_are_scraped_with_apaches_names(scrape: Callable[[Metrics], str]) -> None:
     metrics = Metrics("zkd: peer")
     metrics.gauge("znode_count", lambda: 7)
