@@ -28,6 +28,9 @@ WRITER_FLAGS = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
 STATEMENTS = 512
 """Prepared statements that are kept, as many as apsw allows: the log has one for each size of a
 batch, and of 100 those would go that were just needed less often."""
+VALUES_BYTES = 128 << 10
+"""A statement for several rows gets at most this many bytes of values. A prepared statement keeps
+a copy of its last values, and there is one for each number of rows."""
 ZEROS = bytes(64 * 1024)
 WAL_KEPT_BYTES = 128 << 20
 """A WAL that has grown beyond this, because somebody read an old state for long while much was

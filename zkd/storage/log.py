@@ -126,8 +126,18 @@ def count_between(after: int, last: int) -> int:
 
 def insertion(values: list[Any]) -> list[tuple[str, Sequence[Any]]]:
     """The statements that insert the rows from `chained`, with their values."""
-    parts = [values[at : at + 3 * ROWS_AT_ONCE] for at in range(0, len(values), 3 * ROWS_AT_ONCE)]
-    return [(INSERTS[len(part) // 3], part) for part in parts]
+    statements: list[tuple[str, Sequence[Any]]] = []
+    most: int = database.VALUES_BYTES
+    begin = size = 0
+    for at in range(0, len(values), 3):
+        body: bytes = values[at + 1]
+        size += len(body)
+        if at > begin and (size > most or at - begin == 3 * ROWS_AT_ONCE):
+            statements.append((INSERTS[(at - begin) // 3], values[begin:at]))
+            begin, size = at, len(body)
+    if values:
+        statements.append((INSERTS[(len(values) - begin) // 3], values[begin:]))
+    return statements
 
 
 class LogWriter:
@@ -182,10 +192,11 @@ class LogWriter:
         Nothing, or all."""
         values = chained(rows, place, self.end, self._crc)
         failpoints.hit("log.before-insert")
-        if len(rows) <= ROWS_AT_ONCE and not failpoints.armed():
-            self._execute(INSERTS[len(rows)], values)
+        statements = insertion(values)
+        if len(statements) == 1 and not failpoints.armed():
+            self._execute(statements[0][0], statements[0][1])
         else:
-            self._update(insertion(values), "log.before-commit")
+            self._update(statements, "log.before-commit")
         self.end, self._crc = values[-3], values[-1]
 
     @contextmanager

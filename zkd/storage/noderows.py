@@ -13,6 +13,7 @@ import apsw
 
 from zkd.base.checksums import adler32
 from zkd.storage.counters import TopCounters
+from zkd.storage.database import VALUES_BYTES
 from zkd.storage.schema import PUT_NODE
 from zkd.storage.sums import stat_sum, sum_of
 from zkd.tree.effects import ACL, CREATED, DELETED, STAT, Effect
@@ -53,6 +54,10 @@ class NodeRows:
 
     def write(self, chunk: list[Effect], since: int) -> None:
         """A few changes; `since`: the zxid of the tree on disk."""
+        if len(chunk) > 1 and _values_bytes(chunk) > VALUES_BYTES:
+            self.write(chunk[: len(chunk) // 2], since)
+            self.write(chunk[len(chunk) // 2 :], since)
+            return
         counters = self.counters
         floor = counters.floor
         newest = since.to_bytes(8, "big")
@@ -165,6 +170,16 @@ class NodeRows:
             self.db.executemany(PUT, puts)
         if data_sets:
             self.db.executemany(SET_DATA, data_sets)
+
+
+def _values_bytes(chunk: list[Effect]) -> int:
+    """The length of the paths, stats, data and ACLs."""
+    size = 0
+    for entry in chunk:
+        for value in entry:
+            if isinstance(value, (bytes, str)):
+                size += len(value)
+    return size
 
 
 def _size(created: list[Effect]) -> int:
