@@ -652,8 +652,8 @@ class FrontEnd:
             self.replica.applied == self._applied_at_tick,
             self.replica.applied,
         )
-        waits = stands_still or bool(self.to_peer.paused)
-        if waits and self.to_peer.resumes and self.to_peer.in_flight:
+        waits = bool(self.to_peer.paused) or (stands_still and self.to_peer.in_flight > 0)
+        if waits and self.to_peer.resumes:
             self.resumption.reassure(now)
         if self.from_peer.tree_version != self.from_peer.newest_tree_version:
             self._read_newest_tree()

@@ -6,7 +6,7 @@ Three things hold clients back, down to their sockets:
 
 - Too much is in flight: further writes are kept here, their connections are not read from, and
   they take turns. Too many requests do not hold up a connection that has none at the peer. Too
-  many bytes hold up only bulky writes.
+  many bytes, in flight or not yet flushed to the tree on disk, hold up only bulky writes.
 - A multi of a thousand operations takes the peer ten milliseconds. Of large ones a connection may
   have one at the peer, and its next one is kept here until the peer has handed that one out: a
   write of another client waits for one, and not for all that one client sends ahead.
@@ -56,8 +56,11 @@ MULTIS_UNANSWERED: Final = 3
 """This many larger ones a connection may have under way: at the peer, in the log, to be applied."""
 BULKY: Final = 8 << 10
 """A write with this many bytes counts as bulky."""
-BULKY_BYTES: Final = 8 << 20
+BULKY_BYTES: Final = 2 << 20
 """The limit on a server's bulky writes in flight. Each process of each member holds copies."""
+BULKY_SHARE: Final = 4
+"""Bulky writes wait while unflushed changes take a fourth of `cache.bytes`: one flush that is under
+way, and the next. The storage process holds their data too, and the peer does not count it."""
 
 
 class ToPeer:
@@ -113,6 +116,7 @@ class ToPeer:
         """The bulky ones that may be in flight: their number in that count, and their size."""
         self._bulky_bytes = 0
         self._bulky_max: int = max(BULKY_BYTES // config.frontends, 1)
+        self._unflushed_max: int = min(config.cache_bytes // BULKY_SHARE, replica.cache_bytes)
         self._requests: list[tuple[int, int, int, Any]] = []
         """For the next message to the peer."""
         self._looks_again = False
@@ -267,13 +271,14 @@ class ToPeer:
         )
 
     def _is_full(self, client: Client, xid: int, body: bytes) -> bool:
-        """Whether too much is in flight for this write, the client's first that is not sent."""
+        """Whether too much is under way for this write, the client's first that is not sent."""
         outstanding = self.outstanding()
         if len(body) >= BULKY:
             bulky = self._bulky
             while bulky and bulky[0][0] <= self._sent - outstanding:  # answers come in order
                 self._bulky_bytes -= bulky.popleft()[1]
-            if self._bulky_bytes >= self._bulky_max:
+            unflushed = self._replica.pinned_bytes
+            if self._bulky_bytes >= self._bulky_max or unflushed >= self._unflushed_max:
                 return True
         return outstanding > self.in_flight_max and bool(client.pending[0][states.XID] != xid)
 

@@ -10,7 +10,7 @@ from one_process import InOneProcess
 
 from tests.harness import wire
 from zkd.server.frontend.connection import PIECE_BYTES
-from zkd.server.frontend.to_peer import BULKY_BYTES
+from zkd.server.frontend.to_peer import BULKY, BULKY_BYTES
 
 Begin = Callable[..., InOneProcess]
 LONG_PATH = "/" + "x" * 1000
@@ -108,6 +108,26 @@ def test_the_bytes_in_flight_are_limited_but_a_small_write_passes(begin: Begin) 
     assert all(client.transport.reading for client in clients)
 
 
+@pytest.mark.parametrize("frontends", [1, 8])
+def test_bulky_writes_wait_for_the_flush_of_the_tree_but_a_small_write_passes(
+    begin: Begin, frontends: int
+) -> None:
+    front = begin(**{"cache.bytes": "8MB", "frontends": str(frontends)})
+    replica, size = front.shared.replica, 200_000
+    quiet, *clients = [front.client() for _ in range(20)]
+    for number, client in enumerate(clients):
+        client.request(wire.CREATE, wire.create(f"/{number}", bytes(size), wire.OPEN, 0))
+        front.peer.work()
+        front.iterate()
+    assert 0 < replica.pinned_bytes < min(2 << 20, replica.cache_bytes) + 2 * size
+    assert not clients[-1].transport.reading
+    quiet.request(wire.SET_DATA, wire.set_data("/", b"", -1))
+    assert [request[0] for request in front.peer.requests()] == [quiet.connection.number]
+    replica.view.pinned_bytes = 0
+    front.shared.to_peer.let_go()
+    assert front.peer.requests()
+
+
 def test_a_member_pings_a_client_whose_writes_wait_for_their_turn(begin: Begin) -> None:
     front = begin(globalOutstandingLimit="1")
     front.shared.to_peer.resumes = True
@@ -119,6 +139,19 @@ def test_a_member_pings_a_client_whose_writes_wait_for_their_turn(begin: Begin) 
     other.request(wire.SET_DATA, write)
     front.peer.work(front.peer.requests()[-1:])
     front.frontend.tick()
+    assert [reply[0] for reply in waiting.replies()] == [wire.PING_XID]
+
+
+def test_a_member_pings_a_client_whose_write_waits_while_none_is_in_flight(begin: Begin) -> None:
+    front = begin()
+    front.shared.to_peer.resumes = True
+    waiting = front.client()
+    front.shared.replica.view.pinned_bytes = front.shared.replica.cache_bytes
+    waiting.connection.heard = waiting.connection.answered = time.monotonic() - 19
+    write = wire.set_data("/", bytes(BULKY), -1)
+    front.shared.to_peer.send_write(waiting.connection, 1, wire.SET_DATA, write)
+    front.frontend.tick()
+    assert not front.peer.requests()
     assert [reply[0] for reply in waiting.replies()] == [wire.PING_XID]
 
 

@@ -18,6 +18,7 @@ from zkd.jute import codec, quorum
 from zkd.jute.protocol import Err, Op
 from zkd.jute.quorum import Kind
 from zkd.server.peer.member.pacing import FULL_BATCH
+from zkd.server.peer.primary import HAND_ON_BYTES
 from zkd.server.peer.sessions import LearnerOwner
 from zkd.tree.prepare import LONG_CHANGES
 from zkd.zab import inputs as i
@@ -81,6 +82,16 @@ def test_a_leader_prepares_what_learners_ask(member: Member) -> None:
     assert all(txn[1:4] == (0, 0, 0) for txn in made), "no client of this server's"
     assert member.sessions.check(session, 1) == 0
     assert member.sessions.check(session, 2) == Err.SESSION_MOVED
+
+
+def test_a_leader_proposes_each_large_request_of_a_learner_at_once(member: Member) -> None:
+    member.lead()
+    session, large = 3 << 56 | 5, wire.set_data("/", bytes(HAND_ON_BYTES), -1)
+    requests = [quorum.request(session, 0, Op.CREATE_SESSION, (10000).to_bytes(4, "big"))]
+    requests += [quorum.request(session, cxid, Op.SET_DATA, large) for cxid in (1, 2, 3)]
+    member.packets(*[(Kind.REQUEST, -1, request, ()) for request in requests])
+    assert [len(output.txns) for output in member.carriers.take(o.SendProposals)] == [2, 1, 1]
+    assert [txn[ZXID] - EPOCH for txn in member.stores()] == [1, 2, 3, 4]
 
 
 def test_a_leader_collects_what_comes_while_a_batch_is_on_its_way(member: Member) -> None:

@@ -19,7 +19,7 @@ from zkd.config.reconfiguration import next_configuration
 from zkd.jute.protocol import Err, Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member import local_clients
-from zkd.server.peer.primary import Primary
+from zkd.server.peer.primary import HAND_ON_BYTES, Primary
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import CONFIG
 from zkd.tree.stat import MZXID
@@ -225,6 +225,8 @@ class Leader(Primary):
                 self._driver.feed(LearnerSync(request.conn))
             else:
                 self._prepare(request)
+                if len(request.body) >= HAND_ON_BYTES:
+                    self.hand_on()
         self._service.hand_on_in_turn()
 
     def _revalidate(self, asked: RevalidateAsked) -> None:
