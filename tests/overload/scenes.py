@@ -18,7 +18,7 @@ from tests.overload.stage import Stage
 
 SMALL, LARGE = 100, 1_000_000
 FLOOD_S, UNREAD_S = 15, 20
-BUSY_CONNECTION_MB, UNREAD_MB = 4, 128
+BUSY_CONNECTION_MB, UNREAD_MB, LARGE_WRITES_MB = 4, 128, 75 + 128
 """The buffers of docs/development/overload.md."""
 RECURSIVE_WATCH = 1
 
@@ -46,7 +46,8 @@ async def flood(workload: str, size: int, depth: int, stage: Stage) -> None:
     clients = await stage.connect(Flooder, stage.scaled(150))
     stage.sessions += clients
     op, rate = wire.SET_DATA if workload == "set" else wire.GET_DATA, 10 * row.before / len(clients)
-    async with stage.overloaded(len(clients) / 3 * BUSY_CONNECTION_MB):
+    writes_mb = LARGE_WRITES_MB if (workload, size) == ("set", LARGE) else 0
+    async with stage.overloaded(writes_mb + len(clients) / 3 * BUSY_CONNECTION_MB):
         began = monotonic()
         await asyncio.gather(*(one.flood(op, size, rate, stage.scaled(FLOOD_S)) for one in clients))
         served = sum(one.served for one in clients) / (monotonic() - began)

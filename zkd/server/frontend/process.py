@@ -658,6 +658,7 @@ class FrontEnd:
         if self.from_peer.tree_version != self.from_peer.newest_tree_version:
             self._read_newest_tree()
         clients, to_peer = self.clients, self.to_peer
+        to_peer.tick()
         for client in to_peer.paused:  # they are silent because they are not read from
             client.heard = now
         if self.shared.undecided:

@@ -117,6 +117,7 @@ class ToPeer:
         self._bulky_bytes = 0
         self._bulky_max: int = max(BULKY_BYTES // config.frontends, 1)
         self._unflushed_max: int = min(config.cache_bytes // BULKY_SHARE, replica.cache_bytes)
+        self._bulky_passes = False
         self._requests: list[tuple[int, int, int, Any]] = []
         """For the next message to the peer."""
         self._looks_again = False
@@ -206,6 +207,7 @@ class ToPeer:
         if len(body) >= BULKY:
             self._bulky.append((self._sent, len(body)))
             self._bulky_bytes += len(body)
+            self._bulky_passes = False
         if self.throttle.limit and self._holds(client, xid, op, body):
             return
         self.in_flight += 1
@@ -277,8 +279,9 @@ class ToPeer:
             bulky = self._bulky
             while bulky and bulky[0][0] <= self._sent - outstanding:  # answers come in order
                 self._bulky_bytes -= bulky.popleft()[1]
-            unflushed = self._replica.pinned_bytes
-            if self._bulky_bytes >= self._bulky_max or unflushed >= self._unflushed_max:
+            if self._bulky_bytes >= self._bulky_max:
+                return True
+            if self._replica.pinned_bytes >= self._unflushed_max and not self._bulky_passes:
                 return True
         return outstanding > self.in_flight_max and bool(client.pending[0][states.XID] != xid)
 
@@ -350,6 +353,12 @@ class ToPeer:
     def outstanding(self) -> int:
         """Requests that are in flight or wait for the throttle."""
         return self.in_flight + len(self.throttle.line)
+
+    def tick(self) -> None:
+        """Let one bulky write pass the unflushed changes, which smaller writes can keep high."""
+        self._bulky_passes = True
+        if self._kept_writes:
+            self.let_go()
 
     def let_go(self) -> None:
         """Send the writes that were kept, and read again from those that were held back, if there

@@ -123,6 +123,12 @@ def test_bulky_writes_wait_for_the_flush_of_the_tree_but_a_small_write_passes(
     assert not clients[-1].transport.reading
     quiet.request(wire.SET_DATA, wire.set_data("/", b"", -1))
     assert [request[0] for request in front.peer.requests()] == [quiet.connection.number]
+    for _ in range(3):
+        replica.view.pinned_bytes = replica.cache_bytes  # as if small writes kept it there
+        front.frontend.tick()
+        [passed] = front.peer.requests()
+        front.peer.work([passed])
+        front.iterate()
     replica.view.pinned_bytes = 0
     front.shared.to_peer.let_go()
     assert front.peer.requests()
@@ -146,7 +152,8 @@ def test_a_member_pings_a_client_whose_write_waits_while_none_is_in_flight(begin
     front = begin()
     front.shared.to_peer.resumes = True
     waiting = front.client()
-    front.shared.replica.view.pinned_bytes = front.shared.replica.cache_bytes
+    front.shared.replica.view.pinned_bytes = front.shared.replica.cache_bytes + 1
+    front.shared.to_peer.sated.add(waiting.connection)
     waiting.connection.heard = waiting.connection.answered = time.monotonic() - 19
     write = wire.set_data("/", bytes(BULKY), -1)
     front.shared.to_peer.send_write(waiting.connection, 1, wire.SET_DATA, write)
