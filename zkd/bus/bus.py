@@ -62,13 +62,12 @@ class Bus:
             if (name, life) not in self._kept:
                 self._kept[name, life] = self.connect_queue(name, life)
             self._kept[name, life].send(message)
-        self._keep_only(self.lives)
+            self._keep_only(self.lives)
 
-    def _keep_only(self, lives: dict[str, int]) -> None:
-        """Close the other outboxes of `send`: those to commands and to ended processes."""
-        with self._lock:
-            for key in self._kept.keys() - lives.items():
-                self._kept.pop(key).close(LINGER_MS)
+    def _keep_only(self, lives: dict[str, int], linger_ms: int = LINGER_MS) -> None:
+        """Close the outboxes of `send` to commands and to ended processes. Call with the lock."""
+        for key in self._kept.keys() - lives.items():
+            self._kept.pop(key).close(linger_ms)
 
     def ask(self, name: str, life: int, ident: int, form: dict[str, Any]) -> None:
         """Send a QUERY; the REPLY has the same `ident`."""
@@ -86,13 +85,15 @@ class Bus:
     def stay_reachable(self, runtime_dir: Path) -> None:
         """Listen again, in this directory, if the sockets of the inbox have been removed. Stop
         connecting to ended processes, and to the earlier directory."""
-        self._keep_only(self.lives if runtime_dir == self.runtime_dir else {})
-        self.runtime_dir = runtime_dir
+        with self._lock:
+            self._keep_only(self.lives if runtime_dir == self.runtime_dir else {})
+            self.runtime_dir = runtime_dir
         with contextlib.suppress(OSError, zmq.ZMQError):  # the next call tries again
             self.inbox.listen_again(runtime_dir)
 
-    def close(self) -> None:
-        """End the inbox and all outboxes."""
-        self._keep_only({})
+    def close(self, linger_ms: int = LINGER_MS) -> None:
+        """End the inbox and all outboxes. Single messages may wait so long for their receivers."""
+        with self._lock:
+            self._keep_only({}, linger_ms)
         self.inbox.close()
         self._context.destroy()

@@ -152,5 +152,5 @@ def asking(
         began = time.monotonic()
         yield wait
     finally:
-        bus.close()
+        bus.close(linger_ms=0)
         Path(place(folder, name, life)).unlink(missing_ok=True)
