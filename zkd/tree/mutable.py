@@ -294,22 +294,21 @@ class MutableTree(NodeStore):
             self.book.publish(prefix, zxid, effects)
 
     def closable_sessions(self) -> list[int]:
-        """The lost sessions with an ephemeral that can be read now. Those without any ephemerals
+        """The lost sessions with an ephemeral that can be deleted now. Those without any ephemerals
         are forgotten."""
         found: list[int] = []
         for session in sorted(self.lost_sessions):
             paths = self.ephemerals(session)
             if not paths or session in self.sessions:
                 self.lost_sessions.discard(session)
-            elif any(self._is_readable(path) for path in paths):
+            elif any(self._is_deletable(path) for path in paths):
                 found.append(session)
         return found
 
-    def _is_readable(self, path: str) -> bool:
-        """Whether a node and its parent can be read."""
+    def _is_deletable(self, path: str) -> bool:
+        """Whether `close_session` would delete a node."""
         try:
-            self.get(path[: path.rfind("/")] or ROOT)
-            self.get(path)
+            parent, node = self.get(path[: path.rfind("/")] or ROOT), self.get(path)
         except ClientRefusal:
             return False
-        return True
+        return parent is not None and node is not None and not num_children(node.stat)

@@ -199,7 +199,8 @@ class Primary(Role):
     def _close_lost_sessions(self, now: float) -> None:
         """Close the sessions again whose end has left ephemerals, once these can be read.
 
-        A server that has deleted them the first time, or replays the log, gets the same tree."""
+        A server that has deleted them the first time, or replays the log, gets the same tree if the
+        transaction lists their paths."""
         tree = self.validator.tree
         assert tree is not None
         for session in tree.closable_sessions():
