@@ -411,7 +411,8 @@ def _folder_changes(history: History) -> dict[str, list[int]]:
     """Folder -> zxids at which its children changed, as far as answers say so."""
     changes: dict[str, set[int]] = defaultdict(set)
     for path, life in _lives(history).items():
-        changes[folder_of(path)].update(zxid for zxid in (life.born, life.dead) if zxid)
+        dead = 0 if life.doubt and life.closed else life.dead  # a delete may have come first
+        changes[folder_of(path)].update(zxid for zxid in (life.born, dead) if zxid)
     return {folder: sorted(zxids) for folder, zxids in changes.items()}
 
 
@@ -423,6 +424,8 @@ class _Life:
     """Of its create; 0: that was not answered."""
     dead: int = 0
     """Of its delete, or of the end of its session; 0: not known."""
+    closed: bool = False
+    """Whether `dead` is the end of its session."""
     doubt: bool = False
     """Its delete, or the end of its session, was asked for and not answered."""
 
@@ -455,10 +458,10 @@ def _lives(history: History) -> dict[str, _Life]:
         elif op.kind is Kind.CLOSE:
             ended = owned[op.session]
         for life in ended:
-            if op.answered:
-                life.dead = op.zxid
-            else:
+            if not op.answered:
                 life.doubt = True
+            elif not life.dead or op.zxid < life.dead:
+                life.dead, life.closed = op.zxid, op.kind is Kind.CLOSE
     return lives
 
 

@@ -156,3 +156,16 @@ def test_change_of_a_listed_folder_brings_an_event_before_its_zxid_is_told() -> 
     assert found(Event(1, "/f", 4, 22)) == []
     assert found() == [f"{describe(later)} tells of 0x8 before the event of /f at 0x7"]
     assert found(Event(1, "/f", 4, 19), Event(1, "/f", 4, 22)) == ["client 1: event of /f, unasked"]
+
+
+def test_the_end_of_a_session_changes_a_folder_only_if_its_ephemeral_was_still_there() -> None:
+    made = Op(0, 3, Kind.CREATE, "/f/a", 2, 3, zxid=5, created="/f/a", ephemeral=True)
+    closed = Op(0, 3, Kind.CLOSE, "", 8, 9, zxid=8)
+
+    def missed(names: str, *deletes: Op) -> int:
+        ops = [made, *deletes, closed, _list(names, 7, watch=True), _get(1, 21, 23, 8)]
+        return len(list(watches(History(ops=ops))))
+
+    assert missed("a") == 1
+    assert missed("", Op(0, 3, Kind.DELETE, "/f/a", 4, 5, zxid=6)) == 0
+    assert missed("", Op(0, 3, Kind.DELETE, "/f/a", 4, None)) == 0
