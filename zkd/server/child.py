@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import ctypes
 import gc
 import json
 import mmap
@@ -28,6 +27,7 @@ from zkd.base.errors import OperatorError
 from zkd.config.servers import parse_membership
 from zkd.plugins.running import RunningPlugins
 from zkd.server import stacks
+from zkd.system.heap import return_free_memory
 from zkd.system.parent import SupervisorGone as SupervisorGone
 
 if TYPE_CHECKING:
@@ -35,16 +35,13 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.logs.event_file import Queue
 
-M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
-"""Parameters of mallopt(3)."""
-KEPT_BYTES = 16 << 20
-"""How much freed memory a process keeps for what it needs next."""
-MAPPED_BYTES = 4 << 20
-"""What is larger than this is given back to the system at once when it is freed."""
 NOT_SERVING = "Not serving"
 """How `about` begins while a member refuses clients."""
 ALIVE_INTERVAL_S = 1.0
 STACKS_INTERVAL_S = 0.5
+TRIM_INTERVAL_S = 60.0
+"""How often the heap's free pages are returned. Short-lived buffers, such as those of TLS reads,
+leave holes that are too small for the next buffer, so the heap would grow for hours."""
 
 
 def quiet_collector() -> None:
@@ -53,26 +50,6 @@ def quiet_collector() -> None:
     gc.collect()
     gc.freeze()
     gc.disable()
-
-
-def keep_freed_memory() -> None:
-    """Let the C library keep some of the memory that is freed. By itself it returns the buffers of
-    each large message to the system, which has to clear all pages of the next one: a third of a
-    front-end's time with values of 10 kB."""
-    _mallopt(M_TRIM_THRESHOLD, KEPT_BYTES)
-    _mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES)
-
-
-def share_one_heap() -> None:
-    """Let all threads use one heap of the C library. By default there are up to eight heaps for
-    each core, and each grows to the size of the largest task that a thread has done in it."""
-    _mallopt(M_ARENA_MAX, 1)
-
-
-def _mallopt(parameter: int, value: int) -> None:
-    libc = ctypes.CDLL(None)
-    if hasattr(libc, "mallopt"):  # glibc's
-        libc.mallopt(parameter, value)
 
 
 def collect_cycles() -> None:
@@ -136,6 +113,7 @@ class Child:
     """How far a long start of the storage process is, in words; empty when it is over."""
     _last_alive: float = 0.0
     _last_stacks: float = 0.0
+    _last_trim: float = 0.0
     _bus: Bus | None = None
 
     def __post_init__(self) -> None:
@@ -181,6 +159,9 @@ class Child:
             self._last_alive = now
             self.stay_reachable()
             logs.tick_events()
+            if now - self._last_trim >= TRIM_INTERVAL_S:
+                self._last_trim = now
+                return_free_memory()
             if about is None:
                 self.say(alive=True)
             else:

@@ -1,36 +1,63 @@
-"""The threads of the admin process do not each keep the memory of their largest task."""
+"""A process of a server does not keep the memory of tasks that are over."""
 
 import subprocess
 import sys
 
-PROGRAM = """
-import sys, threading
+MEASURED = """
 from pathlib import Path
-from zkd.server.child import share_one_heap
 
 def anonymous_mb():
     return int(Path("/proc/self/smaps_rollup").read_text().split("Anonymous:")[1].split()[0]) >> 10
 
+def leave_a_hole(blocks):
+    task = [b"x" * size for size in [4000] * blocks]
+    kept.append(task[-1])
+
+kept = []
+"""
+THREADS = """
+import sys, threading
+from zkd.system.heap import share_one_heap
+
 def work():
     with turn:
-        task = [b"x" * size for size in [4000] * 2000]
-        kept.append(task[-1])
-        del task
+        leave_a_hole(2000)
     all_done.wait()
 
 if sys.argv[1] == "shared":
     share_one_heap()
-before, kept, turn, all_done = anonymous_mb(), [], threading.Lock(), threading.Barrier(7)
+before, turn, all_done = anonymous_mb(), threading.Lock(), threading.Barrier(7)
 for _ in range(6):
     threading.Thread(target=work).start()
 all_done.wait()
 print(anonymous_mb() - before)
 """
+MAIN_LOOP = """
+import socket, sys
+from zkd.config import load
+from zkd.server.child import TRIM_INTERVAL_S, Board, Child
+
+control, supervisor = socket.socketpair()
+child = Child("peer", 1, load(Path(sys.argv[1])), control, Path(), Board(1))
+child.alive(1000.0)
+before = anonymous_mb()
+leave_a_hole(10_000)
+for later in (1, TRIM_INTERVAL_S):
+    child.alive(1000.0 + later)
+    print(anonymous_mb() - before)
+"""
 
 
-def growth_mb(heap: str) -> int:
-    return int(subprocess.check_output([sys.executable, "-c", PROGRAM, heap]))
+def growth_mb(program: str, argument: object) -> list[int]:
+    command = [sys.executable, "-c", MEASURED + program, str(argument)]
+    return list(map(int, subprocess.check_output(command).split()))
 
 
 def test_threads_reuse_what_other_threads_have_freed() -> None:
-    assert growth_mb("shared") < 16 < 32 < growth_mb("default")
+    assert growth_mb(THREADS, "shared")[0] < 16 < 32 < growth_mb(THREADS, "default")[0]
+
+
+def test_free_pages_are_returned_once_a_minute(tmp_path) -> None:
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=2181\n")
+    at_first, after_a_minute = growth_mb(MAIN_LOOP, tmp_path / "zoo.cfg")
+    assert after_a_minute < 4 < 32 < at_first

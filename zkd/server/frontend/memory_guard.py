@@ -6,11 +6,11 @@ are refused. Clients that have a session may still connect, so no session ends b
 
 from __future__ import annotations
 
-import ctypes
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from zkd.config.memory import ENOUGH, FULL, LOW
+from zkd.system.heap import return_free_memory
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -59,17 +59,10 @@ class MemoryGuard:
             self._empty_at = now + EMPTY_EVERY_S
             self._log.warning("memory.cache_emptied", bytes=replica.cache.bytes)
             replica.cache.clear()
-            _return_free_memory()
+            return_free_memory()
             memory = self._read() or memory
         # Half of the room, because the peer's cache and buffers grow at the same time.
         room = max(0, int(memory.limit * ENOUGH) - memory.used) // (2 * self._config.frontends)
         replica.view.limit_cache(replica.cache.bytes + room)
         was_full = self._admission.is_memory_full
         self._admission.is_memory_full = memory.share >= (LOW if was_full else FULL)
-
-
-def _return_free_memory() -> None:
-    """Give the kernel the pages that malloc keeps for later. Only glibc has the function."""
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if trim is not None:
-        trim(0)

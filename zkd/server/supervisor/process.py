@@ -39,14 +39,7 @@ from zkd.logs.format import conceal
 from zkd.metrics import descriptors
 from zkd.plugins import loader
 from zkd.server import stacks
-from zkd.server.child import (
-    NOT_SERVING,
-    Board,
-    Child,
-    keep_freed_memory,
-    quiet_collector,
-    share_one_heap,
-)
+from zkd.server.child import NOT_SERVING, Board, Child, quiet_collector
 from zkd.server.supervisor import client_ports, signals
 from zkd.server.supervisor.reload_round import ReloadRound
 from zkd.server.supervisor.socket_folder import SocketFolder
@@ -55,6 +48,7 @@ from zkd.server.supervisor.temporary_files import temporary_folder
 from zkd.server.supervisor.workers import Worker, main_of, preload, title
 from zkd.system import rights, syscalls
 from zkd.system.cgroup import ControlGroup
+from zkd.system.heap import keep_freed_memory, share_one_heap
 from zkd.system.ownership import give_to_owner
 from zkd.system.parent import SupervisorGone, die_with_parent
 

@@ -1,0 +1,37 @@
+"""The settings of glibc's heap. With another C library these functions do nothing."""
+
+from __future__ import annotations
+
+import ctypes
+
+M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
+"""Parameters of mallopt(3)."""
+KEPT_BYTES = 16 << 20
+"""How much freed memory a process keeps for what it needs next."""
+MAPPED_BYTES = 4 << 20
+"""What is larger than this is given back to the system at once when it is freed."""
+_LIBC = ctypes.CDLL(None)
+
+
+def keep_freed_memory() -> None:
+    """Let the C library keep some of the memory that is freed. By itself it returns the buffers of
+    each large message to the system, which has to clear all pages of the next one: a third of a
+    front-end's time with values of 10 kB."""
+    _call("mallopt", M_TRIM_THRESHOLD, KEPT_BYTES)
+    _call("mallopt", M_MMAP_THRESHOLD, MAPPED_BYTES)
+
+
+def share_one_heap() -> None:
+    """Let all threads use one heap. By default there are up to eight heaps for each core, and each
+    grows to the size of the largest task that a thread has done in it."""
+    _call("mallopt", M_ARENA_MAX, 1)
+
+
+def return_free_memory() -> None:
+    """Give the kernel the heap's free pages, also those between blocks that are in use."""
+    _call("malloc_trim", 0)
+
+
+def _call(name: str, *arguments: int) -> None:
+    if hasattr(_LIBC, name):
+        getattr(_LIBC, name)(*arguments)
