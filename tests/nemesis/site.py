@@ -58,6 +58,7 @@ QuorumLearner {
 };
 """
 _UNREADABLE = "Unable to load database on disk"
+_REMOVED = "not in the peer list"
 _RESTART_AFTER_S = 0.5
 
 
@@ -223,11 +224,21 @@ class Site(MixedEnsemble):
             await asyncio.sleep(_RESTART_AFTER_S)
             for sid, server in self.servers.items():
                 if sid not in self._held and server.process and not server.alive:
-                    self.exits.append((sid, server.process.returncode))
+                    if not (_REMOVED in server.tail() and self._list_as_joiner(sid)):
+                        self.exits.append((sid, server.process.returncode))
                     if _UNREADABLE in server.tail():
                         await self._rebuild(sid)
                     if sid not in self._held and not server.alive:
                         self.spawn(sid)
+
+    def _list_as_joiner(self, sid: int) -> bool:
+        """Add a removed member of Apache ZooKeeper to its own configuration, without which it
+        does not start. False if the configuration has its line."""
+        named = re.search(r"(?m)^dynamicConfigFile=(.*)", self.servers[sid].config.read_text())
+        if not named or f"server.{sid}=" in (lines := Path(named[1]).read_text()):
+            return False
+        Path(named[1]).write_text(f"{lines}\nserver.{sid}={self.line(sid)}\n")
+        return True
 
     async def _rebuild(self, sid: int) -> None:
         """Empty a member of Apache ZooKeeper that cannot read its files, if another one leads."""
