@@ -18,7 +18,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from kazoo.client import KazooClient
-from kazoo.exceptions import KazooException, NodeExistsError
+from kazoo.exceptions import ConnectionClosedError, KazooException, NodeExistsError
 
 from tests.harness.ports import free_port
 from tests.harness.trees import CONFIG, Tree, read_tree
@@ -217,6 +217,8 @@ class Writer:
                     break
                 except NodeExistsError:
                     break
+                except ConnectionClosedError:  # the test has ended without `stop`
+                    return
                 except KazooException:
                     time.sleep(0.005)
             else:
