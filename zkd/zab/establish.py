@@ -409,6 +409,13 @@ class Establishing:
             self._introduced(link, kind, zxid, data)
         elif link.phase is LinkPhase.ACK_EPOCH and kind == Kind.ACK_EPOCH:
             self._epoch_acknowledged(link, zxid, read_int(data, "ACKEPOCH"))
+        elif (
+            link.phase in (LinkPhase.SYNC, LinkPhase.SYNCED)
+            and kind == Kind.ACK
+            and 0 < zxid < self.epoch << 32
+            and zxid & 0xFFFFFFFF
+        ):
+            pass  # Apache's follower may acknowledge an earlier epoch's proposal around NEWLEADER
         elif link.phase is LinkPhase.SYNC and kind == Kind.ACK:
             self._new_leader_acknowledged(link, zxid)
         else:

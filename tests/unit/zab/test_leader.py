@@ -127,6 +127,19 @@ def test_newleader_with_another_zxid_does_not_count() -> None:
     assert not hand.peer.serving
 
 
+def test_the_ack_of_an_old_proposal_is_not_taken_for_the_ack_of_newleader() -> None:
+    hand = Hand(3, rows("1:1-2"), accepted=1, current=1, tree=z("1:1"))
+    hand.lead()
+    hand.join(1, 1, accepted=1)
+    hand.disk()
+    hand.packets(1, ack_epoch(z("1:2"), 1))
+    hand.disk()
+    assert of(hand.packets(1, bare(Kind.ACK, z("1:2"))), o.Serving) == []
+    assert not hand.peer.serving
+    hand.packets(1, bare(Kind.ACK, z("2:0")))
+    assert hand.peer.serving
+
+
 def test_what_was_logged_before_is_committed_by_the_quorum_of_newleader() -> None:
     hand = Hand(3, rows("1:1-2"), accepted=1, current=1, tree=z("1:1"))
     outputs = hand.serve()
