@@ -217,18 +217,18 @@ class Application:
         self._nameless = self._answering(read_metrics, named=False)
 
     def _answering(self, read_metrics: ReadMetrics, *, named: bool) -> WSGIApplication:
-        registry = CollectorRegistry(auto_describe=False)
-        collector = _Undescribed(
+        collector = ZkdCollector(
             read_metrics, named=named, closed=self._closed, counters=self._counters
         )
-        registry.register(collector)
-        others: WSGIApplication = make_wsgi_app(registry)
         exposition = Exposition(partial(by_names, names=self._counters))
 
         def answer(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
             request = environ["REQUEST_METHOD"], environ["PATH_INFO"], environ.get("QUERY_STRING")
             if request != ("GET", "/metrics", ""):
-                return others(environ, start_response)
+                registry = CollectorRegistry(auto_describe=True)
+                registry.register(collector)  # reads the current names, which `name[]` selects from
+                library: WSGIApplication = make_wsgi_app(registry)
+                return library(environ, start_response)
             wishes = environ.get("HTTP_ACCEPT", ""), environ.get("HTTP_ACCEPT_ENCODING", "")
             headers, body = exposition.answer(collector.shown(), *wishes)
             start_response("200 OK", headers)
@@ -409,13 +409,6 @@ def _shut_down(server: WSGIServer) -> None:
         with contextlib.suppress(OSError):
             socket.create_connection(address, WAKE_S).close()
         end.join(WAKE_S)
-
-
-class _Undescribed(ZkdCollector):
-    """A collector that reads no metrics when it is registered, as the server may not be ready."""
-
-    def describe(self) -> list[Any]:
-        return []
 
 
 @hookimpl

@@ -118,6 +118,16 @@ def test_a_busy_server_answers_a_scrape_with_503(query: str) -> None:
     assert b"busy" in b"".join(body)
 
 
+def test_a_scrape_can_select_metrics_by_name() -> None:
+    families = [MetricFamily(name, "gauge", "", "", {"": 7}) for name in ("one", "two", "three")]
+    environ = {"REQUEST_METHOD": "GET", "PATH_INFO": "/metrics", "REMOTE_ADDR": "127.0.0.1"}
+    body = prometheus.Application(lambda: families, {})(
+        environ | {"QUERY_STRING": "name[]=one&name[]=three&name[]=four"}, lambda *response: None
+    )
+    lines = b"".join(body).decode().splitlines()
+    assert [line for line in lines if not line.startswith("#")] == ["one 7.0", "three 7.0"]
+
+
 def test_metrics_are_scraped_with_apaches_names(scrape: Callable[[Metrics], str]) -> None:
     metrics = Metrics("zkd: peer")
     metrics.gauge("znode_count", lambda: 7)
