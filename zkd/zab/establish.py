@@ -412,10 +412,10 @@ class Establishing:
         elif (
             link.phase in (LinkPhase.SYNC, LinkPhase.SYNCED)
             and kind == Kind.ACK
-            and 0 < zxid < self.epoch << 32
-            and zxid & 0xFFFFFFFF
+            and epoch_of(zxid) < self.epoch
+            and not is_new_epoch(zxid)
         ):
-            pass  # Apache's follower may acknowledge an earlier epoch's proposal around NEWLEADER
+            pass  # Apache's follower acknowledges old proposals around NEWLEADER (ZOOKEEPER-4685)
         elif link.phase is LinkPhase.SYNC and kind == Kind.ACK:
             self._new_leader_acknowledged(link, zxid)
         else:
