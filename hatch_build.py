@@ -272,7 +272,8 @@ def compile_into(target: Path) -> list[Path]:
         ignored = shutil.ignore_patterns("*.so", "__pycache__")
         shutil.copytree(ROOT / "zkd", Path(folder, "zkd"), ignore=ignored)
         run([str(Path(__file__).resolve()), "--in-this-folder"], folder)
-        run(["-c", "import zkd.tree.state"], folder)  # whether it can be loaded
+        # Whether the library loads. pip's build environment lacks zkd's dependencies, as -S does.
+        run(["-S", "-c", "import zkd.zab.zxid"], folder)
         for path in compiled(Path(folder)):
             place = target / path.relative_to(folder)
             place.parent.mkdir(parents=True, exist_ok=True)

@@ -51,24 +51,40 @@ def sources(tmp_path: Path) -> Path:
         else:
             shutil.copy(ROOT / name, copy)
     hook = (ROOT / "hatch_build.py").read_text()
-    one = re.sub(r'(?s)MODULES = """.*?"""', 'MODULES = """zkd/tree/paths.py"""', hook)
+    one = re.sub(r'(?s)MODULES = """.*?"""', 'MODULES = """zkd/zab/zxid.py"""', hook)
     (copy / "hatch_build.py").write_text(one)
     return copy
 
 
-def reason_of_plain_wheel(sources: Path, **settings: str) -> str:
-    """Build a wheel of plain Python; the reason that it carries."""
+def build_wheel(sources: Path, **settings: str) -> tuple[Path, str]:
+    """Build a wheel; its path and the messages of the build."""
     command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", "."]
     done = subprocess.run(
         command, cwd=sources, env=os.environ | settings, capture_output=True, text=True, timeout=120
     )
     assert done.returncode == 0, done.stderr
     (wheel,) = sources.glob("*.whl")
+    return wheel, " ".join(done.stderr.split())
+
+
+def reason_of_plain_wheel(sources: Path, **settings: str) -> str:
+    """Build a wheel of plain Python; the reason that it carries."""
+    wheel, messages = build_wheel(sources, **settings)
     assert wheel.name.endswith("-py3-none-any.whl")
     with zipfile.ZipFile(wheel) as archive:
         reason = archive.read("zkd/not_compiled.txt").decode().strip()
-    assert f"zkd stays plain Python, which is slower: {reason}" in " ".join(done.stderr.split())
+    assert f"zkd stays plain Python, which is slower: {reason}" in messages
     return reason
+
+
+@pytest.mark.heavy
+def test_a_build_compiles_without_the_dependencies_of_zkd(sources: Path, tmp_path: Path) -> None:
+    """pip builds in an environment that has only the requirements of the build."""
+    for absent in ("apsw", "cryptography", "zlib_ng", "zmq"):
+        (tmp_path / f"{absent}.py").write_text("raise ModuleNotFoundError(__name__)\n")
+    wheel, messages = build_wheel(sources, PYTHONPATH=str(tmp_path), ZKD_COMPILE="")
+    with zipfile.ZipFile(wheel) as archive:
+        assert any(re.fullmatch(r"zkd/zab/zxid.*\.so", one) for one in archive.namelist()), messages
 
 
 @pytest.mark.heavy
@@ -89,7 +105,7 @@ def test_a_compiler_that_is_killed_ends_with_plain_python(sources: Path) -> None
 
 @pytest.mark.heavy
 def test_a_type_error_ends_with_plain_python(sources: Path) -> None:
-    with (sources / "zkd" / "tree" / "paths.py").open("a") as module:
+    with (sources / "zkd" / "zab" / "zxid.py").open("a") as module:
         module.write("\nnumber: int = 'text'\n")
     assert "Incompatible types" in reason_of_plain_wheel(sources)
 
