@@ -12,8 +12,9 @@ from tests.harness.variants import slow
 from tests.nemesis.plan import plan
 from tests.nemesis.run import Options, run
 
-SEEDS = (22, 2, slow(18))
-"""The first two have only this checkout, so faults of other releases cannot fail `make test`."""
+SEEDS = (22, 2, slow(18), slow(19))
+"""The first two have only this checkout, so faults of other releases cannot fail `make test`.
+Seed 19 restarts a member of Apache ZooKeeper that a reconfiguration has removed."""
 HEALS_WITHIN_S = 300.0
 """More than a busy machine needs. This test judges safety, not speed."""
 PACE_S = 0.3

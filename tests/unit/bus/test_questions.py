@@ -123,3 +123,16 @@ def test_no_socket_stays_for_a_command_or_an_ended_process(
     while descriptors() > before:
         assert time.monotonic() < end
         buses["peer"].inbox.recv(0.01)
+
+
+def test_single_messages_follow_a_change_of_the_socket_directory(
+    buses: dict[str, Bus], tmp_path: Path
+) -> None:
+    sender, moved = buses["admin"], tmp_path / "b"
+    sender.send("peer", 2, (QUERY, 0))
+    assert take(buses["peer"])
+    moved.mkdir()
+    with closing(Bus("peer", 2, moved)) as receiver:
+        sender.stay_reachable(moved)
+        sender.send("peer", 2, (QUERY, 1))
+        assert decode(take(receiver))[1] == 1

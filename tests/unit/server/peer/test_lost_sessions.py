@@ -116,3 +116,14 @@ def test_an_ephemeral_that_was_left_is_deleted_after_a_restart(
 
 def test_the_ephemerals_of_a_live_session_stay(server: Server) -> None:
     assert deleted(server) == []
+
+
+def test_a_session_is_not_closed_again_for_an_ephemeral_whose_row_is_missing(
+    server: Server, unreadable: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unreadable.add("/a")
+    server.asks((5, 2, Op.CLOSE_SESSION, b""))
+    assert deleted(server) == [["/b"]]
+    read = TreeReader.node
+    monkeypatch.setattr(TreeReader, "node", lambda at, one: None if one == "/a" else read(at, one))
+    assert deleted(server, 100) == []
