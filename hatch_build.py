@@ -273,7 +273,7 @@ def compile_into(target: Path) -> list[Path]:
         shutil.copytree(ROOT / "zkd", Path(folder, "zkd"), ignore=ignored)
         run([str(Path(__file__).resolve()), "--in-this-folder"], folder)
         # Whether the library loads. pip's build environment lacks zkd's dependencies, as -S does.
-        run(["-S", "-c", "import zkd.zab.zxid"], folder)
+        run(["-E", "-S", "-c", "import zkd.zab.zxid"], folder)
         for path in compiled(Path(folder)):
             place = target / path.relative_to(folder)
             place.parent.mkdir(parents=True, exist_ok=True)

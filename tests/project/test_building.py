@@ -82,7 +82,8 @@ def test_a_build_compiles_without_the_dependencies_of_zkd(sources: Path, tmp_pat
     """pip builds in an environment that has only the requirements of the build."""
     for absent in ("apsw", "cryptography", "zlib_ng", "zmq"):
         (tmp_path / f"{absent}.py").write_text("raise ModuleNotFoundError(__name__)\n")
-    wheel, messages = build_wheel(sources, PYTHONPATH=str(tmp_path), ZKD_COMPILE="")
+    settings = {"PYTHONPATH": str(tmp_path), "PYTHONSAFEPATH": "1", "ZKD_COMPILE": ""}
+    wheel, messages = build_wheel(sources, **settings)
     with zipfile.ZipFile(wheel) as archive:
         assert any(re.fullmatch(r"zkd/zab/zxid.*\.so", one) for one in archive.namelist()), messages
 
