@@ -36,6 +36,7 @@ from ipaddress import ip_address
 from math import inf
 from socketserver import ThreadingMixIn
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import parse_qs
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 from prometheus_client import CollectorRegistry, make_wsgi_app
@@ -225,8 +226,9 @@ class Application:
         def answer(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
             request = environ["REQUEST_METHOD"], environ["PATH_INFO"], environ.get("QUERY_STRING")
             if request != ("GET", "/metrics", ""):
-                registry = CollectorRegistry(auto_describe=True)
-                registry.register(collector)  # reads the current names, which `name[]` selects from
+                # `name[]` selects among the names that are read at registration.
+                registry = CollectorRegistry(auto_describe="name[]" in parse_qs(request[2]))
+                registry.register(collector)
                 library: WSGIApplication = make_wsgi_app(registry)
                 return library(environ, start_response)
             wishes = environ.get("HTTP_ACCEPT", ""), environ.get("HTTP_ACCEPT_ENCODING", "")

@@ -128,6 +128,16 @@ def test_a_scrape_can_select_metrics_by_name() -> None:
     assert [line for line in lines if not line.startswith("#")] == ["one 7.0", "three 7.0"]
 
 
+@pytest.mark.parametrize(("path", "count"), [("/metrics", 1), ("/", 1), ("/favicon.ico", 0)])
+def test_a_scrape_reads_the_metrics_once(path: str, count: int) -> None:
+    reads: list[None] = []
+    environ = {"REQUEST_METHOD": "GET", "PATH_INFO": path, "REMOTE_ADDR": "127.0.0.1"}
+    prometheus.Application(lambda: reads.append(None) or [], {})(
+        environ | {"QUERY_STRING": ""}, lambda *response: None
+    )
+    assert len(reads) == count
+
+
 def test_metrics_are_scraped_with_apaches_names(scrape: Callable[[Metrics], str]) -> None:
     metrics = Metrics("zkd: peer")
     metrics.gauge("znode_count", lambda: 7)
