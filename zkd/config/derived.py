@@ -92,7 +92,8 @@ def storage_settings(config: Config) -> StorageSettings:
     """What the configuration says about storage."""
     from zkd.storage.settings import StorageSettings
 
-    flush_bytes = max(FLUSH_MIN, min(FLUSH_MAX, config.cache_bytes // FLUSH_SHARE))
+    share = max(FLUSH_SHARE, 2 * config.frontends + 1)  # two flushes fit into a front-end's cache
+    flush_bytes = max(FLUSH_MIN, min(FLUSH_MAX, config.cache_bytes // share))
     return replace(
         StorageSettings.of(config),
         force_sync=_waits_for_its_disk(config),

@@ -10,6 +10,8 @@ import pytest
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config, ConfigError, Finding, Level, examine, load
+from zkd.config.derived import storage_settings
+from zkd.server.frontend.replica import cache_share
 
 BASE = "dataDir=/var/lib/zkd\nclientPort=2181\n"
 
@@ -431,6 +433,13 @@ def test_storage_finds_what_it_asks_for(tmp_path: Path) -> None:
     small = loaded(tmp_path, "snapSizeLimitInKb=1024\npreAllocSize=1024\ntxnLogSizeLimitInKb=10\n")
     assert (small.flush_bytes, small.log_wal_bytes) == (1 << 20, 1 << 20)
     assert small.log_retain_bytes == 10 * 1024
+
+
+@pytest.mark.parametrize("frontends", [1, 2, 4, 8, 16, 32])
+def test_two_flushes_fit_into_the_cache_of_a_front_end(tmp_path: Path, frontends: int) -> None:
+    """Otherwise the front-ends hold writes back while storage waits for its flush interval."""
+    config = loaded(tmp_path, f"frontends={frontends}\ncache.bytes=256MB\n")
+    assert 2 * storage_settings(config).flush_bytes <= cache_share(config.cache_bytes, frontends)
 
 
 def test_a_configuration_never_changes(tmp_path: Path) -> None:
