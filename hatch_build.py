@@ -346,7 +346,7 @@ def _compile_in_this_folder() -> None:
         multi_file=True,
     )
     for extension in extensions:
-        extension.extra_compile_args += CALLS_WITHIN
+        extension.extra_compile_args = [*extension.extra_compile_args, *CALLS_WITHIN]
     setup(
         name="zkd-compiled",
         packages=[],
