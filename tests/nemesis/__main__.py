@@ -75,7 +75,12 @@ def main(
 ) -> None:
     def planned(seed: int) -> Plan:
         whole = plan(seed).for_apache() if server == "apache" else plan(seed)
-        return (whole.only(episode) if episode else whole).without(without)
+        chosen = (whole.only(episode) if episode else whole).without(without)
+        if not chosen.episodes:
+            raise click.UsageError(
+                f"--episode and --without leave seed {seed} no fault; see --seed {seed} --plan"
+            )
+        return chosen
 
     if shows_plan:
         click.echo(planned(seed))
@@ -83,7 +88,10 @@ def main(
     if shows_table:
         if not (out / RESULTS).exists():
             raise click.UsageError(f"there is no {out / RESULTS}: run `make chaos` first")
-        click.echo(results.table(results.read(out / RESULTS)))
+        try:
+            click.echo(results.table(results.read(out / RESULTS)))
+        except ValueError as error:
+            raise click.UsageError(f"{out / RESULTS}: remove the damaged line: {error}") from None
         return
     if reason := network.missing() or clocks.missing():
         raise click.UsageError(reason)

@@ -51,7 +51,7 @@ class Result:
 
 
 def read(path: Path) -> list[Result]:
-    """All runs in a file."""
+    """All runs in a file. Raises ValueError if a line is incomplete."""
     entries = (json.loads(line) for line in path.read_text().splitlines() if line.strip())
     return [
         Result(**entry | {"episodes": [EpisodeResult(**one) for one in entry["episodes"]]})

@@ -7,8 +7,11 @@ import os
 import subprocess
 import sys
 
+from click.testing import CliRunner
+
 from tests.harness.servers import ROOT
 from tests.nemesis import errors
+from tests.nemesis.__main__ import main
 from tests.nemesis.kinds import KINDS, NOT_FOR_APACHE
 from tests.nemesis.plan import Fault, plan
 from tests.nemesis.topology import APACHE, PREVIOUS, ZKD
@@ -115,3 +118,9 @@ def test_a_fault_explains_only_its_own_errors_on_its_own_member() -> None:
     assert not errors.is_explained("ERROR storage log.full", 2, [Fault("kill", (2,))])
     assert errors.may_refuse("client 1's list: error -3", [Fault("disk-fails", (2,))])
     assert not errors.may_refuse("client 1's list: error -3", [Fault("power", (2,))])
+
+
+def test_a_run_without_a_fault_is_refused() -> None:
+    result = CliRunner().invoke(main, ["--seed", "7", "--episode", "99", "--plan"])
+    assert result.exit_code == 2
+    assert "no fault" in result.output
