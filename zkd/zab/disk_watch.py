@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from zkd.zab.state import State
 
-REASON = "the disk of this server has not completed a write within syncLimit"
+REASON = "a write has waited for the disk of this server for longer than syncLimit"
 
 
 class DiskWatch:

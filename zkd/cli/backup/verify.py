@@ -66,7 +66,7 @@ def _lines(result: Verdict) -> list[str]:
         )
         if result.agrees is None:
             lines.append(
-                "digest: not compared, because no server on this host has this transaction"
+                "digest: not compared; to compare it, name a local server that has this transaction"
             )
         elif result.agrees:
             lines.append("digest: matches the server's")

@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.bus.queries import Statistics
-from zkd.jute.names import OP_LABELS
+from zkd.jute.names import OP_LABELS, UNKNOWN_LABEL
 from zkd.metrics.moments import hops
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.to_peer import ToPeer
@@ -66,7 +66,7 @@ class SlowRequests:
         """One that has taken longer than slow.request.ms. `zxid` and `now`: of a write."""
         fields = {
             "ms": round(took_ms),
-            "op": OP_LABELS.get(op, op),
+            "op": OP_LABELS.get(op, UNKNOWN_LABEL),
             "path": path,
             "client": client.peer,
             "session": hex(client.session & (1 << 64) - 1),

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
+from zkd.jute.protocol import Op
 from zkd.metrics.moments import KEPT, Marks
-from zkd.server.frontend.slow_requests import parts
+from zkd.server.frontend.slow_requests import SlowRequests, parts
 
 
 def test_the_parts_are_the_whole() -> None:
@@ -27,6 +30,12 @@ def test_moments_in_another_order_make_no_negative_part() -> None:
     """A majority may have it before this server's own disk."""
     found = parts(1.0, 2.0, {"durable": 1.9, "committed": 1.5})
     assert found == {"fsync_ms": 900, "quorum_ms": 0, "apply_ms": 100}
+
+
+def test_an_operation_without_a_label_is_not_logged_as_a_number() -> None:
+    log = Mock()
+    SlowRequests(log, Mock(), Mock(), Mock()).add(Mock(session=1), Op.REWRITE, "/a", 500)
+    assert log.warning.call_args.kwargs["op"] == "NA"
 
 
 def test_marks_stand_for_batches_and_the_oldest_are_forgotten() -> None:

@@ -35,7 +35,8 @@ class DiskStall:
             self._log.error(
                 "member.disk_stalled",
                 where=str(self._log_dir),
-                mend="check the disk (dmesg, iostat); the member rejoins when the disk responds",
+                mend="check the disk (dmesg, iostat), or write less; the member rejoins when the "
+                "disk has caught up",
             )
         elif not core.disk.stalled and self._since is not None:
             self._log.info("member.disk_answers", seconds=round(now - self._since, 1))
