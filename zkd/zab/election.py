@@ -516,7 +516,7 @@ class Election:
         if from_sid not in self.electorate.known:
             outputs += self.answer_outsider(from_sid) if looking else []
         elif self.state is not ServerState.LOOKING:
-            outputs += self._answer_voter(from_sid, theirs.round) if looking else []
+            outputs += self._answer_voter(from_sid, theirs) if looking else []
         elif self.searching:
             self._reached.add(from_sid)
             self._reached_in_round.add(from_sid)
@@ -555,11 +555,16 @@ class Election:
             return [SendNotification(to_sid, self._notification(self._proposal))]
         return self._answer(to_sid, self.round)
 
-    def _answer_voter(self, to_sid: int, round_: int) -> list[Output]:
+    def has_left(self, sid: int, theirs: Notification, vote: Vote) -> bool:
+        """Whether a voter that runs zkd has given up the leader of `vote`, and searches again."""
+        later = theirs.state is ServerState.LOOKING and theirs.round > vote.round
+        return later and sid in self.electorate.known and self.is_prompt(sid)
+
+    def _answer_voter(self, to_sid: int, theirs: Notification) -> list[Output]:
         """It looks for a leader, and this server has one."""
         assert self.current_vote is not None
         leads = self.state is ServerState.LEADING
-        moved_on = round_ > self.current_vote.round and self.is_prompt(to_sid)
+        moved_on = self.has_left(to_sid, theirs, self.current_vote)
         seen: list[Output] = [SeenLooking(to_sid, moved_on)] if leads else []
         return seen + self._answer(to_sid, self.current_vote.round)
 

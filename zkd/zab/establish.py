@@ -93,6 +93,10 @@ class Establishing:
         self._began_ms = state.now_ms
         wait_ms = state.settings.sync_ms if appointed else state.settings.init_ms
         self._deadline_ms = state.now_ms + min(wait_ms, state.settings.init_ms)
+        self._limit = "syncLimit" if wait_ms < state.settings.init_ms else "initLimit"
+        """The setting from which the wait in DISCOVERY comes."""
+        self._moved_on: int | None = None
+        """A voter that has given up this election. It sends no more votes once it has a leader."""
         self._epoch_wait_ms = APPOINTED_WAIT_MS if appointed else state.settings.epoch_wait_ms
         self._next_ping_ms = self._next_check_ms = 0
         self._invented = 0
@@ -140,12 +144,22 @@ class Establishing:
             limit_ms = state.settings.tick_ms
         if self.phase is not Phase.DISCOVERY or limit_ms is None or not self._track.has_sid(sid):
             return
+        if moved_on:
+            self._moved_on = sid
         if state.now_ms - self._began_ms > limit_ms:
             state.disloyal += 1
             self._end(
                 f"no quorum for the epoch within {limit_ms} ms, and server {sid} is looking for "
                 "another leader"
             )
+
+    def _end_if_overdue(self) -> None:
+        """Stop waiting for a quorum when the time for it is over."""
+        if self.phase in WAITING and self.state.now_ms > self._deadline_ms:
+            limit = self._limit if self.phase is Phase.DISCOVERY else "initLimit"
+            self._end(f"no quorum in {self.phase.name} within {limit}")
+        elif self._moved_on is not None and self._moved_on not in self._track.acked:
+            self.seen_looking(self._moved_on, moved_on=True)
 
     def heard_oracle(self) -> None:
         """What the oracle says now may be the quorum that this phase waits for."""

@@ -34,7 +34,7 @@ from zkd.jute.quorum import (
     read_touches,
     revalidated,
 )
-from zkd.zab.establish import WAITING, Establishing, Phase
+from zkd.zab.establish import Establishing, Phase
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.handover import HandOver
 from zkd.zab.inputs import Txn
@@ -572,8 +572,8 @@ class Leader(Establishing):
 
     def tick(self) -> None:
         state, now = self.state, self.state.now_ms
-        if self.phase in WAITING and now > self._deadline_ms:
-            self._end(f"no quorum in {self.phase.name} within initLimit")
+        self._end_if_overdue()
+        if self.over is not None:
             return
         for link in list(self.links.values()):
             if link.overdue(now):

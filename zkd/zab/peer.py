@@ -284,6 +284,9 @@ class Peer:
                 if said.state is ServerState.LOOKING:
                     self._notify(sid)
                 return
+        vote = self._appointed
+        if vote is not None and vote.leader == state.sid and election.has_left(sid, said, vote):
+            self._appointed = None  # the disk took too long: the others elect a leader
         self._elect(election.received(sid, said, state.now_ms))
         if said.state is not ServerState.LOOKING:
             self._agree_among_learners()

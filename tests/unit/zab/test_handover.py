@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from tests.unit.zab.test_disputes import leader_of_two
+from tests.unit.zab.test_identities import OURS
 from tests.unit.zab.test_reconfiguration import ack, leading, propose
 from tests.zab.group import membership_of
-from tests.zab.hand import Hand, bare, leader_info, new_leader, of, sent
+from tests.zab.hand import SETTINGS, Hand, bare, leader_info, new_leader, of, sent
 from zkd.jute.quorum import Kind, Packet, appoint
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.votes import Notification, ServerState
 
 ANSWER = bare(Kind.HAND_OVER, 0)
+PROMPT = replace(SETTINGS, election=replace(SETTINGS.election, brief_ms=20))
 
 
-def follower() -> Hand:
+def follower(**more) -> Hand:
     """Server 1 follows 3 over connection 1, in epoch 1, and serves."""
-    hand = Hand(1)
+    hand = Hand(1, **more)
     hand.learn(3)
     hand.packets(1, leader_info(1))
     hand.disk()
@@ -104,7 +108,8 @@ def test_a_follower_goes_to_the_next_leader_without_an_election() -> None:
 def test_an_appointed_leader_that_nobody_follows_gives_up_after_synclimit() -> None:
     hand = follower()
     hand.packets(1, vote_for(1))
-    hand.tick(5001)
+    (warning,) = of(hand.tick(5001), o.Warned)
+    assert "within syncLimit" in warning.text
     assert hand.peer.server_state is ServerState.LOOKING
 
 
@@ -117,6 +122,35 @@ def test_an_appointed_leader_gives_way_to_a_voter_that_has_not_heard_of_it(
     hand.packets(1, vote_for(1))
     hand.tick(waited_ms)
     hand.feed(i.Notified(2, Notification(ServerState.LOOKING, 3, 0, 5, 0)))
+    assert (hand.peer.server_state is ServerState.LEADING) is leads
+
+
+def searches(hand: Hand, sid: int, round_: int) -> None:
+    """A voter that runs zkd looks for a leader."""
+    hand.feed(i.Notified(sid, Notification(ServerState.LOOKING, 3, 0, round_, 0, identity=OURS)))
+
+
+@pytest.mark.parametrize(("round_", "leads"), [(10, True), (11, False)])
+def test_an_appointment_ends_if_a_voter_gives_it_up_while_the_disk_is_busy(
+    round_: int, leads: bool
+) -> None:
+    """The others elect another leader meanwhile, and send no further vote."""
+    hand = follower(settings=PROMPT, identity=OURS)
+    hand.packets(1, (Kind.PROPOSAL, (1 << 32) + 1, b"body", None), vote_for(1))
+    assert hand.peer.server_state is ServerState.LOOKING
+    searches(hand, 2, round_)
+    hand.disk()
+    assert (hand.peer.server_state is ServerState.LEADING) is leads
+
+
+@pytest.mark.parametrize(("round_", "leads"), [(10, True), (11, False)])
+def test_a_leader_remembers_a_voter_that_gave_it_up_early(round_: int, leads: bool) -> None:
+    hand = follower(settings=PROMPT, identity=OURS)
+    hand.packets(1, vote_for(1))
+    searches(hand, 2, round_)
+    hand.tick(300)
+    assert hand.peer.server_state is ServerState.LEADING
+    hand.tick(300)
     assert (hand.peer.server_state is ServerState.LEADING) is leads
 
 
