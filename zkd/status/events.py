@@ -5,6 +5,7 @@ zkd/logs/event_feed.py chooses the events, and zkd/logs/event_file.py writes the
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import re
@@ -201,14 +202,14 @@ def parse_events(
 
     Without `joined`, a storm stays as it was written: up to two events for each second.
     """
-    entries = _mark_unclean_starts(filter(None, map(_entry, content.splitlines())))
-    wanted = [
+    entries = _mark_unclean_starts(filter(None, map(_entry, io.BytesIO(content))))
+    wanted = (
         one
         for one in entries
         if one.until_ms >= since_ms and (until_ms is None or one.time_ms <= until_ms)
-    ]
-    wanted.sort(key=lambda one: one.time_ms)
-    return [replace(one, text=_text(one)) for one in (_join_storms(wanted) if joined else wanted)]
+    )
+    events = sorted(_join_storms(wanted) if joined else wanted, key=lambda one: one.time_ms)
+    return [replace(one, text=_text(one)) for one in events]
 
 
 def _entry(line: bytes) -> Event | None:
@@ -239,13 +240,15 @@ def _mark_unclean_starts(entries: Iterable[Event]) -> Iterator[Event]:
 
 
 def _join_storms(entries: Iterable[Event]) -> list[Event]:
+    """Join entries in the order of the file, so that only the storms stay in memory. Entries of
+    different processes can be slightly out of order."""
     joined: list[Event] = []
     places: dict[str, int] = {}
     for one in entries:
         storm = joined[places[one.event]] if one.event in places else None
         if (
             storm is None
-            or one.time_ms - storm.until_ms > STORM_GAP_MS
+            or max(one.time_ms - storm.until_ms, storm.time_ms - one.until_ms) > STORM_GAP_MS
             or one.time_ms - storm.time_ms > STORM_MS_MAX
         ):
             if one.event in COUNTED:
@@ -255,7 +258,7 @@ def _join_storms(entries: Iterable[Event]) -> list[Event]:
         slowest = max(storm, one, key=lambda event: event.fields.get("ms", 0))
         joined[places[one.event]] = replace(
             slowest,
-            time_ms=storm.time_ms,
+            time_ms=min(storm.time_ms, one.time_ms),
             until_ms=max(storm.until_ms, one.until_ms),
             count=storm.count + one.count,
         )

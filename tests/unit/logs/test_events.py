@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -88,6 +89,23 @@ def test_a_storm_is_one_counted_event() -> None:
 def test_a_storm_names_its_slowest_event() -> None:
     lines = lines_of(*((n, "log.slow_commit", {"ms": ms}) for n, ms in enumerate((2, 3, 9, 4))))
     assert [(one.count, one.fields["ms"]) for one in parse_events(b"".join(lines))] == [(4, 9)]
+
+
+def test_a_storm_is_joined_whichever_process_writes_first() -> None:
+    times = (100_000, 99_000, 103_000, 20_000)  # then the clock is set back
+    lines = [lines_of((ms, "loop.stalled", {"ms": 1}))[0] for ms in times]
+    storms = [(one.time_ms, one.until_ms, one.count) for one in parse_events(b"".join(lines))]
+    assert storms == [(20_000, 20_000, 1), (99_000, 103_000, 3)]
+
+
+def test_the_entries_of_a_long_storm_are_not_in_memory_at_once() -> None:
+    content = b"".join(lines_of(*((n * 1000, "loop.stalled", {"ms": 1}) for n in range(3000))))
+    tracemalloc.start()
+    try:
+        assert sum(one.count for one in parse_events(content)) == 3000
+        assert tracemalloc.get_traced_memory()[1] < len(content) / 4
+    finally:
+        tracemalloc.stop()
 
 
 def test_a_flood_does_not_push_out_elections(
