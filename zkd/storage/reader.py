@@ -317,7 +317,7 @@ def open_tree(
                     tree_id=meta.id,
                     on_damage=on_damage,
                 )
-            except apsw.CantOpenError:
+            except apsw.Error:  # a file that is removed while it is opened gives an I/O error
                 named, meta = meta.generation, log.meta()
                 if meta.generation == named:
                     raise

@@ -9,6 +9,7 @@ import struct
 import subprocess
 import sys
 import time
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from test_engine import random_txns
 
 from tests.harness.generations import new_generation
 from zkd.base.errors import OperatorError
+from zkd.storage import database
 from zkd.storage.check import check
 from zkd.storage.engine import Engine, TreeDamaged
 from zkd.storage.generation import GenerationWriter
@@ -77,6 +79,28 @@ def test_the_new_tree_replaces_tree_log_and_epochs(tmp_path: Path) -> None:
     log = LogReader(tmp_path / "log" / "transactions.db")
     assert [zxid for zxid, _ in log.read(ZXID)] == [ZXID + 1, ZXID + 2]
     log.close()
+
+
+def test_a_reader_gets_the_new_tree_if_the_old_one_is_removed_before_its_first_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SQLite has the file open then, and reports an I/O error when it looks for the WAL."""
+    engine = open_engine(tmp_path, SMALL)
+    engine.open_incarnation()
+    new_generation(engine).finish(ZXID)
+    prepared = database._prepared
+
+    def after_the_switch(db, cache_bytes):
+        if db.filename.endswith("tree-1.db"):
+            engine.switch_generation(ZXID, (5, 5))
+        return prepared(db, cache_bytes)
+
+    monkeypatch.setattr(database, "_prepared", after_the_switch)
+    with (
+        closing(engine),
+        closing(open_tree(tmp_path / "data", tmp_path / "log", cache_bytes=0)) as tree,
+    ):
+        assert (tree.generation, tree.zxid) == (2, ZXID)
 
 
 def test_a_member_behind_its_own_promises_may_vote_after_snap(tmp_path: Path) -> None:
