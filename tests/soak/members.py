@@ -24,6 +24,7 @@ SETTINGS = (
     "cache.bytes=8MB",
     "pathStats.slotCapacity=8",
     "log.retain=10000",
+    "preAllocSize=4096",
     "history.retain=4MB",
     "plugin.audit.json.maxBytes=1000000",
     "plugin.audit.json.backups=2",
