@@ -284,14 +284,19 @@ class Peer:
                 if said.state is ServerState.LOOKING:
                     self._notify(sid)
                 return
-        vote = self._appointed
-        if vote is not None and vote.leader == state.sid and election.has_left(sid, said, vote):
+        vote = self._own_appointment()  # a reconfiguration's has round 0, below every search
+        if vote is not None and vote.round > 0 and election.has_left(sid, said, vote):
             self._appointed = None  # the disk took too long: the others elect a leader
         self._elect(election.received(sid, said, state.now_ms))
         if said.state is not ServerState.LOOKING:
             self._agree_among_learners()
         elif sid not in election.voters and election.is_prompt(sid):
             self._asked_ms[sid] = state.now_ms
+
+    def _own_appointment(self) -> Vote | None:
+        """The vote by which this server leads as soon as its disk has answered."""
+        vote = self._appointed
+        return vote if vote is not None and vote.leader == self.state.sid else None
 
     def _notify(self, sid: int) -> None:
         self._elect(self.election.answer_outsider(sid))
@@ -362,6 +367,8 @@ class Peer:
         state, role = self.state, self.role
         blocked = role.blocks_others() if isinstance(role, Leader) else role is None
         self.disk.tick(state, blocked=blocked and not state.settled)
+        if self.disk.stalled and self._own_appointment() is not None:
+            self._appointed = None  # no follower waits this long
         if not self.disk.stalled or role is None or role.over is not None:
             return
         if isinstance(role, Leader):

@@ -154,6 +154,25 @@ def test_a_leader_remembers_a_voter_that_gave_it_up_early(round_: int, leads: bo
     assert (hand.peer.server_state is ServerState.LEADING) is leads
 
 
+def test_an_appointment_ends_if_the_disk_stalls() -> None:
+    hand = follower(settings=PROMPT, identity=OURS)
+    hand.packets(1, (Kind.PROPOSAL, (1 << 32) + 1, b"body", None), vote_for(1))
+    while not hand.peer.disk.stalled:
+        hand.tick(1000)
+    hand.disk()
+    assert hand.peer.election.searching
+
+
+def test_a_search_does_not_end_an_appointment_without_a_round() -> None:
+    """A reconfiguration appoints in round 0, so every search has a later round."""
+    hand = follower(settings=PROMPT, identity=OURS)
+    vote = Kind.HAND_OVER, 0, appoint(1, 1 << 32, 0, 1), None
+    hand.packets(1, (Kind.PROPOSAL, (1 << 32) + 1, b"body", None), vote)
+    searches(hand, 2, 1)
+    hand.disk()
+    assert hand.peer.server_state is ServerState.LEADING
+
+
 def test_a_followers_operator_has_the_leader_asked() -> None:
     hand = follower()
     (asked,) = of(hand.feed(i.HandOver(2)), o.SendPackets)
