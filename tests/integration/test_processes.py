@@ -9,10 +9,11 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+import apsw
 import pytest
 
 from tests.harness.admin import ON, ask, port_of
@@ -86,6 +87,28 @@ def test_sigterm_stops_everything_within_two_seconds(server: testing.Server) -> 
     server.restart()
     with connected(server) as client:
         assert client.get("/kept")[0] == b"x"
+
+
+@pytest.mark.parametrize("obstacle", ["a frozen front-end", "a reader of the files"])
+def test_a_stop_leaves_all_data_in_the_main_files(server: testing.Server, obstacle: str) -> None:
+    """Storage may be killed on a machine that stands still, so one of three stops must do."""
+    for _ in range(3):
+        server.start()
+        with connected(server) as client:
+            zxid = client.create("/n", sequence=True, include_data=True)[1].czxid
+        files = [server.data_dir / name for name in ("transactions.db", "tree-1.db")]
+        with ExitStack() as held:
+            if obstacle == "a frozen front-end":
+                os.kill(server.pids()["frontend 1"], signal.SIGSTOP)
+            else:
+                for file in files:
+                    reader = apsw.Connection(str(file), flags=apsw.SQLITE_OPEN_READONLY)
+                    held.enter_context(closing(reader)).execute("SELECT * FROM meta").fetchall()
+            server.stop()
+        if not any(wal.stat().st_size for wal in server.data_dir.glob("*.db-wal")):
+            assert zxid_on_disk(server.data_dir) >= zxid
+            return
+    pytest.fail(f"each stop left a WAL:\n{server.log.read_text()}")
 
 
 def stopped_s(server: testing.Server) -> float:

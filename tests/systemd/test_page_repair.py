@@ -14,7 +14,12 @@ SERVER = """
 mkdir /etc/zkd && printf 'dataDir=/var/lib/zkd\\nclientPort=2181\\n' > /etc/zkd/zoo.cfg
 systemctl start zkd
 zkd shell create /app x && zkd shell create /app/config workers=4
-systemctl restart zkd
+systemctl stop zkd
+# A machine that stands still makes the supervisor kill storage before its last checkpoint.
+for _ in 1 2; do
+    [ ! -s /var/lib/zkd/transactions.db-wal ] || { systemctl start zkd; systemctl stop zkd; }
+done
+systemctl start zkd
 """
 
 STATES = {

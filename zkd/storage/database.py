@@ -24,6 +24,8 @@ from zkd.storage.paced_sync import Patience, write_back
 from zkd.system.files import open_descriptor
 
 BUSY_TIMEOUT_MS = 5000
+CLOSING_WAIT_MS = 200
+"""How long the last checkpoint waits for a reader's open transaction."""
 WRITER_FLAGS = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
 STATEMENTS = 512
 """Prepared statements that are kept, as many as apsw allows: the log has one for each size of a
@@ -269,6 +271,14 @@ def checkpoint_after_readers(db: apsw.Connection, wait_ms: int) -> bool:
     finally:
         db.set_busy_timeout(BUSY_TIMEOUT_MS)
     return True
+
+
+def empty_wal(db: apsw.Connection) -> None:
+    """Move the whole WAL into the main file, before a close. SQLite itself does so only for the
+    last connection of all processes. After an error the WAL stays, as it does in SQLite's close."""
+    db.set_busy_timeout(CLOSING_WAIT_MS)
+    with contextlib.suppress(apsw.Error):
+        db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
 
 def is_full(error: BaseException) -> bool:

@@ -593,6 +593,11 @@ class Engine:
         except apsw.FullError:
             return  # the log has it all
         self._claim()
+        self.keeper.close()
+        self.tree.halt()
+        if not self._presence.lost():  # as in SQLite's close
+            database.empty_wal(self.log.db)
+            database.empty_wal(self.tree.db)
 
     def _close_files(self) -> None:
         self._pending.close()

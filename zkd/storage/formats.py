@@ -74,6 +74,8 @@ TREE: Final = max(TREES)
 
 def refusal(found: Mapping[str, Any], known: Mapping[int, Format]) -> tuple[str, str]:
     """What to say of a file whose `meta` names a format that is not `known`, and what to do."""
+    if "format" not in found:
+        return "it is empty, or is not a file of zkd", "put back its -wal file if it had one"
     served = ", ".join(map(str, sorted(known)))
     what = f"it has storage format {found.get('format')!r}, but this version of zkd reads {served}"
     since = found.get("since")

@@ -53,7 +53,8 @@ from zkd.system.ownership import give_to_owner
 from zkd.system.parent import SupervisorGone, die_with_parent
 
 STOP_LIMIT_S = 1.7
-"""All children together have this long to stop before the rest is killed."""
+"""Each kind of child has this long to stop, so that a late kind takes no time from storage. The
+sum stays below the 10 s that the systemd unit and Docker allow."""
 STORAGE_PATIENCE = 3
 """Storage may be waiting for the disk: it has this many times the watchdog's limit."""
 LONG_START_S = 2.0
@@ -372,7 +373,7 @@ class Supervisor:
     def _listen_elsewhere(self, new: configuration.Config) -> None:
         """Serve clients on other ports from now on, or on the old ones if those cannot be had."""
         frontends = [worker for worker in self.workers if worker.kind == "frontend"]
-        self._stop(("frontend",), time.monotonic() + STOP_LIMIT_S)
+        self._stop(("frontend",))
         for worker in frontends:
             for listener in worker.listeners:
                 listener.close()
@@ -641,7 +642,7 @@ class Supervisor:
         began = time.monotonic()
         self.systemd.tell("STOPPING=1")
         self.log.info("server.stopping")
-        self._stop(STOP_ORDER, began + STOP_LIMIT_S)
+        self._stop(STOP_ORDER)
         self._give_to_owner()
         self.log.info("server.stopped", seconds=round(time.monotonic() - began, 3))
         return 0
@@ -651,8 +652,9 @@ class Supervisor:
         for folder in {self.config.data_dir, self.config.data_log_dir}:
             give_to_owner(folder)
 
-    def _stop(self, kinds: Iterable[str], deadline: float) -> None:
+    def _stop(self, kinds: Iterable[str]) -> None:
         for kind in kinds:
+            deadline = time.monotonic() + STOP_LIMIT_S
             group = [w for w in self.workers if w.kind == kind and w.pid]
             for worker in group:
                 self._tell(worker, stop=True)
@@ -663,7 +665,7 @@ class Supervisor:
         """Start all processes again that hold the tree: other files take its place."""
         reason, self._restart_wanted = self._restart_wanted, ""
         self.log.warning("server.begins_anew", reason=reason)
-        self._stop(DATA_ORDER, time.monotonic() + STOP_LIMIT_S)
+        self._stop(DATA_ORDER)
         for worker in self.workers:
             if worker.kind in DATA_ORDER:
                 worker.restart_at = time.monotonic()
