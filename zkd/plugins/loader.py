@@ -78,7 +78,7 @@ KINDS_OF_ROLE: Final[dict[Role, tuple[str, ...]]] = {
 IMPORT_LIMIT_S: Final = 10.0
 """The time limit for importing one plugin and calling its hook."""
 CLOSE_LIMIT_S: Final = 0.3
-"""The time limit for closing auth providers. All processes together have 1.7 s to stop."""
+"""The time limit for closing auth providers. A process has 1.7 s to stop."""
 
 JAVA_PROVIDERS: Final = {
     f"org.apache.zookeeper.server.auth.{java}": name

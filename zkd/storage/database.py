@@ -275,9 +275,9 @@ def checkpoint_after_readers(db: apsw.Connection, wait_ms: int) -> bool:
 
 def empty_wal(db: apsw.Connection) -> None:
     """Move the whole WAL into the main file, before a close. SQLite itself does so only for the
-    last connection of all processes. After an error the WAL stays, as it does in SQLite's close."""
+    last connection of all processes. An open transaction or a full disk makes the WAL stay."""
     db.set_busy_timeout(CLOSING_WAIT_MS)
-    with contextlib.suppress(apsw.Error):
+    with contextlib.suppress(apsw.BusyError, apsw.FullError):
         db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
 

@@ -579,6 +579,9 @@ class Engine:
         try:
             if not self.dead and not self.halted:
                 self._flush_all()
+        except BaseException as e:
+            self.dead = repr(e)  # SQLite's close would repeat a sync that has failed
+            raise
         finally:
             self._close_files()
             for lock in self._locks:
@@ -593,10 +596,9 @@ class Engine:
         except apsw.FullError:
             return  # the log has it all
         self._claim()
-        self.keeper.close()
-        self.tree.halt()
         if not self._presence.lost():  # as in SQLite's close
-            database.empty_wal(self.log.db)
+            self._pending.close()
+            self.keeper.finish()
             database.empty_wal(self.tree.db)
 
     def _close_files(self) -> None:

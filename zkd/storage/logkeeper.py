@@ -238,6 +238,15 @@ class LogKeeper:
         self.rows -= gone
         self._purging = gone > 0
 
+    def finish(self) -> None:
+        """The last checkpoint. An error of the thread's checkpoint goes through first."""
+        self.close()
+        if self._job is not None:
+            with suppress(apsw.FullError):
+                self._job.result()
+        with self.log.syncing("FULL"):
+            database.empty_wal(self.log.db)
+
     def close(self) -> None:
         """Wait for the thread, which hurries, and close its connection."""
         self._next = 0

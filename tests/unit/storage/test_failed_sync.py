@@ -11,7 +11,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
+import apsw
 import pytest
+from faulty_vfs import faulty
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
 from zkd.storage import database
@@ -73,6 +75,51 @@ def assert_whole(folder: Path, model: Model) -> None:
     engine.close()
     assert dump(folder) == expected(model)
     assert check(folder / "data", folder / "log") == []
+
+
+@pytest.mark.parametrize("file", ["log/transactions.db", "data/tree-1.db"])
+def test_a_failed_sync_of_the_last_checkpoint_keeps_the_wal(tmp_path: Path, file: str) -> None:
+    model = Model()
+    with faulty() as faults:
+        engine = open_engine(tmp_path, replace(SMALL, vfs="faulty"))
+        engine.open_incarnation()
+        grow(engine, model, 3)
+        faults.arm("sync", file, "eio")
+        with pytest.raises(apsw.IOError):
+            engine.close()
+    assert faults.hits == 1
+    assert database.wal_path(tmp_path / file).stat().st_size > 0
+    assert_whole(tmp_path, model)
+
+
+def test_a_failed_checkpoint_of_the_thread_is_noticed_at_the_close(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    engine = open_engine(tmp_path)
+    engine.open_incarnation()
+    grow(engine, Model(), 30)
+
+    def fail(*_: object) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(os, "fdatasync", fail)
+    engine.keeper.checkpoint()
+    assert engine.keeper.busy
+    engine.keeper.close()
+    monkeypatch.undo()
+    with pytest.raises(OSError, match="fdatasync"):
+        engine.close()
+    assert database.wal_path(engine.log.path).stat().st_size > 0
+
+
+def test_the_last_checkpoint_is_synced_without_force_sync(tmp_path: Path) -> None:
+    with faulty() as faults:
+        engine = open_engine(tmp_path, replace(SMALL, vfs="faulty", force_sync=False))
+        engine.open_incarnation()
+        grow(engine, Model(), 3)
+        faults.seen.clear()
+        engine.close()
+    assert [op for op, name in faults.seen if name == "transactions.db"][-1] == "sync"
 
 
 def test_a_sync_of_the_log_that_fails_for_want_of_room_is_not_repeated(

@@ -94,7 +94,7 @@ class LimitSettings:
         10_000,
         "How long waiting requests are still served during shutdown.",
         minimum=1,
-        note="Capped at 300 ms, because the whole server stops within 2 s.",
+        note="Capped at 300 ms, because a process has 1.7 s to stop.",
         below=10_000,
         java=Java.INT,
     )
