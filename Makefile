@@ -220,7 +220,7 @@ ensembles: $(VENV)/.dev $(VENV)/.compiled system
 	ZKD_LOAD_PACE_S=0.02 ZKD_WRITER_PAUSE_S=0 \
 	    $(BIN)/python -m pytest -m 'slow or not slow' tests/ensembles \
 	    tests/integration/test_ensemble_apache.py tests/integration/test_tenants.py \
-	    tests/integration/test_diagnosis.py tests/nemesis/test_nemesis.py
+	    tests/integration/test_diagnosis.py tests/nemesis/test_nemesis.py $(PYTEST_ARGS)
 
 # A region behind a line of 200 ms and 20 Mbit/s, with zkd and with Apache ZooKeeper. Needs root.
 regions: $(VENV)/.dev $(VENV)/.compiled system
