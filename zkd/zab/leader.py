@@ -389,7 +389,7 @@ class Leader(Establishing):
             touches = read_touches(data)
             if touches:
                 self.state.out.append(Touched(link.conn, touches))
-            link.pings_back(zxid)
+            link.pings_back()
             if self._syncs or self._reports:
                 self._ask()
         elif kind == Kind.HAND_OVER:
@@ -618,5 +618,5 @@ class Leader(Establishing):
             if link.slow(self.state.now_ms, self.state.settings.sync_ms):
                 self._drop(link, "a proposal was not acknowledged within syncLimit", dead=True)
             else:
-                link.pinged(self._question, self.state.now_ms)
+                link.pinged(self._question, self.state.now_ms, self.committed)
                 self.state.out.append(SendPackets(link.conn, (packet,)))

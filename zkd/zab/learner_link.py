@@ -98,8 +98,8 @@ class LearnerLink:
         self.sync: int | None = None
         """Kind.SNAP or Kind.DIFF from then on until NEWLEADER is acknowledged: counted among the
         syncs under way."""
-        self.asked: deque[tuple[int, int]] = deque()
-        """The question in each PING since UPTODATE that is not answered, and its time."""
+        self.asked: deque[tuple[int, int, int]] = deque()
+        """For each unanswered PING since UPTODATE: its question, its time, and the last commit."""
         self.answered = 0
         """The last question that is."""
         self.side: int | None = None
@@ -155,16 +155,18 @@ class LearnerLink:
             if self.oldest is not None and zxid >= self.oldest[0]:
                 self.oldest = None
 
-    def pinged(self, question: int, now_ms: int) -> None:
+    def pinged(self, question: int, now_ms: int, committed: int) -> None:
         """PING is queued. Behind UPTODATE a learner answers each of them, in their order."""
         if self.phase is LinkPhase.LIVE:
-            self.asked.append((question, now_ms))
+            self.asked.append((question, now_ms, committed))
 
-    def pings_back(self, zxid: int) -> None:
-        """An answer to the oldest PING, whose zxid it repeats."""
-        self.read = max(self.read, zxid)
+    def pings_back(self) -> None:
+        """An answer to the oldest PING. The zxid that it repeats is the last proposal's, which an
+        observer has not received."""
         if self.asked:
-            self.answered = max(self.answered, self.asked.popleft()[0])
+            question, _, committed = self.asked.popleft()
+            self.answered = max(self.answered, question)
+            self.read = max(self.read, committed)
 
     def slow(self, now_ms: int, sync_ms: int) -> bool:
         """Has a proposal waited longer than syncLimit for its ack?"""

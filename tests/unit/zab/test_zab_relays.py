@@ -84,6 +84,20 @@ def test_a_server_that_starts_later_displaces_no_one_and_the_leader_counts_it() 
     assert sorted(one.sid for one in behind) == [1, 2, 4, 5, 6]
 
 
+def test_an_observer_that_answers_a_ping_has_not_received_what_was_only_proposed() -> None:
+    group = region()
+    serve(group, 4)
+    leader = group.nodes[3].peer.role
+    group.partition(1, 2)
+    assert group.write(b"a", b"b")
+    group.run(TICK)
+    group.partition(3)
+    group.run(TICK)
+    later, committed_later = group.now + 2 * lag.IN_TIME_MS, leader.proposed
+    behind = lag.behind(leader.links.values(), lambda _: 0, later, committed_later)
+    assert [one.txns for one in behind if one.sid == 4] == [2]
+
+
 def test_a_leader_without_its_quorum_does_not_call_data_fresh() -> None:
     group = region()
     serve(group, *EAST)

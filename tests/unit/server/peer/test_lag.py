@@ -29,7 +29,7 @@ def test_how_far_each_learner_is_behind() -> None:
 def test_an_observer_is_behind_by_what_it_has_not_received_while_a_ping_waits() -> None:
     observer = link(3, 4, 0, 0, None)
     observer.observer, observer.read = True, 20
-    observer.asked.append((0, 1000))
+    observer.asked.append((0, 1000, 20))
     assert behind([observer], lambda conn: 0, 1100, 70) == [Behind(4, 0, 100, 0)]
     assert behind([observer], lambda conn: 0, 4000, 70) == [Behind(4, 50, 3000, 0)]
 
