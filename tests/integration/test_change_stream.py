@@ -150,8 +150,8 @@ def test_who_may_not_read_is_not_told() -> None:
         client.delete("/late")
         client.create("/late", b"public")
         client.create("/last")
+        assert ann.paths("/last") == ["/late"] * 4 + ["/last"]  # the stream has the new ACL now
         assert everyone.paths("/last") == ["/late", "/last"], "only the second znode"
-        assert ann.paths("/last") == ["/late"] * 4 + ["/last"]
         wrong = ask(port, "/changes", authorization="nonsense")
         assert wrong.status == 401
         assert ask(port, "/changes?path=x").status == 400
