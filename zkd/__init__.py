@@ -1,3 +1,3 @@
 """zkd, a coordination server that every ZooKeeper client can use."""
 
-__version__ = "0.9.0"
+__version__ = "1.0.0"

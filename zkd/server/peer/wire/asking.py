@@ -210,7 +210,7 @@ class Asking:
             self._hold(Silence("older", "it runs zkd 0.8.0 or earlier"), HOLD_UNKNOWN_S)
         else:
             text = (
-                "it closes the connection: it does not run zkd 0.9.0 or later, or it does not "
+                "it closes the connection: it does not run zkd 1.0.0 or later, or it does not "
                 "accept this server's TLS or SASL settings"
             )
             self._hold(Silence("refused", text), HOLD_UNKNOWN_S)
