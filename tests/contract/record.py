@@ -26,6 +26,7 @@ RELEASES = {
     "0.6.0": "7dd6d202",
     "0.7.0": "c7a182e9",
     "0.8.0": "0711b76a",
+    "1.0.0": "a44c60ba",
 }
 """The commit of each release. A new release is one more line."""
 ROOT = Path(__file__).parents[2]
