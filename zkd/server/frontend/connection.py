@@ -14,6 +14,7 @@ from typing import Any, Final
 from librt.strings import BytesWriter, read_i32_be
 
 from zkd.base.defects import DEFECTS
+from zkd.base.units import hexadecimal
 from zkd.bus.messages import CLIENT_SESSION, GONE, NEW_SESSION, READ_ONLY
 from zkd.bus.txns import EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.jute.codec import Malformed, Reader
@@ -678,7 +679,11 @@ class Connection(Client):
 
     def refuse(self, event: str, **more: Any) -> None:
         self.shared.log.warning(
-            "client.refused", reason=event, client=self.peer, session=hex(self.session), **more
+            "client.refused",
+            reason=event,
+            client=self.peer,
+            session=hexadecimal(self.session),
+            **more,
         )
         self.shared.metrics.refused.add(event)
         self.close(event)
@@ -743,7 +748,7 @@ class Connection(Client):
         shared.undecided.pop(self, None)
         shared.logins.remove(self)
         shared.log.debug(
-            "client.closed", client=self.peer, session=hex(self.session), reason=reason
+            "client.closed", client=self.peer, session=hexadecimal(self.session), reason=reason
         )
 
 

@@ -15,6 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.defects import DEFECTS
+from zkd.base.units import hexadecimal
 from zkd.bus.messages import IDENTITIES
 from zkd.plugins import logins as calls
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Identity, Login, Unavailable
@@ -218,7 +219,7 @@ class Logins:
         """Close the connection of a login that has expired, or that is revoked for a reason."""
         who: dict[str, Any] = {
             "client": client.peer,
-            "session": hex(client.session),
+            "session": hexadecimal(client.session),
             "scheme": entry.scheme,
             "user": self._auth.users(entry.login.identities[:1]) or "",
         }

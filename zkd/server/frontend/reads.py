@@ -14,6 +14,7 @@ from typing import Final
 
 from zkd.audit.events import READS
 from zkd.base.defects import DEFECTS
+from zkd.base.units import hexadecimal
 from zkd.bus.messages import READ_ONLY
 from zkd.jute.codec import Malformed, Reader, int_, int_at, text
 from zkd.jute.names import OP_LABELS
@@ -450,7 +451,7 @@ def _beyond(shared: Shared, client: Client, key: str, limit: int) -> ClientRefus
         "request.refused",
         op=OP_LABELS[Op.MULTI_READ],
         client=client.peer,
-        session=hex(client.session),
+        session=hexadecimal(client.session),
         key=key,
         limit=limit,
     )
