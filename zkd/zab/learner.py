@@ -215,12 +215,12 @@ class Learner(CatchUp):
             if conn is None:
                 self.state.out.append(Synced(tag, zxid))
             elif self.master is not None:
-                self.master.synced(conn)
+                self.master.synced(conn, zxid)
 
     def _delivered(self) -> None:
+        self._answer_syncs()
         if self.master is not None:
             self.master.delivered()
-        self._answer_syncs()
 
     # ---- sessions and signs of life
 

@@ -3,6 +3,7 @@
     informed <= delivered: an observer hears what is committed and durable here, nothing else
     what an observer asks for goes to the leader as this server's own, and the answers come back in
     the order of the questions
+    commits and the answers to syncs are passed on in the leader's order
 
 It waits for no quorum: its epoch stands. An observer is brought up to date from this server's own
 log and tree, then gets an INFORM for each transaction that is delivered here. Bodies are kept from
@@ -101,7 +102,11 @@ class ObserverMaster:
 
     def delivered(self) -> None:
         """This server has delivered more: the observers hear of it."""
-        upto, bodies = self.state.positions.delivered, self._bodies
+        self._inform_upto(self.state.positions.delivered)
+        self._admit_waiting()
+
+    def _inform_upto(self, upto: int) -> None:
+        bodies = self._bodies
         txns: list[Txn] = []
         while bodies:
             zxid = next(iter(bodies))
@@ -124,7 +129,6 @@ class ObserverMaster:
             for conn in conns:
                 self.state.out.append(SendPackets(conn, (packet,)))
         self._inform(conns, run)
-        self._admit_waiting()
 
     def _is_ahead(self, link: LearnerLink) -> bool:
         return link.last_zxid > self._informed and epoch_of(link.last_zxid) == self.epoch
@@ -151,7 +155,9 @@ class ObserverMaster:
                 return asked[1] != HERE
         return False
 
-    def synced(self, conn: int) -> None:
+    def synced(self, conn: int, zxid: int) -> None:
+        """Answer a sync that the leader has answered behind the commit of `zxid`."""
+        self._inform_upto(zxid)
         if conn in self.links:
             self.state.out.append(SendPackets(conn, ((Kind.SYNC, 0, None, None),)))
 

@@ -107,6 +107,18 @@ def test_requests_and_answers_pass_through_in_order() -> None:
     assert hand.packets(1, answer) == [o.Revalidated(9, True)], "asked by nobody else"
 
 
+def test_a_sync_is_answered_between_the_commits_that_surround_it() -> None:
+    """The disk finishes both transactions at once."""
+    hand = following()
+    observed(hand)
+    hand.packets(2, (Kind.REQUEST, -1, request(9, 2, Op.SYNC, b"/"), None))
+    first, second = (bare(Kind.COMMIT, z(zxid)) for zxid in ("2:2", "2:3"))
+    hand.packets(1, bare(Kind.COMMIT, z("2:1")), *proposals([z("2:2"), z("2:3")]))
+    assert sent(hand.packets(1, first, bare(Kind.SYNC, 0), second), 2) == []
+    informs = [(Kind.INFORM, z("2:2")), (Kind.INFORM, z("2:3"))]
+    assert sent(hand.disk(), 2) == [informs[0], (Kind.SYNC, 0), informs[1]]
+
+
 def test_an_operator_beside_an_observer_has_another_server_lead() -> None:
     hand = following()
     observed(hand)
