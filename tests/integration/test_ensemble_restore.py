@@ -32,7 +32,14 @@ SETTINGS = ON | {
     "metrics.exporters": "none",
     "DigestAuthenticationProvider.superDigest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
 }
-WRITTEN = (TOP, f"{TOP}/empty", f"{TOP}/locked")
+WRITTEN = (
+    TOP,
+    f"{TOP}/empty",
+    f"{TOP}/locked",
+    f"{TOP}/container",
+    f"{TOP}/ttl",
+    "/zookeeper/quota",
+)
 SUPER = ("digest", "super:test")
 VERSION, CVERSION, OWNER = 4, 5, 7
 

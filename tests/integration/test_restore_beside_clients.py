@@ -132,11 +132,32 @@ def test_a_parent_that_a_client_creates_as_a_container_keeps_the_restored_childr
     client = server.client()
     client.create("/raced", b"top")
     client.create("/raced/child", b"value")
+    client.delete(used := client.create("/raced/item-", sequence=True))
     arguments = restore(server, "/raced", client.last_zxid)
     client.delete("/raced", recursive=True)
     after_the_plan(monkeypatch, lambda: create_containers(server, "/raced"))
     assert run_zkd(*arguments)[0] == 0
     assert [client.get(path)[0] for path in ("/raced", "/raced/child")] == [b"top", b"value"]
+    assert client.create("/raced/item-", sequence=True) > used
+
+
+def test_versions_and_cversion_grow_through_a_restore(server: Server, run_zkd: RunZkd) -> None:
+    client = server.client()
+    for name in ("a", "b", "typed"):
+        client.create(f"/grows/{name}", b"old", makepath=True)
+    arguments = restore(server, "/grows", client.last_zxid)
+    for name in ("a", "b", "typed"):
+        client.delete(f"/grows/{name}")
+    create_containers(server, "/grows/typed")
+    client.sync("/grows")
+    before = client.exists("/grows")
+    assert "delete /grows/typed\ncreate /grows/typed\n" in run_zkd(*arguments, "--plan")[1]
+    assert run_zkd(*arguments)[1].endswith(": 3 created, 0 changed, 1 deleted\n")
+    assert client.exists("/grows").cversion > before.cversion
+    with pytest.raises(BadVersionError):
+        client.set("/grows/typed", b"stale", 0)
+    with pytest.raises(BadVersionError):
+        client.set_acls("/grows/typed", OPEN_ACL_UNSAFE, 0)
 
 
 def test_a_znode_that_a_new_child_saves_from_replacement_gets_its_data(

@@ -2,8 +2,8 @@
 
 What differs is listed in a temporary file first, and then written. So a plan can be shown, nothing
 is written if a part cannot be, and the server's tree is read for a short time only. A second pass
-creates the znodes that had to be deleted for their kind, and gives their data to those that clients
-have created in the meantime. What else clients write during the restore stays.
+gives their data to the znodes that clients have created in the meantime, and to those that a new
+child has saved from replacement. What else clients write during the restore stays.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Request:
 @dataclass(frozen=True, slots=True)
 class Plan:
     """Writes in a file. `counts`: znodes by CREATE, CHANGE and DELETE. `size`: the number of parts.
-    `replaced`: the znodes that are deleted because they are of another kind than wanted.
+    `replaced`: the znodes that are deleted and created again because of their kind.
     `ephemerals`: the live ones that are in the way, and their sessions. `omitted`: the znodes that
     are not restored, because the history omits their values."""
 
@@ -91,7 +91,7 @@ class Plan:
         last = None
         for part in self.parts():
             path = rewrite.path_of(part)
-            if path != last:
+            if path != last or part[:1] == rewrite.CREATE:
                 yield _VERBS.get(part[:1], CHANGE), path
             last = path
 
@@ -125,7 +125,7 @@ class LiveRestore:
         if not plan.size or request.only_missing:
             return plan.counts
         leaves = _not_left_over(plan, self.began)
-        request = replace(request, keeps_types=True)  # no pass follows that could create them again
+        request = replace(request, keeps_types=True)  # what clients have created keeps its type
         with ExitStack() as stack:
             with present_tree(request.server, self.session.zxid) as present:
                 rest = stack.enter_context(planned(present, self.past.reader, request, leaves))
@@ -146,7 +146,8 @@ class LiveRestore:
 
 def _with_removable_parents(parts: Iterable[bytes], past: Rows, server: Config) -> Iterator[bytes]:
     """Add the creation of containers and TTL znodes just before their children. The server may have
-    removed them since the plan, because they were empty. A create ignores an existing znode."""
+    removed them since the plan, because they were empty. A create ignores an existing znode, so the
+    first child is followed by its parent's counter, for a parent that is not the planned one."""
     settings = tree_settings(server)
 
     def creates(path: str) -> Iterator[bytes]:
@@ -172,9 +173,13 @@ def _with_removable_parents(parts: Iterable[bytes], past: Rows, server: Config) 
     last = ROOT
     for part in parts:
         parent = parent_and_name(rewrite.path_of(part))[0] if part[:1] == rewrite.CREATE else last
-        if parent != last:
-            yield from creates(last := parent)
+        if parent == last:
+            yield part
+            continue
+        yield from creates(last := parent)
         yield part
+        if (node := past.node(parent)) is not None:
+            yield rewrite.set_counter(parent, int_at(node[1], CVERSION))
 
 
 @contextmanager
@@ -231,7 +236,7 @@ def planned(present: Rows, past: Rows, request: Request, leaves: Leaves | None) 
             scratch / "plan",
             Counter(),
             size,
-            frozenset(difference.going),
+            frozenset(difference.replaced),
             difference.ephemerals,
             difference.omitted,
         )
@@ -259,13 +264,11 @@ def _not_left_over(first: Plan, began: int) -> Leaves:
     """What the second pass leaves alone, after a first one that began at this zxid."""
 
     def leaves(present: Row | None, wanted: Row | None) -> bool:
-        if wanted is None:
+        if wanted is None or present is None:
             return True
         path = join(wanted[0], wanted[1])
         above = (path[:at] for at in range(len(path) + 1) if path[at : at + 1] in ("/", ""))
         is_replaced = bool(first.replaced) and not first.replaced.isdisjoint(above)
-        if present is None:
-            return not is_replaced
         created, changed = (int.from_bytes(present[3][at : at + 8]) for at in (CZXID, MZXID))
         if is_replaced and changed <= began:  # a new child has prevented its deletion
             return False

@@ -6,8 +6,8 @@ first where they are deleted.
 
     a snapshot's ephemerals are left out: their sessions are over
     live ephemerals stay with all znodes above them: they may be locks that clients hold
-    a node of another kind (container, TTL, ephemeral) has to go with all below it; the next
-    comparison creates it again
+    a node of another kind (container, TTL, ephemeral) is deleted with all below it, and created
+    again with versions and counters that are above the live ones
     data and ACL are written in an order that shows nobody what is closed to them (acl_change.py)
     /zookeeper/config is each server's own, and so is what a quota has counted
     a node whose wanted value a history omits stays as it is, unless it still has that value; if it
@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from itertools import chain, count, repeat
 from pathlib import Path
 from struct import Struct
 from typing import Final
@@ -26,6 +27,7 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.omitted import is_omitted
+from zkd.jute.codec import wrap_int
 from zkd.storage.rows import Row, Rows, subtree
 from zkd.storage.schema import join, split
 from zkd.tree import acl as acls
@@ -48,6 +50,24 @@ END: Final[Row] = ("\U0010ffff", "", None, b"", None)
 def is_same_write(one: bytes, other: bytes) -> bool:
     """Whether two raw stats show that one transaction has written the values of both nodes."""
     return all(one[at : at + 8] == other[at : at + 8] for at in (CZXID, MZXID, MTIME))
+
+
+def _with_acl(parts: list[bytes], mine: Row, other: Row, aversion: int) -> list[bytes]:
+    """Add the wanted ACL to the parts that write the wanted data, in an order that exposes neither
+    the live data nor the wanted data."""
+    path = join(*mine[:2])
+    set_acl = rewrite.set_acl(path, other[4], aversion)
+    old, new = acls.parse(mine[4]), acls.parse(other[4])
+    if mine[2] == other[2] or admits_readers_of(new, old):
+        return [*parts, set_acl]
+    if admits_readers_of(old, new):
+        return [set_acl, *parts]
+    closed = rewrite.set_acl(path, acls.encode(between(old, new)), _numbers(mine[3])[2])
+    return [closed, *parts, set_acl]
+
+
+def _highest(counter: int, other: int) -> int:
+    return other if rewrite.is_ahead(other, counter) else counter
 
 
 class Difference:
@@ -81,8 +101,8 @@ class Difference:
         self._scratch = scratch
         self.found = 0
         """Nodes that differ."""
-        self.going: set[str] = set()
-        """Nodes of another kind: they are deleted, and only the next comparison creates them."""
+        self.replaced: set[str] = set()
+        """Nodes of another kind: they are deleted and created again."""
         self.ephemerals: dict[str, int] = {}
         """The live ephemerals that are in the way, and their sessions."""
         self.omitted: list[str] = []
@@ -94,6 +114,10 @@ class Difference:
         self._parent = "?"
         self._parents_counter: int | None = None
         """In the snapshot; None if no such node is there to stay."""
+        self._filled = "?"
+        """The parent of the last created node."""
+        self._next_counters: Iterator[int] = iter(())
+        """What the following creates carry for that parent."""
 
     def parts(self) -> Iterator[bytes]:
         """All that has to be written, in this order."""
@@ -109,6 +133,8 @@ class Difference:
                 if path not in self._spared:
                     self.found += 1
                     yield rewrite.delete(path, ephemeral=path in self.ephemerals)
+                if path in self.replaced:
+                    yield from self._again(path)
 
     def _above(self) -> Iterator[bytes]:
         """Create the missing znodes on the way to the subtree."""
@@ -174,7 +200,7 @@ class Difference:
                 )
             self._note_ephemerals(path)
             if self._delete_ephemerals or not (path in self._spared or path in self.ephemerals):
-                self.going.add(path)
+                self.replaced.add(path)
                 self._drop_all(path)
             if path not in self._spared:
                 return []
@@ -188,13 +214,7 @@ class Difference:
             parts.append(rewrite.set_counter(path, its_counter))
         if mine[4] == other[4] and not rewrite.is_ahead(its_aversion, aversion):
             return parts
-        set_acl = rewrite.set_acl(path, other[4], its_aversion)
-        old, new = acls.parse(mine[4]), acls.parse(other[4])
-        if mine[2] == other[2] or admits_readers_of(new, old):
-            return [*parts, set_acl]
-        if admits_readers_of(old, new):
-            return [set_acl, *parts]
-        return [rewrite.set_acl(path, acls.encode(between(old, new)), aversion), *parts, set_acl]
+        return _with_acl(parts, mine, other, its_aversion)
 
     def _only_live(self, row: Row) -> None:
         path = join(*row[:2])
@@ -220,24 +240,66 @@ class Difference:
             self._spared.add(parent)
             parent = split(parent)[0]
 
+    def _again(self, top: str) -> Iterator[bytes]:
+        """Create the wanted subtree at a node that was deleted for its kind."""
+        for row in subtree(self._wanted, top):
+            if self._kind(row)[0] != NORMAL:
+                self.found += 1
+                node = self._live.node(join(*row[:2]))
+                yield from (
+                    self._replaced((*row[:2], *node), row) if node else self._only_wanted(row)
+                )
+
+    def _replaced(self, mine: Row, other: Row) -> list[bytes]:
+        """No version that a client has read of the live node is valid for its successor. A new
+        child prevents the deletion, and the live node then gets the parts after the create."""
+        version, counter, aversion, _, _ = _numbers(mine[3])
+        its_version, its_counter, its_aversion, _, _ = _numbers(other[3])
+        if self._kind(other)[0] != CONTAINER or _numbers(other[3])[4]:
+            its_counter = _highest(its_counter, counter)
+        create = self._create(other, rewrite.later(its_version, version), its_counter)
+        is_exposed = mine[2] != other[2] and mine[4] != other[4]
+        data = [rewrite.set_data(join(*other[:2]), other[2], its_version)] * is_exposed
+        return [create, *_with_acl(data, mine, other, rewrite.later(its_aversion, aversion))]
+
     def _only_wanted(self, row: Row) -> list[bytes]:
-        parent, name, data, stat, acl = row
-        path = join(parent, name)
+        path = join(*row[:2])
         if path == CONFIG:
             return []
-        version, counter, aversion, owner, children = _numbers(stat)
-        if children and self._kind(row)[0] == CONTAINER:
-            counter = 0  # used and empty it would be removed: its children bring the counter
-        part = rewrite.create(
-            path,
+        version, counter, aversion, _, _ = _numbers(row[3])
+        part = self._create(row, version, counter)
+        return [part, rewrite.set_acl(path, row[4], aversion)] if aversion else [part]
+
+    def _create(self, row: Row, version: int, counter: int) -> bytes:
+        parent, name, data, stat, acl = row
+        if parent != self._filled:
+            self._filled, self._next_counters = parent, self._counters_for(parent)
+        return rewrite.create(
+            join(parent, name),
             data,
             acl,
-            raw_owner=owner,
+            raw_owner=_numbers(stat)[3],
             version=version,
-            counter=counter,
-            parents_counter=self._counter_of(parent) or 0,
+            counter=0 if self._is_filled_container(stat) else counter,
+            parents_counter=next(self._next_counters),
         )
-        return [part, rewrite.set_acl(path, acl, aversion)] if aversion else [part]
+
+    def _is_filled_container(self, stat: bytes) -> bool:
+        """Used and empty, such a node would be removed. So its first child brings its counter."""
+        *_, owner, children = _numbers(stat)
+        return bool(children) and kind(owner, self._settings) == CONTAINER
+
+    def _counters_for(self, parent: str) -> Iterator[int]:
+        """The counter of a parent for each create below it. A parent that is created gets exactly
+        its wanted counter. The counter of a live parent grows with each create: the leader ensures
+        that, but a leader of release 1.0.0 takes the counter as it is sent."""
+        live, wanted = self._live.node(parent or ROOT), self._wanted.node(parent or ROOT)
+        counter = self._counter_of(parent) or 0
+        if live is not None:
+            first = _highest(counter, _numbers(live[1])[1]) + 1
+            return (wrap_int(one) or 1 for one in count(first))
+        lacks_it = wanted is not None and self._is_filled_container(wanted[1])
+        return chain([counter] * lacks_it, repeat(rewrite.KEEP_COUNTER))
 
     def _kind(self, row: Row) -> tuple[int, int]:
         """Kind, and the life of a TTL node."""
@@ -260,8 +322,8 @@ class Difference:
     def _goes(self, parent: str) -> bool:
         """Does this parent, or one above it, go because of its kind, is it an ephemeral, or does it
         stay absent?"""
-        while (self.going or self.ephemerals or self._absent) and parent:
-            if parent in self.going or parent in self.ephemerals or parent in self._absent:
+        while (self.replaced or self.ephemerals or self._absent) and parent:
+            if parent in self.replaced or parent in self.ephemerals or parent in self._absent:
                 return True
             parent = parent[: parent.rfind("/")]
         return False

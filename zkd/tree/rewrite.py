@@ -8,12 +8,14 @@ so such a part is alone in its request). What clients have changed meanwhile so 
 longer fits is left as it is: whoever compares the trees again will see it.
 
     a parent's counter of creates never goes back: names of sequential nodes come from it
+    a create advances that counter, because the cversion of clients is 2 * counter - children
     versions never go back: a write with a version that a client read earlier has to fail
     an ephemeral is never changed, and deleted only by DELETE_EPHEMERAL: it may be a held lock
     pzxid >= the zxid of every change of the children: watches that are set again depend on it
 
-A create that does not move the counter leaves pzxid alone, too (`DataTree.createNode`). Then, and
-where only the counter has to move, a child is created and deleted again in the same transaction.
+Only the creates below a node that the restore has created with its counter leave the counter alone
+(KEEP_COUNTER). Such a create leaves pzxid alone, too (`DataTree.createNode`). Then, and where only
+the counter has to move, a child is created and deleted again in the same transaction.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final
 
-from zkd.jute.codec import INT, Malformed, Reader, buffer, string
+from zkd.jute.codec import INT, Malformed, Reader, buffer, string, wrap_int
 from zkd.jute.protocol import Err, Op
 from zkd.tree import acl as acls
 from zkd.tree.effects import Effect
@@ -29,6 +31,7 @@ from zkd.tree.ephemeral import CONTAINER, NORMAL, TTL, kind, ttl_ms, ttl_owner
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.operations import Ask
 from zkd.tree.paths import CONFIG, ROOT, SPECIAL
+from zkd.tree.stat import next_version
 from zkd.tree.state import TreeState
 
 DELETE: Final = b"d"
@@ -42,6 +45,7 @@ SET_ACL: Final = b"a"
 
 PASSING: Final = "zkd-restore"
 """The name of that child."""
+KEEP_COUNTER: Final = 0
 
 _numbers: Final = Struct(">qiii")
 _fields: Final = Struct(">36xi4xq8xq").unpack  # cversion, ephemeralOwner, pzxid
@@ -67,10 +71,10 @@ def create(
     raw_owner: int = 0,
     version: int = 0,
     counter: int = 0,
-    parents_counter: int = 0,
+    parents_counter: int = KEEP_COUNTER,
 ) -> bytes:
-    """Create a node that is no ephemeral. `counter`: of creates below it, as in a raw stat;
-    `parents_counter`: its parent's."""
+    """Create a node that is no ephemeral. `counter`: of creates below it, as in a raw stat.
+    The parent gets `parents_counter`, or its next counter if that is higher."""
     numbers = _numbers.pack(raw_owner, version, counter, parents_counter)
     return CREATE + string(path) + buffer(data) + buffer(acl) + numbers
 
@@ -111,6 +115,11 @@ def is_ahead(number: int, other: int) -> bool:
     return 0 < (number - other & 0xFFFFFFFF) < 0x80000000
 
 
+def later(wanted: int, present: int) -> int:
+    """The wanted version if it is ahead of the present one, otherwise the next version."""
+    return wanted if is_ahead(wanted, present) else next_version(present)
+
+
 def path_of(part: bytes) -> str:
     """The path that a part is about."""
     return Reader(part, 1).string() or ""
@@ -145,7 +154,7 @@ def prepare(
             version = reader.int_()
             work.change(path, reader.raw(reader.remaining()), version)
         elif what == SET_COUNTER:
-            work.pass_through(path, reader.int_())
+            work.raise_counter(path, reader.int_())
         else:
             raise Malformed(f"{what!r} is not allowed in a rewrite")
     work.settle()
@@ -161,7 +170,7 @@ def _set_acl(state: TreeState, reader: Reader, ask: Ask, effects: list[Effect]) 
     node = state.get(path)
     if node is None or _is_ephemeral(state, path):
         raise ClientRefusal(Err.NO_NODE)
-    aversion = _later(aversion, _versions(node.stat)[1])
+    aversion = later(aversion, _versions(node.stat)[1])
     state.set_acl(path, node, acl, aversion, ask.zxid, effects)
     return string(path) + acls.expand(acl) + INT.pack(aversion)
 
@@ -169,13 +178,6 @@ def _set_acl(state: TreeState, reader: Reader, ask: Ask, effects: list[Effect]) 
 def _is_ephemeral(state: TreeState, path: str) -> bool:
     node = state.get(path)
     return node is not None and kind(_fields(node.stat)[1], state.settings) == NORMAL
-
-
-def _later(wanted: int, present: int) -> int:
-    """The wanted version if it is ahead of the present one, otherwise the next version."""
-    if is_ahead(wanted, present):
-        return wanted
-    return -0x80000000 if present == 0x7FFFFFFF else present + 1
 
 
 class _Rewrite:
@@ -188,12 +190,21 @@ class _Rewrite:
         self.parts: list[bytes] = []
         self._parents: dict[str, None] = {}
         """Some node was created below these."""
+        self._deleted: dict[str, int] = {}
+        """The last versions of deleted nodes. A client may have written one since the plan."""
 
     def create(self, path: str, reader: Reader) -> None:
         data, acl = reader.buffer(), reader.buffer()
         raw_owner, version, counter, parents_counter = _numbers.unpack(reader.raw(_numbers.size))
         parent = path[: path.rfind("/")] or ROOT
+        if path in self._deleted:
+            version = later(version, self._deleted[path])
         first = None if version else data  # it comes once, with the version
+        present = self._counter(parent)
+        if parents_counter == KEEP_COUNTER:
+            parents_counter = present
+        elif not is_ahead(parents_counter, present):
+            parents_counter = wrap_int(present + 1)
         if not self._create(path, parent, first, acl, raw_owner, parents_counter):
             return
         self._parents[parent] = None
@@ -218,7 +229,7 @@ class _Rewrite:
         parents_owner = _fields(parent.stat)[1]
         if parents_owner in state.sessions or kind(parents_owner, settings) == NORMAL:
             return False
-        if counter == -1:  # which says "one more" to whoever applies it
+        if counter == -1 and _fields(parent.stat)[0] != -2:  # a follower reads -1 as "one more"
             counter = -2
         what = kind(raw_owner, settings)
         if what == NORMAL:
@@ -238,7 +249,7 @@ class _Rewrite:
     def change(self, path: str, data: bytes | None, version: int) -> None:
         node = self.state.get(path)
         if node is not None and not _is_ephemeral(self.state, path):
-            self.set_data(path, data, _later(version, _versions(node.stat)[0]))
+            self.set_data(path, data, later(version, _versions(node.stat)[0]))
 
     def set_data(self, path: str, data: bytes | None, version: int) -> None:
         node = self.state.get(path)
@@ -252,8 +263,17 @@ class _Rewrite:
         node, parent = self.state.get(path), self.state.get(parent_path)
         if node is None or parent is None or path in SPECIAL or node.stat[56:60] != b"\0\0\0\0":
             return
+        self._deleted[path] = _versions(node.stat)[0]
         self.state.delete(path, node, parent_path, parent, self.ask.zxid, self.effects)
         self._add(Op.DELETE, string(path))
+
+    def raise_counter(self, path: str, counter: int) -> None:
+        if is_ahead(counter, self._counter(path)):
+            self.pass_through(path, counter)
+
+    def _counter(self, path: str) -> int:
+        node = self.state.get(path)
+        return 0 if node is None else int(_fields(node.stat)[0])
 
     def pass_through(self, path: str, counter: int) -> None:
         """Create and delete a child of a node, whose counter becomes at least this."""

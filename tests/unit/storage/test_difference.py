@@ -5,9 +5,12 @@ Random trees over few names, so that all kinds of nodes meet all others.
 
 from __future__ import annotations
 
+import operator
 import random
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -26,6 +29,7 @@ from zkd.tree.ephemeral import CONTAINER_OWNER, ttl_owner
 from zkd.tree.paths import CONFIG
 from zkd.tree.prepare import TRUSTED, Preparer
 from zkd.tree.settings import TreeSettings
+from zkd.tree.stat import client_stat
 from zkd.tree.state import TreeState
 
 SETTINGS = TreeSettings(extended_types_enabled=True)
@@ -74,9 +78,11 @@ def stored(folder: Path, name: str, tree: Tree) -> Iterator[TreeReader]:
         yield reader
 
 
-def written(live: TreeReader, parts: list[bytes]) -> Tree:
-    """The live tree after these writes, a few at a time."""
+def written(live: TreeReader, parts: list[bytes], states: list[Tree] | None = None) -> Tree:
+    """The live tree after these writes, a few at a time. `states` gets the tree after each
+    transaction. A follower must arrive at the same effects."""
     state = TreeState(live, cache_bytes=1 << 20, settings=SETTINGS)
+    follower = TreeState(live, cache_bytes=1 << 20, settings=SETTINGS)
     preparer = Preparer(state, SETTINGS, Registry())  # type: ignore[arg-type]
     tree: Tree = {path: node for path, *node in scan_all(live)}  # type: ignore[misc]
     zxid = live.zxid
@@ -86,9 +92,11 @@ def written(live: TreeReader, parts: list[bytes]) -> Tree:
         body, parts, zxid = b"".join(parts[:size]), parts[size:], zxid + 1
         err, txn, effects, _ = preparer.prepare(Op.REWRITE, body, 1, 1, (TRUSTED,), zxid, 5)
         assert not err
-        assert txn
+        assert fx.settled(follower.process(txn).effects) == fx.settled(effects)
         for effect in effects:
             install(tree, effect)
+        if states is not None:
+            states.append(dict(tree))
     return tree
 
 
@@ -110,7 +118,9 @@ def wanted_of(tree: Tree, live: Tree) -> dict[str, object]:
     for path, node in live.items():
         parent = path[: path.rfind("/")] or "/"
         if told(node)[4] == SESSION and path not in found and parent in found:
-            found[path] = told(node)
+            above = (path[:at] for at in range(2, len(path), 2))
+            if all(told(live[one])[4] == told(tree[one])[4] for one in above):  # none is replaced
+                found[path] = told(node)
     return found
 
 
@@ -119,9 +129,10 @@ def told(node: Node) -> tuple[object, ...]:
     return node[0], node[2], stat[4], stat[6], stat[7], stat[5]
 
 
-def restored(tmp_path: Path, live: Tree, wanted: Tree, *, deletes: bool) -> tuple[Tree, Tree]:
-    """The live tree when nothing differs any more, and before the last writes."""
-    before = live
+def restored(
+    tmp_path: Path, live: Tree, wanted: Tree, *, deletes: bool, states: list[Tree] | None = None
+) -> Tree:
+    """The live tree when nothing differs any more."""
     with stored(tmp_path, "wanted", wanted) as other:
         for count in range(ROUNDS_MAX):
             with stored(tmp_path, f"live-{count}", live) as mine:
@@ -131,19 +142,19 @@ def restored(tmp_path: Path, live: Tree, wanted: Tree, *, deletes: bool) -> tupl
                 assert bool(parts) == bool(difference.found)
                 if not parts:
                     break
-                before, live = live, written(mine, parts)
+                live = written(mine, parts, states)
         else:
             pytest.fail(f"still {difference.found} nodes differ")
-    return live, before
+    return live
 
 
 @pytest.mark.parametrize("seed", range(60))
 def test_one_tree_becomes_the_other(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     first, wanted = a_tree(rng), a_tree(rng)
-    live, before = restored(tmp_path, first, wanted, deletes=True)
+    live = restored(tmp_path, first, wanted, deletes=True)
     result = {path: told(node) for path, node in live.items()}
-    expected = wanted_of(wanted, before)
+    expected = wanted_of(wanted, first)
     assert result.keys() == expected.keys()
     for path, node in expected.items():
         if path != CONFIG:
@@ -152,15 +163,53 @@ def test_one_tree_becomes_the_other(tmp_path: Path, seed: int) -> None:
                 was = told(first[path])
                 version = max(version, was[2] + (was[0] != data))
                 aversion = max(aversion, was[3] + (was[1] != acl))
+            elif path in first:  # replaced: the next test has its versions
+                version, aversion = result[path][2:4]
             assert result[path][:5] == (data, acl, version, aversion, owner), path
             assert result[path][5] >= node[5], path  # type: ignore[index,operator]
+
+
+def with_children(tree: Tree) -> Tree:
+    """The tree with the numbers of children in its stats, and with counters that include them."""
+    children = Counter(path[: path.rfind("/")] or "/" for path in tree if path != "/")
+    result = {}
+    for path, (data, stat, acl) in tree.items():
+        fields = list(RAW_STAT.unpack(stat))
+        fields[5], fields[9] = fields[5] + children[path], children[path]
+        result[path] = (data, RAW_STAT.pack(*fields), acl)
+    return result
+
+
+def numbers_of(node: Node) -> tuple[int, int, int, int]:
+    """The version, cversion and aversion that a client sees, and the sequence counter."""
+    return *RAW_STAT.unpack(client_stat(node[1], SETTINGS))[4:7], RAW_STAT.unpack(node[1])[5]
+
+
+@pytest.mark.parametrize("seed", range(100))
+def test_no_version_or_counter_of_an_existing_znode_decreases(tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
+    first, wanted = with_children(a_tree(rng)), with_children(a_tree(rng))
+    states = [first]
+    live = restored(tmp_path, first, wanted, deletes=seed % 3 > 0, states=states)
+    for path, node in live.items():
+        if path not in first:
+            assert told(node) == told(wanted[path]), path
+            continue
+        was, now = numbers_of(first[path]), numbers_of(node)
+        if node[1][:8] == first[path][1][:8]:  # the czxid
+            for earlier, later in pairwise(numbers_of(tree[path]) for tree in states):
+                assert all(map(operator.le, earlier, later)), path
+            continue
+        assert (now[0] > was[0], now[2] > was[2]) == (True, True), path
+        if told(node)[4] != CONTAINER_OWNER or RAW_STAT.unpack(node[1])[9]:
+            assert (now[1] >= was[1], now[3] >= was[3]) == (True, True), path
 
 
 @pytest.mark.parametrize("seed", range(30))
 def test_live_ephemerals_stay_with_the_znodes_above_them(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     first, wanted = a_tree(rng), a_tree(rng)
-    live, _ = restored(tmp_path, first, wanted, deletes=False)
+    live = restored(tmp_path, first, wanted, deletes=False)
     held = {path for path, node in first.items() if told(node)[4] == SESSION}
     assert {path: told(live[path]) for path in held} == {path: told(first[path]) for path in held}
     above = {path[:at] for path in held for at in range(2, len(path), 2)}
@@ -187,9 +236,12 @@ READERS = [("anyone",), ("ann",), ("bob",), ("ann", "bob")]
 
 @pytest.mark.parametrize("now", READERS)
 @pytest.mark.parametrize("then", READERS)
+@pytest.mark.parametrize("owner", [0, CONTAINER_OWNER])
 def test_nobody_can_read_closed_data_between_two_writes(
-    tmp_path: Path, now: tuple[str, ...], then: tuple[str, ...]
+    tmp_path: Path, now: tuple[str, ...], then: tuple[str, ...], owner: int
 ) -> None:
+    """The deletion of a znode of another type is left out, as if a new child had prevented it."""
+
     def acl_of(names: tuple[str, ...]) -> bytes | None:
         entries = [(31, "world" if name == "anyone" else "digest", name) for name in names]
         return acls.compact(acls.encode(entries))
@@ -200,11 +252,13 @@ def test_nobody_can_read_closed_data_between_two_writes(
 
     allowed = {b"now": readers(acl_of(now)), b"then": readers(acl_of(then))}
     with (
-        stored(tmp_path, "live", with_node(b"now", acl_of(now))) as live,
+        stored(tmp_path, "live", with_node(b"now", acl_of(now), owner)) as live,
         stored(tmp_path, "wanted", with_node(b"then", acl_of(then))) as wanted,
     ):
         parts = list(Difference(live, wanted, SETTINGS, tmp_path / "gone").parts())
+        parts = [part for part in parts if part[:1] != rewrite.DELETE]
         for count in range(1, len(parts) + 1):
             data, _, acl = written(live, parts[:count])["/a"]
             assert allowed[b"now"] & allowed[b"then"] <= readers(acl) <= allowed[data]
-    assert (data, acl) == (b"then", acl_of(then))
+    assert acl == acl_of(then)
+    assert data == b"then" or (owner and now == then), "a later comparison restores the data"

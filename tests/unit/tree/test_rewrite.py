@@ -73,10 +73,25 @@ def test_a_counter_never_goes_back_and_names_are_not_used_again() -> None:
     for _ in range(5):
         both.leader.create("/n-", flags=2)
     both.rewrite(rw.delete("/n-0000000003"), rw.create("/x", b"", None, parents_counter=2))
-    assert both.stat("/")["cversion"] == 5
+    assert both.stat("/")["cversion"] == 6
     both.rewrite(rw.set_counter("/", 3))
-    assert both.stat("/")["cversion"] == 5
-    assert both.leader.create("/n-", flags=2)[2][0][1] == "/n-0000000005"
+    assert both.stat("/")["cversion"] == 6
+    assert both.leader.create("/n-", flags=2)[2][0][1] == "/n-0000000006"
+
+
+def test_a_create_advances_a_counter_where_it_wraps() -> None:
+    both = Both()
+    both.rewrite(*(rw.set_counter("/", counter) for counter in (1 << 30, -(1 << 31), -2)))
+    for name, counter in (("/a", -1), ("/b", 0), ("/c", 1)):
+        both.rewrite(rw.create(name, b"", None, parents_counter=-5))
+        assert both.stat("/")["cversion"] == counter
+
+
+def test_a_replaced_node_passes_a_version_that_is_newer_than_the_plan() -> None:
+    both = Both()
+    both.rewrite(rw.create("/a", b"", None, version=6))
+    both.rewrite(rw.delete("/a"), rw.create("/a", b"", None, raw_owner=CONTAINER_OWNER, version=6))
+    assert both.stat("/a")["version"] == 7
 
 
 def test_children_that_change_are_seen_in_pzxid_though_the_counter_stands() -> None:
@@ -86,7 +101,7 @@ def test_children_that_change_are_seen_in_pzxid_though_the_counter_stands() -> N
     for name in "bc":
         both.leader.create(f"/a/{name}")
     both.leader.delete("/a/b")
-    both.rewrite(rw.create("/a/b", b"", None, parents_counter=2))
+    both.rewrite(rw.create("/a/b", b"", None))
     assert both.stat("/a")["cversion"] == 2
     assert both.stat("/a")["pzxid"] == both.leader.zxid
     assert both.stat("/a")["children"] == 2
