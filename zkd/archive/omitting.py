@@ -42,15 +42,23 @@ def _transaction(body: bytes, omission: Omission) -> bytes:
     return head + _record(kind, Reader(body, txn.HEADER_BYTES), omission)
 
 
+def _multi(reader: Reader, omission: Omission) -> bytes:
+    """Read a multi, and return it filtered. Of a failed multi only the results stay, because
+    members may have its other parts in different forms (`txn.part_error`)."""
+    parts = [(reader.int_(), Reader(reader.buffer() or b"")) for _ in range(reader.int_())]
+    if any(kind == Op.ERROR for kind, _ in parts):
+        codes = (txn.part_error(part.int_()) if kind == Op.ERROR else 0 for kind, part in parts)
+        filtered = [int_(Op.ERROR) + buffer(int_(code)) for code in codes]
+    else:
+        filtered = [int_(kind) + buffer(_record(kind, part, omission)) for kind, part in parts]
+    return int_(len(parts)) + b"".join(filtered)
+
+
 def _record(kind: int, reader: Reader, omission: Omission) -> bytes:
     """Read the record of a transaction or of a part of a multi, and return it filtered."""
     body, start = reader.buf, reader.pos
     if kind == Op.MULTI:
-        parts = [int_(count := reader.int_())]
-        for _ in range(count):
-            parts.append(int_(part := reader.int_()))
-            parts.append(buffer(_record(part, Reader(reader.buffer() or b""), omission)))
-        return b"".join(parts)
+        return _multi(reader, omission)
     if kind not in txn.RECORDS:
         raise Malformed(f"unknown transaction type {kind}")
     if kind != Op.SET_DATA and kind not in CREATES:

@@ -15,7 +15,7 @@ from zkd.jute import records as rec
 from zkd.jute.codec import Malformed, Reader
 from zkd.jute.names import CREATES, OP_NAMES, ZNODE_WRITES
 from zkd.jute.protocol import Err, Op
-from zkd.jute.txn import DecodedTxn, TxnHeader, decode_record
+from zkd.jute.txn import DecodedTxn, TxnHeader, decode_record, part_error
 
 MULTI: Final = "multi"
 CLOSED: Final = "session closed"
@@ -128,6 +128,8 @@ def changes(transaction: DecodedTxn) -> list[TxnChange]:
         if part.type not in _IN_MULTI:
             raise Malformed(f"type {part.type} is not allowed in a multi")
         inner = decode_record(part.type, Reader(part.data or b""))
+        if isinstance(inner, rec.ErrorTxn):
+            inner = rec.ErrorTxn(part_error(inner.err))
         found.append(TxnChange(header, part.type, getattr(inner, "path", None) or "", inner))
     return found
 

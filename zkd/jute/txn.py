@@ -114,6 +114,15 @@ def decode_record(kind: int, reader: Reader) -> rec.Record:
     return rec.CreateTxn(old.path, old.data, old.acl, old.ephemeral, -1)
 
 
+def part_error(stored: int) -> int:
+    """The result of a multi's part of the type error, from the first four bytes of the part.
+
+    When Apache ZooKeeper applies a failed multi, it changes the type of the parts before the
+    failure to error and keeps their bytes (`DataTree.processTxn`). A DIFF sends that form. Those
+    bytes begin with the length of a path, and every error code is negative."""
+    return min(stored, 0)
+
+
 def time_of(body: bytes) -> int:
     """When the leader has prepared a transaction, in ms since 1970; 0 if it has no header."""
     return long_at(body, 20) if len(body) >= HEADER_BYTES else 0

@@ -15,7 +15,7 @@ from librt.strings import read_i32_be, read_i64_be
 
 from zkd.jute.codec import Malformed, Reader, int_at
 from zkd.jute.protocol import Err, Op
-from zkd.jute.txn import HEADER_BYTES, has_paths, read_digest
+from zkd.jute.txn import HEADER_BYTES, has_paths, part_error, read_digest
 from zkd.tree import acl as acls
 from zkd.tree.effects import Effect, settled
 from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, ttl_owner
@@ -112,7 +112,8 @@ def _multi(state: MutableTree, reader: Reader, txn: Applied) -> list[int]:
         results += [Err.OK] * failed
         for place in range(failed, len(kinds)):
             is_error = kinds[place] == Op.ERROR
-            results.append(parts[place].int_() if is_error else Err.RUNTIME_INCONSISTENCY)
+            code = parts[place].int_() if is_error else Err.RUNTIME_INCONSISTENCY
+            results.append(part_error(code))
         return results
     state.begin()
     try:

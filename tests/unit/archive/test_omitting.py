@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from zkd.archive.history import History
-from zkd.archive.omitting import without_values
+from zkd.archive.omitting import is_same_transaction, without_values
 from zkd.archive.segment import Segment
 from zkd.archive.store import FolderStore
 from zkd.archive.timeline import put_segment, timelines
@@ -52,6 +52,17 @@ def test_other_transactions_lose_only_their_digest(kind, record, digest):
     segment = without_values(Segment.of(0, [body(1, kind, record, digest)]), OMISSION)
     assert list(stored(segment)) == [body(1, kind, record, None)]
     assert segment.encode()[0].startswith(b'{"format": 1,')
+
+
+def test_a_failed_multi_is_the_same_in_the_form_of_a_diff_of_apache():
+    done, failed = rec.SetDataTxn("/a", b"x", 1).encode(), rec.ErrorTxn(-101).encode()
+    proposed, retyped = (
+        body(1, Op.MULTI, rec.MultiTxn((rec.Txn(kind, done), rec.Txn(Op.ERROR, failed))))
+        for kind in (Op.SET_DATA, Op.ERROR)
+    )
+    assert is_same_transaction(proposed, retyped)
+    (filtered,) = stored(without_values(Segment.of(0, [retyped]), OMISSION))
+    assert [one.error for one in changes(txn.decode(filtered))] == [0, -101]
 
 
 def test_a_value_that_copies_the_mark_of_a_file_is_data():

@@ -45,6 +45,12 @@ def test_a_multi_is_refused_with_the_error_of_the_part_that_failed() -> None:
     assert refusal(read(Op.MULTI, multi(*errors))) == Err.NO_NODE
 
 
+def test_a_part_that_apache_has_retyped_as_an_error_is_no_refusal() -> None:
+    found = read(Op.MULTI, multi((Op.ERROR, rec.DeleteTxn("/a")), (Op.ERROR, rec.ErrorTxn(-101))))
+    assert [one.error for one in found] == [0, Err.NO_NODE]
+    assert refusal(found) == Err.NO_NODE
+
+
 @pytest.mark.parametrize("kind", [Op.MULTI, Op.GET_DATA, 999])
 def test_a_part_of_an_impossible_type_is_malformed(kind: int) -> None:
     with pytest.raises(Malformed):

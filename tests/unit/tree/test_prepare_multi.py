@@ -22,6 +22,7 @@ from zkd.jute import txn
 from zkd.jute.codec import buffer, int_, long, string
 from zkd.jute.protocol import Err, Op, Perm
 from zkd.tree import acl as acls
+from zkd.tree.apply import process
 from zkd.tree.effects import CHANGED, CREATED
 from zkd.tree.settings import TreeSettings
 
@@ -251,3 +252,14 @@ def test_reads_by_identity_need_no_anyone() -> None:
     server.create("/a", acl=(entry(Perm.WRITE, "ip", "127.0.0.1"),))
     assert server.set_data("/a", b"x")[0] == 0
     assert server.create("/a/b", identities=ANYONE)[0] == Err.NO_AUTH
+
+
+def test_a_failed_multi_in_a_diff_of_apache_has_the_results_of_the_proposal() -> None:
+    """Apache ZooKeeper has changed the type of every part to error, and kept its bytes."""
+    ops = [create_op("/a"), (Op.CHECK, rec.CheckVersionRequest("/a", 9)), create_op("/b")]
+    _, body, _, results = Server().ask(Op.MULTI, encode_multi(ops))
+    proposed = txn.decode(body)
+    parts = tuple(rec.Txn(Op.ERROR, part.data) for part in proposed.record.txns)
+    applied = process(Server().state, txn.encode(proposed.header, rec.MultiTxn(parts)))
+    assert applied.results == results == [0, Err.BAD_VERSION, Err.RUNTIME_INCONSISTENCY]
+    assert applied.effects == []
