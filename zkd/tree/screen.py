@@ -62,10 +62,10 @@ def refusal(
         return refused.code if refused.code == Err.INVALID_ACL else 0
     except Malformed:
         return 0
-    node = tree.get(deciding)
     try:
+        node = tree.get(deciding)
         allowed = node is None or acls.check(node.acl, perm, known, registry, path)
-    except Undecided:
+    except (Undecided, ClientRefusal):  # the row may be damaged here and intact on the leader
         return 0
     return 0 if allowed else Err.NO_AUTH
 

@@ -8,6 +8,7 @@ from tests.unit.tree.tree_support import ALICE, ANYONE, OPEN, SUPER, Registry, S
 from zkd.jute import records as rec
 from zkd.jute.codec import buffer, int_, string
 from zkd.jute.protocol import Err, Op, Perm
+from zkd.storage.errors import RowDamaged
 from zkd.tree.screen import refusal
 
 WRONG = (entry(Perm.ALL, "nobody", "knows"),)
@@ -93,3 +94,11 @@ def test_who_has_the_permission_may_go_on(server: Server, op: int, body: bytes) 
 )
 def test_everything_else_is_the_leaders_to_say(server: Server, op: int, body: bytes) -> None:
     assert refusal(op, body, ANYONE, server.state, Registry()) == 0
+
+
+def test_a_damaged_row_is_left_to_the_leader() -> None:
+    class Damaged:
+        def get(self, path: str) -> None:
+            raise RowDamaged(f"the data of {path} does not match its checksum", "tree-1.db")
+
+    assert refusal(Op.SET_DATA, set_data("/w"), ANYONE, Damaged(), Registry()) == 0
