@@ -1,9 +1,9 @@
 """Validation of a client's request into a transaction.
 
 One request at a time: it is checked against the state in Apache ZooKeeper's order, the state is
-changed, and what the peer needs comes back: (err, transaction, effects, results). Whatever the
-request, the zxid is used up: a refused request becomes an error
-transaction. Nothing is accepted that a reader of the wire or of a log would refuse for its size
+changed, and what the peer needs comes back: (err, transaction, effects, results). A refused request
+becomes an error transaction and uses its zxid up. Only a request that cannot be decoded may use
+none. Nothing is accepted that a reader of the wire or of a log would refuse for its size
 (`TreeSettings.txn_max_bytes`); such a request gets MARSHALLINGERROR, which every client knows, and
 is named in `Preparer.refusals`.
 
@@ -95,7 +95,7 @@ class Preparer(Operations):
         A request that cannot be decoded makes no transaction: the second item is empty and the
         zxid is free.
 
-        `session_error` is what `SessionTracker.check` says about the session and its owner: it is
+        `session_error` is the caller's error for an expired or moved session, or 0: it is
         answered at the place where Apache ZooKeeper looks at the session.
         """
         state = self.state

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 from typing import Any
 
+import pytest
 from member_support import Member
 from test_member_roles import NODE
 
@@ -94,3 +96,19 @@ def test_a_learner_whose_role_ends_with_the_difference_begins_anew(tmp_path: Pat
     member.driver.feed(Disconnected(1, "closed"))
     member.loop.run()
     assert left == ["the tree differs from the tree of server 3"]
+
+
+def test_a_failed_write_leaves_the_earlier_evidence_whole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    member = Member(tmp_path)
+    member.lead()
+    divergence = divergence_of(member, [])
+    divergence.outvoted("first")
+
+    def fail(_: int) -> None:
+        raise OSError("the disk fails")
+
+    monkeypatch.setattr(os, "fsync", fail)
+    divergence.outvoted("second")
+    assert json.loads(divergence.path.read_text())["reason"] == "first"

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from zkd.jute.quorum import Kind, differs, encode
+from zkd.system.files import replace_bytes
 from zkd.tree import effects as fx
 from zkd.zab import outputs as o
 from zkd.zab.learner import Learner
@@ -146,8 +147,9 @@ class Divergence:
             "last_kept_digest": [hex(agreed[0]), f"{agreed[1]:016x}"] if agreed else None,
         }
         self._log.error("member.diverged", kept=str(self.path), **evidence)
+        text = json.dumps(evidence, indent=2) + "\n"
         try:
-            self.path.write_text(json.dumps(evidence, indent=2) + "\n")
+            replace_bytes(self.path, text.encode(), sync="content and name")
         except OSError as e:
             self._log.error("member.diverged_not_kept", path=str(self.path), error=str(e))
 

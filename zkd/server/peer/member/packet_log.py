@@ -2,7 +2,7 @@
 
 Kept by kind and time, and logged when the connection ends. Of what is sent with one call only the
 first packet is kept.
-Source: `PacketLog.java`.
+Source: `MessageTracker.java`.
 """
 
 from __future__ import annotations

@@ -61,7 +61,7 @@ def detailed_state(core: Peer) -> str:
 
 
 def statistics(core: Peer, *, read_only: bool = False) -> dict[str, Any]:
-    """The parts of what the peer answers that an ensemble adds (gathered.Peer)."""
+    """The parts of what the peer answers that an ensemble adds (status/answers.py, `Peer`)."""
     answer: dict[str, Any] = {
         "mode": mode(core, read_only=read_only),
         "serving": core.serving or read_only,

@@ -66,7 +66,7 @@ class _Side(ABC):
         return b""
 
     def feed(self, data: bytes) -> bytes:
-        """See net.Exchange."""
+        """See sockets.Exchange."""
         self._data += data
         said = b""
         if self._step is not None:
