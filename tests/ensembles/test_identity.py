@@ -15,6 +15,8 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble, copy_data, go_back, lines, member, seen, wipe
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, last_zxid, metric, mode
+from zkd.archive.store import FolderStore
+from zkd.archive.timeline import timelines
 from zkd.storage import identity
 from zkd.testing.throwaway import Server
 
@@ -206,6 +208,21 @@ def test_servers_with_new_numbers_say_why_they_wait_and_serve_after_a_fork():
         new.all_serve()
         assert "/app" in seen(new.servers[101].port)
         assert len(ids(new)) == 1
+
+
+def test_a_member_that_starts_standalone_keeps_its_latest_history():
+    with Ensemble(2) as ensemble, closing(Server()) as alone:
+        one = ensemble.servers[1]
+        until(lambda: list(one.data_dir.glob("history/*.json")))
+        zxid = create(one, "/recent")
+        create(one, "/later")
+        one.stop()
+        copy_data(one.data_dir, alone.data_dir)
+        (before,) = timelines(FolderStore(alone.data_dir / "history"))
+        assert before.end() < zxid
+        alone.start()
+        found = {line.name: line for line in timelines(before.store)}
+        assert found[before.name].restorable()[-1].last > zxid
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ import shutil
 import signal
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -441,3 +442,15 @@ def test_files_are_not_touched_while_their_server_runs(image: Image, run_zkd: Ru
             assert f"pid {server.pids()['storage']}" in text
         assert run_zkd("check", "--data", data)[0] == 0
         os.kill(server.pids()["supervisor"], signal.SIGTERM)
+
+
+def test_a_shutdown_says_when_a_reader_keeps_data_in_a_wal() -> None:
+    with Server() as server:
+        server.client().create("/a")
+        server.restart()
+        assert "storage.wal_kept" not in server.log.read_text()
+        with closing(TreeReader(server.data_dir / "tree-1.db")):
+            server.client().create("/b")
+            server.stop()
+        (line,) = [one for one in server.log.read_text().splitlines() if "storage.wal_kept" in one]
+        assert "tree-1.db-wal" in line

@@ -104,7 +104,7 @@ def open_reader(path: Path, cache_bytes: int, vfs: str = "") -> apsw.Connection:
     if _at_rest(path):
         name = path.absolute().as_uri() + "?immutable=1"
     elif _in_use is not None and not vfs and not _is_in_use(path, _in_use):
-        if _has_wal(path):
+        if has_wal(path):
             return _open_without_locks(path, flags, cache_bytes)
         name = path.absolute().as_uri() + "?immutable=1"
     return _prepared(apsw.Connection(name, flags=flags, vfs=vfs or None), cache_bytes)
@@ -156,7 +156,7 @@ def has_connections(path: Path) -> bool:
     return int(_FLOCK.unpack(found)[0]) != fcntl.F_UNLCK
 
 
-def _has_wal(path: Path) -> bool:
+def has_wal(path: Path) -> bool:
     """Whether something may stand in the WAL."""
     try:
         return wal_path(path).stat().st_size > 0

@@ -52,7 +52,7 @@ from zkd.server.storage.exposed_files import ExposedFiles
 from zkd.server.storage.metrics import StorageMetrics, free_bytes, size_of
 from zkd.server.storage.subscribers import Subscribers
 from zkd.server.storage.warnings import EarlyWarnings
-from zkd.storage import formats, identity
+from zkd.storage import database, formats, identity
 from zkd.storage.engine import Engine, FilesLost, LogFailed, LogFull
 from zkd.storage.files import LOG_NAME, TREES
 from zkd.storage.replay import replayer
@@ -78,6 +78,10 @@ TOLD_EVERY_S: Final = 1.0
 """The interval between reports on the progress of a migration."""
 TIMES_EVERY_S: Final = 600.0
 """How often the files get new times, for jobs that remove old files."""
+WAL_MEND: Final = (
+    "another process was reading the database, or the disk is full; no data was lost, but do not "
+    "delete this file, and do not copy the database without it"
+)
 
 
 class Storage:
@@ -93,6 +97,8 @@ class Storage:
         """When the log has last been told how far the start is."""
         self.restored = restore.take_up(config, settings, self.log, child.alive)
         """What came of a restore that this life began with."""
+        if not config.distributed:
+            standalone_identity.seal_before_fork(config)
         self.engine = Engine(
             config.data_dir,
             config.data_log_dir,
@@ -186,6 +192,11 @@ class Storage:
         except FilesLost:
             lost_files.save(self.engine, self.child, self.log)
         self.engine.close()
+        for path in (self.engine.log.path, self.engine.tree.path):
+            if database.has_wal(path):
+                self.log.warning(
+                    "storage.wal_kept", path=str(database.wal_path(path)), mend=WAL_MEND
+                )
 
     def _serve(self) -> None:
         """Messages come first; then a slice of background work, and now and then the rest."""

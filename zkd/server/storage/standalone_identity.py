@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,7 +12,24 @@ from zkd.storage import identity
 from zkd.storage.files import MEMBERS_NAME
 
 if TYPE_CHECKING:
+    from zkd.base.ensemble_identity import EnsembleIdentity
+    from zkd.config import Config
     from zkd.logs import Log
+
+
+def seal_before_fork(config: Config) -> None:
+    """Complete the history of a member's data: the fork begins a new timeline. This process must
+    not have the databases open."""
+    with suppress(OperatorError):  # `settle` reports it
+        if _is_of_member(config.data_dir, identity.read(config.data_dir)):
+            from zkd.snapshots.origin import seal_history
+
+            seal_history(config)
+
+
+def _is_of_member(data_dir: Path, found: EnsembleIdentity) -> bool:
+    kept = remembered.read(data_dir)
+    return found.settled and kept is not None and len(kept.active.voters()) > 1
 
 
 def settle(data_dir: Path, epoch: int, log: Log) -> None:
@@ -22,8 +40,7 @@ def settle(data_dir: Path, epoch: int, log: Log) -> None:
     Raises OperatorError if the identity is damaged."""
     before = identity.read(data_dir)
     try:
-        kept = remembered.read(data_dir)
-        if before.settled and kept is not None and len(kept.active.voters()) > 1:
+        if _is_of_member(data_dir, before):
             identity.write(data_dir, before.forked(epoch))
             (data_dir / MEMBERS_NAME).unlink()
             log.warning("storage.forked", original=before.id)
