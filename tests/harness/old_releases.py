@@ -11,7 +11,6 @@ from typing import Any
 from tests.harness import wire
 from tests.harness.raw_stat import RAW_STAT
 from tests.harness.trees import CONFIG, read_tree
-from zkd.storage.check import scan_all
 from zkd.storage.reader import open_tree
 from zkd.testing.throwaway import Server
 from zkd.tree.settings import TreeSettings
@@ -54,6 +53,6 @@ def stored_tree(data_dir: Path) -> dict[str, Any]:
                 list(RAW_STAT.unpack(client_stat(stat, TreeSettings()))),
                 (acl or wire.acls(wire.OPEN)).hex(),
             ]
-            for path, data, stat, acl in scan_all(reader)
+            for path, data, stat, acl in reader.nodes()
             if path != CONFIG
         }

@@ -29,7 +29,7 @@ from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.server.peer.wire.snapshots import receive_snapshot, send_snapshot
 from zkd.storage.apache_format import SnapshotReader, open_snapshot
-from zkd.storage.check import check, scan_all
+from zkd.storage.check import check
 from zkd.storage.engine import Engine
 from zkd.storage.reader import TreeReader, open_tree
 from zkd.storage.replay import replayer
@@ -85,7 +85,7 @@ def seen_by(client: KazooClient, path: str = "/") -> dict[str, tuple[Any, ...]]:
 def seen_in(reader: TreeReader) -> dict[str, tuple[Any, ...]]:
     """The same of a tree on disk."""
     found = {}
-    for path, data, raw, _ in scan_all(reader):
+    for path, data, raw, _ in reader.nodes():
         if path in ("/secret", "/zookeeper/config"):
             continue
         stat = list(RAW_STAT.unpack(raw))
@@ -271,7 +271,7 @@ def test_an_apache_follower_takes_the_tree_of_a_scripted_leader(tmp_path: Path) 
         snapshot = SnapshotReader(file, written.name)
         nodes = {p: (d, raw[:56] + raw[60:], a) for p, d, raw, a in snapshot.nodes()}
     reader = open_tree(mine, mine, cache_bytes=1 << 20)
-    wanted = {p: (d, raw[:56] + raw[60:], a) for p, d, raw, a in scan_all(reader)}
+    wanted = {p: (d, raw[:56] + raw[60:], a) for p, d, raw, a in reader.nodes()}
     reader.close()
     nodes.pop("/zookeeper/config")  # the follower puts its own configuration there
     wanted.pop("/zookeeper/config")

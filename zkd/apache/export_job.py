@@ -22,7 +22,7 @@ from zkd.snapshots.current import open_current, reading_tree, require_data
 from zkd.snapshots.reading import opened_snapshot
 from zkd.storage import identity
 from zkd.storage.apache_log import FOLDER
-from zkd.storage.check import Progress, scan_all
+from zkd.storage.check import Progress
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import find_log
 from zkd.storage.log import LogReader
@@ -133,7 +133,7 @@ def _snapshot(path: Path) -> Iterator[ExportSource]:
             reader.zxid,
             reader.digest or None,
             reader.node_count,
-            lambda: scan_all(reader),
+            lambda: reader.nodes(),
             reader.sessions(),
             reader.acl_lists(),
         )

@@ -29,11 +29,12 @@ from zkd.base.errors import OperatorError
 from zkd.config.omission import Omission
 from zkd.jute.codec import Malformed
 from zkd.storage import database, identity
+from zkd.storage.errors import TreeDamaged
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
 from zkd.storage.generation import remove_tree
 from zkd.storage.log import MAX_ZXID, LogMeta, LogReader
-from zkd.storage.reader import open_tree
-from zkd.storage.schema import TreeMeta, put_meta
+from zkd.storage.reader import TreeReader, open_tree
+from zkd.storage.schema import put_meta
 from zkd.storage.snapshot import list_snapshots
 from zkd.storage.stored_settings import is_member
 from zkd.system.ownership import make_folder
@@ -253,6 +254,7 @@ class ServerTimeline(Timeline):
         return file
 
     def _copy_tree(self, copy: Path, timeline: str) -> SnapshotFile:
+        """Copy the tree and verify the copy: a damaged snapshot would displace intact ones."""
         source = tree_path(self.data_dir, self.meta.generation)
         try:
             copy.parent.mkdir(mode=0o700, exist_ok=True)
@@ -269,7 +271,10 @@ class ServerTimeline(Timeline):
             with closing(apsw.Connection(str(copy))) as db:
                 db.pragma("synchronous", "off")
                 put_meta(db, {"taken_ms": time_ms, identity.META_KEY: self._ensemble.text()})
-                meta = TreeMeta.read(db, copy, may_lack_values=True)
+            with closing(TreeReader(copy, cache_bytes=CACHE_BYTES, may_lack_values=True)) as tree:
+                tree.verify()
+        except TreeDamaged as error:
+            raise TreeDamaged(error.what, str(source), error.mend) from error
         except (apsw.Error, OSError) as error:
             if not source.exists():
                 raise SnapshotUnavailable("the server's tree was replaced", str(source)) from error
@@ -279,15 +284,15 @@ class ServerTimeline(Timeline):
                 else ""
             )
             raise OperatorError(f"the tree cannot be copied: {error}", str(copy), mend) from error
-        if meta.id != self.meta.id or meta.fuzzy_upto > meta.zxid:
+        if tree.id != self.meta.id or tree.fuzzy_upto > tree.zxid:
             raise SnapshotUnavailable(
                 "the server is synchronising with its leader", str(source), "try again"
             )
         # A slow clock must not date the snapshot before a transaction that it already lacked.
-        following = self.from_log(meta.zxid, self.committed)
+        following = self.from_log(tree.zxid, self.committed)
         if following is not None:
             time_ms = max(time_ms, following.first_ms)
-        return SnapshotFile(timeline, meta.zxid, time_ms)
+        return SnapshotFile(timeline, tree.zxid, time_ms)
 
 
 class BackupSource(ServerTimeline):

@@ -22,6 +22,7 @@ from zkd.jute.names import OP_LABELS, ZNODE_WRITES, op_name
 from zkd.jute.protocol import Op
 from zkd.local.processes import ask_at
 from zkd.logs.format import stamp
+from zkd.storage.errors import LogCorrupt
 from zkd.storage.schema import unsigned
 from zkd.tree.paths import is_below
 
@@ -119,7 +120,7 @@ def _with_log(
     log = newest(Path(answer["log_dir"]), answer["applied"], below)
     try:
         return _merged(found, log, session, below, count)
-    except (OSError, apsw.Error) as error:
+    except (OSError, apsw.Error, LogCorrupt) as error:
         warn(f"the transaction log cannot be read, so writes are missing: {error}")
         return found
 

@@ -123,7 +123,8 @@ class Selection:
 
 def newest(log_dir: Path, committed: int, below: str | None = None) -> Iterator[Transaction]:
     """Yield the committed transactions of a running server, the newest first. With `below`, yield
-    only errors and transactions that contain this path. Raises OSError and the errors of SQLite."""
+    only errors and transactions that contain this path. Raises OSError, LogCorrupt and the
+    errors of SQLite."""
     path = log_dir / LOG_NAME
     path.with_name(f"{LOG_NAME}-shm").stat()  # of a stopped server SQLite would make one, as root
     needle = _needle(below)

@@ -96,8 +96,8 @@ def _in_directory(data_dir: Path, log_dir: Path | None = None) -> Held:
         )
     try:
         with closing(LogReader(path)) as log:
-            newest = next(log.backwards(), None)
-            time_s = None if newest is None else TxnHeader.decode(newest[1]).time_ms / 1000
+            newest = log.body(log.last())
+            time_s = None if newest is None else TxnHeader.decode(newest).time_ms / 1000
             return Held(str(data_dir), log.meta().current_epoch, log.last(), time_s)
     except apsw.Error as error:
         raise OperatorError(f"the log cannot be read: {error}", str(path), "`zkd check`") from None

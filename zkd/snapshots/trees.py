@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from zkd.plugins.api import SnapshotNode, SnapshotSource
-from zkd.storage.check import scan_all
 from zkd.storage.identity import META_KEY
 from zkd.storage.reader import TreeReader
 from zkd.storage.schema import read_meta
@@ -33,7 +32,7 @@ class TreeSource(SnapshotSource):
         return self._reader.sessions()
 
     def nodes(self) -> Iterator[SnapshotNode]:
-        for path, data, stat, acl in scan_all(self._reader):
+        for path, data, stat, acl in self._reader.nodes():
             yield SnapshotNode(path, data, stat, acl)
 
     def acls(self) -> set[bytes | None]:

@@ -7,12 +7,10 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterator
 from functools import cached_property
-from typing import Any, Final
+from typing import Final
 
 from zkd.snapshots.current import CurrentTree
-from zkd.storage.errors import RowDamaged
 from zkd.storage.schema import join, split
-from zkd.storage.sums import intact
 from zkd.tree import stat as stats
 
 Znode = tuple[str, str, bytes | None, bytes, bytes | None]
@@ -21,7 +19,6 @@ Key = tuple[str, str]
 
 HIGHEST: Final = "\U0010ffff"
 """Sorts after every character of a path."""
-_SELECT: Final = "SELECT parent, name, {}, stat, acl, {}, stat_sum, acl_sum FROM node WHERE {}"
 _CHILDREN: Final = "parent = ? AND name BETWEEN ? AND ? ORDER BY name"
 _PARENTS: Final = "parent BETWEEN ? AND ? ORDER BY parent, name"
 
@@ -86,17 +83,8 @@ class TreeIndex:
         return heapq.merge(stored, ((*key, *node) for key, node in nodes if node is not None))
 
     def _stored(self, first: Key, last: Key, data: bool) -> Iterator[Znode]:
-        """Yield the file's znodes between two keys, except the znodes that have changed since."""
-        columns = ("data", "data_sum") if data else ("NULL", "NULL")
+        """The file's znodes between two keys, except the znodes that have changed since."""
         siblings = first[0] == last[0]
-        query = _SELECT.format(*columns, _CHILDREN if siblings else _PARENTS)
         values = (*first, last[1]) if siblings else (first[0], last[0])
-        rows: Any = self._reader.db.execute(query, values)
-        for row in rows:
-            path = f"{row[0]}/{row[1]}"
-            if path in self._changed:
-                continue
-            if not intact(path, row[2:]):
-                what = f"the data of {path} does not match its checksum"
-                raise RowDamaged(what, str(self._reader.path))
-            yield row[:5]
+        rows = self._reader.rows(_CHILDREN if siblings else _PARENTS, values, data=data)
+        return (row for row in rows if f"{row[0]}/{row[1]}" not in self._changed)

@@ -269,20 +269,8 @@ def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:
     ]
 
 
-def scan_all(reader: TreeReader) -> Iterator[tuple[str, bytes | None, bytes, bytes | None]]:
-    """(path, data, raw stat, acl) of every node, a parent before its children, the root first."""
-    root = reader.node("/")
-    if root is not None:
-        yield ("/", *root)
-    place = ("", "")
-    while rows := reader.scan(place, SLICE):
-        for parent, name, *node in rows:
-            yield (f"{parent}/{name}", *node)  # type: ignore[misc]
-        place = rows[-1][:2]
-
-
 def _all_rows(reader: TreeReader) -> Iterator[tuple[str, Any, Any, Any, bool]]:
-    """As `scan_all`, but whatever there is, and whether it agrees with its checksums."""
+    """As `TreeReader.nodes`, but whatever there is, and whether it agrees with its checksums."""
     root = reader.unchecked("/")
     if root is not None:
         yield ("/", *root)
@@ -295,7 +283,7 @@ def _all_rows(reader: TreeReader) -> Iterator[tuple[str, Any, Any, Any, bool]]:
 
 def tree_digest(reader: TreeReader) -> int:
     """The digest over all nodes, computed from nothing."""
-    return sum(node_digest(path, data, raw) for path, data, raw, _ in scan_all(reader)) & MASK
+    return sum(node_digest(path, data, raw) for path, data, raw, _ in reader.nodes()) & MASK
 
 
 def _is_node(data: object, raw: object, acl: object) -> bool:

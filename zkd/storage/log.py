@@ -58,7 +58,7 @@ JOINED_ROWS_FIRST = 64
 JOINED_BYTES = 96 << 10
 JOINED_BYTES_MAX = 4 << 20
 """The bytes that one such query should give, and that it may give for more than one row."""
-BACKWARDS = "SELECT zxid, body FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
+BACKWARDS = "SELECT zxid, body, crc FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
 UNCHECKED = "SELECT zxid, body FROM txn WHERE zxid > ? ORDER BY zxid LIMIT ?"
 SIZES = "SELECT length(body) FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid {} LIMIT ?"
 SIZES_READ = 32
@@ -424,6 +424,17 @@ def _slice(
     return rows, len(rows) == READ_SLICE
 
 
+def _corrupt(path: Path, zxid: int, good: int) -> LogCorrupt:
+    return LogCorrupt(
+        f"the checksum of transaction 0x{zxid:x} is wrong",
+        str(path),
+        zxid=zxid,
+        good=good,
+        mend=f"see `zkd check`; the log is intact up to 0x{good:x}, and `zkd check "
+        "--accept-log-end` continues from there",
+    )
+
+
 def _checked(
     db: apsw.Connection,
     path: Path,
@@ -440,14 +451,7 @@ def _checked(
             crc = crc32(body, crc)
             in_body = int.from_bytes(body[12:20], "big", signed=True)
             if crc != stored or in_body != zxid:
-                raise LogCorrupt(
-                    f"the checksum of transaction 0x{zxid:x} is wrong",
-                    str(path),
-                    zxid=zxid,
-                    good=good,
-                    mend=f"see `zkd check`; the log is intact up to 0x{good:x}, and `zkd check "
-                    "--accept-log-end` continues from there",
-                )
+                raise _corrupt(path, zxid, good)
             good = zxid
             yield zxid, body
         if not more:
@@ -586,12 +590,17 @@ class LogReader:
         return before, last[0], found[0], json.loads(found[1])
 
     def backwards(self) -> Iterator[tuple[int, bytes]]:
-        """(zxid, body) of every row, the newest first, for looking and not for recovery: they are
-        not checked against the chain."""
+        """(zxid, body) of every row, the newest first. Raises LogCorrupt at a damaged row."""
         before = MAX_ZXID
         while True:
-            rows, more = _slice(self.db, BACKWARDS, (before,))
-            yield from rows
+            with self.db:
+                rows, more = _slice(self.db, BACKWARDS, (before,))
+                first = self._chain_at(rows[-1][0] - 1) if rows else (0, 0)
+            earlier = [*((row[0], row[2]) for row in rows[1:]), first]
+            for (zxid, body, stored), (good, crc) in zip(rows, earlier, strict=False):
+                if not isinstance(body, bytes) or crc32(body, crc) != stored:
+                    raise _corrupt(self.path, zxid, good)
+                yield zxid, body
             if not more:
                 return
             before = rows[-1][0]

@@ -4,12 +4,12 @@ A `TreeReader` holds a read transaction all the time: whatever it answers belong
 `zxid`, until `refresh`. A held transaction keeps the writer's WAL from being reused, so its owner
 refreshes whenever storage says so, also when T is the same (see treewriter.py).
 What does not agree with its checksum (sums.py) is never handed out: RowDamaged.
-Every answer is bounded: what may be large comes in slices, with a place to go on from.
+Every answer is bounded: what may be large comes row by row, or in slices with a place to continue.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -21,10 +21,12 @@ from zkd.storage.errors import MEND_READ, MEND_ROW, RowDamaged, TreeDamaged
 from zkd.storage.files import find_log
 from zkd.storage.files import tree_path as tree_path
 from zkd.storage.schema import TreeMeta, join
-from zkd.storage.sums import intact, session_sum
+from zkd.storage.sums import intact, session_sum, sum_of
 
 Node = tuple[bytes | None, bytes, bytes | None]
 """data, raw stat, acl."""
+Row = tuple[str, str, bytes | None, bytes, bytes | None]
+"""parent, name, data, raw stat, acl."""
 
 ALONE = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
 NO_OWNER = -(1 << 63)
@@ -44,10 +46,9 @@ COUNT = "SELECT count(*) FROM node WHERE (parent, name) > (?, ?) AND parent < ?"
 USAGE = (
     "SELECT count(*), total(length(data)) FROM node WHERE (parent, name) > (?, ?) AND parent < ?"
 )
-SCAN = (
-    f"SELECT parent, name, {COLUMNS} FROM node WHERE (parent, name) > (?, ?)"
-    " ORDER BY parent, name LIMIT ?"
-)
+ROWS = f"SELECT parent, name, {COLUMNS} FROM node WHERE "
+ROWS_WITHOUT_DATA = "SELECT parent, name, NULL, stat, acl, NULL, stat_sum, acl_sum FROM node WHERE "
+ABOVE = "(parent, name) > (?, ?) ORDER BY parent, name LIMIT ?"
 
 
 class TreeReader:
@@ -66,11 +67,14 @@ class TreeReader:
         vfs: str = "",
         tree_id: bytes | None = None,
         on_damage: Callable[[RowDamaged], None] | None = None,
+        may_lack_values: bool = False,
     ) -> None:
         """Open one generation; `tree_id`, if given, must be the file's (TreeDamaged).
 
-        `on_damage` is called with every RowDamaged before it is raised."""
+        `on_damage` is called with every RowDamaged before it is raised. `may_lack_values`: see
+        `TreeMeta.read`."""
         self.path = path
+        self._may_lack_values = may_lack_values
         self._on_damage = on_damage
         self.db = database.open_reader(path, cache_bytes, vfs)
         self._cursor = self.db.cursor()
@@ -88,7 +92,7 @@ class TreeReader:
         self._last_owner: int | None = None
         """The greatest session that owns ephemerals, once it was asked for. A server gives its
         sessions growing ids, so a short session that began after this snapshot is above it."""
-        meta = TreeMeta.read(self.db, self.path)
+        meta = TreeMeta.read(self.db, self.path, may_lack_values=self._may_lack_values)
         self.id = meta.id
         self.generation = meta.generation
         self.zxid = meta.zxid
@@ -135,10 +139,44 @@ class TreeReader:
         """The error to raise for a damaged row, after it has been reported."""
         why = f"cannot be read ({error})" if error else "does not match its checksum"
         mend = MEND_READ if isinstance(error, apsw.CorruptError) else MEND_ROW
-        damaged = RowDamaged(f"the data of {path} {why}", str(self.path), mend)
+        return self._reported(f"the data of {path} {why}", mend)
+
+    def _reported(self, what: str, mend: str = MEND_ROW) -> RowDamaged:
+        damaged = RowDamaged(what, str(self.path), mend)
         if self._on_damage is not None:
             self._on_damage(damaged)
         return damaged
+
+    # -- many nodes ----------------------------------------------------------------------------
+
+    def rows(self, condition: str, values: tuple[Any, ...], *, data: bool = True) -> Iterator[Row]:
+        """Yield the rows that an SQL condition selects, each verified. The condition may end with
+        ORDER BY and LIMIT. If `data` is false, the data is not read and is None."""
+        sql = (ROWS if data else ROWS_WITHOUT_DATA) + condition
+        row: Any
+        try:
+            for row in self.db.execute(sql, values):
+                if not intact(path := f"{row[0]}/{row[1]}", row[2:]):
+                    raise self._damaged(path)
+                yield row[:5]
+        except (apsw.CorruptError, UnicodeDecodeError) as e:
+            raise self._damaged("some znodes", e) from e
+
+    def nodes(self) -> Iterator[tuple[str, bytes | None, bytes, bytes | None]]:
+        """Yield path, data, raw stat and ACL of every znode, the root first and parents before
+        their children. Raises RowDamaged at the end if rows are missing."""
+        count = 0
+        for parent, name, data, stat, acl in self.rows("true ORDER BY parent, name", ()):
+            count += 1
+            yield f"{parent}/{name}", data, stat, acl
+        if count + 1 != self.node_count:
+            raise self._reported(f"the tree has {count} znodes instead of {self.node_count - 1}")
+
+    def verify(self) -> None:
+        """Raises RowDamaged unless all znodes and sessions match their checksums."""
+        self.sessions()
+        for _ in self.nodes():
+            pass
 
     # -- slices --------------------------------------------------------------------------------
 
@@ -204,22 +242,16 @@ class TreeReader:
         row = self._execute(COUNT, (*after, end)).fetchone()
         return int(row[0]), None
 
-    def scan(
-        self, after: tuple[str, str] = ("", "\0"), limit: int = 1000
-    ) -> list[tuple[str, str, bytes | None, bytes, bytes | None]]:
+    def scan(self, after: tuple[str, str] = ("", "\0"), limit: int = 1000) -> list[Row]:
         """(parent, name, data, stat, acl) of at most `limit` rows above a place in key order
         (parents before children within a level, not depth first). The root alone is
         `node("/")`: begin with ("", "") to leave it out."""
-        rows: list[Any] = self._execute(SCAN, (*after, limit)).fetchall()
-        for parent, name, *values in rows:
-            if not intact(join(parent, name), tuple(values)):
-                raise self._damaged(join(parent, name))
-        return [row[:5] for row in rows]
+        return list(self.rows(ABOVE, (*after, limit)))
 
     def scan_unchecked(self, after: tuple[str, str], limit: int) -> list[tuple[Any, ...]]:
         """As `scan`, but (parent, name, data, stat, acl, whether it is intact), whatever is there
         (the values may be of any type)."""
-        rows: list[Any] = self._execute(SCAN, (*after, limit)).fetchall()
+        rows: list[Any] = self._execute(ROWS + ABOVE, (*after, limit)).fetchall()
         return [(*row[:5], intact(join(row[0], row[1]), row[2:])) for row in rows]
 
     # -- small tables --------------------------------------------------------------------------
@@ -243,7 +275,15 @@ class TreeReader:
 
     def sessions(self) -> dict[int, int]:
         """session -> timeout_ms."""
-        rows: list[Any] = self._execute("SELECT id, timeout, sum FROM session").fetchall()
+        return self._sessions("true", ())
+
+    def session_timeout(self, session: int) -> int | None:
+        """The timeout of a session in ms; None if there is no such session."""
+        return self._sessions("id = ?", (session,)).get(session)
+
+    def _sessions(self, condition: str, values: tuple[int, ...]) -> dict[int, int]:
+        sql = f"SELECT id, timeout, sum FROM session WHERE {condition}"
+        rows: list[Any] = self._execute(sql, values).fetchall()
         for session, timeout, stored in rows:
             if stored != session_sum(session, timeout):
                 raise self._damaged(f"session 0x{session & (1 << 64) - 1:x}")
@@ -257,22 +297,17 @@ class TreeReader:
 
     def acl_lists(self) -> list[bytes]:
         """Every ACL that occurs, but world:anyone:31. Reads all nodes."""
-        rows: Any = self._execute("SELECT DISTINCT acl FROM node WHERE acl IS NOT NULL")
-        return [acl for (acl,) in rows]
+        sql = "SELECT DISTINCT acl, acl_sum FROM node WHERE acl IS NOT NULL"
+        rows: list[Any] = self._execute(sql).fetchall()
+        if not all(isinstance(acl, bytes) and sum_of(acl) == stored for acl, stored in rows):
+            self.verify()  # names the znode
+        return [acl for acl, _ in rows]
 
     def quotas(self) -> list[tuple[str, bytes | None]]:
         """(path, data) of every zookeeper_limits node."""
-        rows: Any = self._execute(
-            f"SELECT parent, name, {COLUMNS} FROM node WHERE parent > ? AND parent < ?"
-            " AND name = ?",
-            (QUOTA_ROOT + "/", QUOTA_ROOT + "0", LIMITS_NAME),
-        ).fetchall()
-        found = []
-        for parent, name, *values in rows:
-            path = join(parent, name)
-            if not intact(path, tuple(values)):
-                raise self._damaged(path)
-            found.append((path, values[0]))
+        values = QUOTA_ROOT + "/", QUOTA_ROOT + "0", LIMITS_NAME
+        rows = self.rows("parent > ? AND parent < ? AND name = ?", values)
+        found = [(join(parent, name), data) for parent, name, data, _, _ in rows]
         own = self.node(join(QUOTA_ROOT, LIMITS_NAME))
         if own is not None:
             found.append((join(QUOTA_ROOT, LIMITS_NAME), own[0]))

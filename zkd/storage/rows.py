@@ -6,13 +6,11 @@ from collections.abc import Iterator
 from typing import Final, Protocol
 
 from zkd.storage.reader import Node
+from zkd.storage.reader import Row as Row
 from zkd.storage.schema import split
 from zkd.tree.paths import ROOT
 
 SLICE: Final = 256
-
-Row = tuple[str, str, bytes | None, bytes, bytes | None]
-"""parent, name, data, raw stat, acl."""
 
 
 class Rows(Protocol):

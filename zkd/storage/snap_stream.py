@@ -8,9 +8,7 @@ docs/development/quorum-protocol.md 3.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
 
 import apsw
 
@@ -26,32 +24,23 @@ from zkd.storage.apache_format import (
     write_tree,
 )
 from zkd.storage.apache_tree import UNKNOWN_ACL, write_nodes
-from zkd.storage.generation import GenerationWriter, NodeRow
+from zkd.storage.generation import GenerationWriter
 from zkd.storage.reader import TreeReader
 
 SIGNATURE = "BenWasHere"
 _SIGNED = len(SIGNATURE).to_bytes(4, "big") + SIGNATURE.encode()
 
-_ALL = "SELECT parent, name, data, stat, acl FROM node ORDER BY parent, name"
-
 
 def write_stream(file: Writable, reader: TreeReader) -> int:
-    """The tree that `reader` holds; how many nodes."""
+    """Write the tree that `reader` holds, and return the number of nodes. The receiver computes new
+    checksums, so a damaged row ends the stream with RowDamaged."""
     sink = Sink(file)
     count = write_tree(
-        sink, _rows(reader), sessions=reader.sessions(), acl_lists=reader.acl_lists()
+        sink, reader.nodes(), sessions=reader.sessions(), acl_lists=reader.acl_lists()
     )
     sink.put(_SIGNED)
     sink.flush()
     return count
-
-
-def _rows(reader: TreeReader) -> Iterator[NodeRow]:
-    """All nodes one at a time: an order of (parent, name) has parents before their children."""
-    row: Any
-    for row in reader.db.execute(_ALL):
-        parent, name, data, stat, acl = row
-        yield f"{parent}/{name}", data, stat, acl
 
 
 @dataclass(frozen=True)

@@ -22,7 +22,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.jute.codec import Malformed
 from zkd.storage import apache_format, database, formats, identity, recognition
-from zkd.storage.check import Progress, scan_all
+from zkd.storage.check import Progress
 from zkd.storage.files import TREE_FILE, find_log
 from zkd.storage.generation import GenerationWriter, NodeRow, remove_tree
 from zkd.storage.log import LogReader
@@ -225,7 +225,7 @@ def restore_into(
     tell = progress or (lambda what, done, total: None)
 
     def counted() -> Iterator[NodeRow]:
-        for done, node in enumerate(scan_all(reader)):
+        for done, node in enumerate(reader.nodes()):
             if done % TELL_NODES == 0:
                 tell("copy", done, reader.node_count)
             yield node

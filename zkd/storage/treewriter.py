@@ -49,6 +49,7 @@ from zkd.storage.schema import (
 )
 from zkd.storage.settings import StorageSettings
 from zkd.storage.stagger import since_slot, wait_for_slot
+from zkd.storage.sums import intact
 from zkd.tree import ephemeral
 from zkd.tree.effects import Effect
 from zkd.tree.paths import CONFIG as CONFIG_PATH
@@ -77,7 +78,9 @@ PUT_SPECIAL = "INSERT OR REPLACE INTO special(owner, path) VALUES(?, ?)"
 DELETE_SPECIAL = "DELETE FROM special WHERE owner = ? AND path = ?"
 REPLACE_SESSION = PUT_SESSION.replace("INSERT", "INSERT OR REPLACE")
 REPLACE_NODE = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
-CONFIG_ROW = "SELECT data, stat, acl FROM node WHERE parent = ? AND name = ?"
+CONFIG_ROW = (
+    "SELECT data, stat, acl, data_sum, stat_sum, acl_sum FROM node WHERE parent = ? AND name = ?"
+)
 CONFIG_STAT = Struct(">8sq8sqi16si12s")
 DELETE_SESSION = "DELETE FROM session WHERE id = ?"
 
@@ -182,9 +185,9 @@ class TreeWriter:
         Each server of an ensemble sets it for itself, outside all transactions; no digest covers
         it. The stat is Apache ZooKeeper's: version -1, mzxid the configuration's version."""
         row: Any = self.db.execute(CONFIG_ROW, split(CONFIG_PATH)).fetchone()
-        if row is None or row[0] == text:
-            return
-        old, raw, acl = row
+        if row is None or row[0] == text or not intact(CONFIG_PATH, row):
+            return  # new checksums would hide the damage
+        old, raw, acl = row[:3]
         raw = configuration_stat(raw, version, time_ms, len(text))
         size = self.data_bytes + len(text) - len(old or b"")
         with self.db:

@@ -7,6 +7,7 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
+import apsw
 import pytest
 from machines import BEGIN_MS, EMPTY, Clock, Machine, Version, history_of, named, restored
 
@@ -396,6 +397,23 @@ def test_a_backup_is_short_while_its_gap_is_within_the_kept_time(site: Site) -> 
         machine.write(site.clock)
         machine.flush()
         assert round(machine.backup().shortfall_ms / DAY) == days
+
+
+@pytest.mark.parametrize("omit", [(), ("/other",)])
+def test_a_damaged_tree_gets_neither_into_a_backup_nor_into_the_history(site: Site, omit) -> None:
+    machine = site.backed_up(named(1))
+    machine.flush()
+    with closing(apsw.Connection(str(machine.data / "tree-1.db"))) as db:
+        db.execute("UPDATE node SET data = x'01' WHERE name = ?", (machine.version.name,))
+    before, said = site.files(), f"{machine.version.name} does not match its checksum"
+    with pytest.raises(OperatorError, match=said) as raised:
+        machine.backup(snapshot=True)
+    assert raised.value.where == str(machine.data / "tree-1.db")
+    assert site.files() == before
+    with closing(ServerTimeline(machine.data, machine.data, omit=omit)) as server:
+        with pytest.raises(OperatorError, match=said):
+            server.put_snapshot(server.store)
+        assert server.store.names() == []
 
 
 # -- the command -------------------------------------------------------------------------------

@@ -22,7 +22,7 @@ from zkd.storage.apache_format import (
     read_txn_log,
     write_snapshot,
 )
-from zkd.storage.check import check, scan_all
+from zkd.storage.check import check
 from zkd.storage.engine import Engine
 from zkd.storage.reader import TreeReader, open_tree
 from zkd.storage.replay import replayer
@@ -96,7 +96,7 @@ def test_a_fresh_tree_is_written_byte_for_byte(tmp_path: Path) -> None:
     reader = open_tree(tmp_path, tmp_path, cache_bytes=1 << 20)
     out = io.BytesIO()
     count = write_snapshot(
-        out, scan_all(reader), sessions={}, acl_lists=reader.acl_lists(), zxid=0, digest=None
+        out, reader.nodes(), sessions={}, acl_lists=reader.acl_lists(), zxid=0, digest=None
     )
     reader.close()
     assert count == 4
@@ -106,7 +106,7 @@ def test_a_fresh_tree_is_written_byte_for_byte(tmp_path: Path) -> None:
 def write_tree(reader: TreeReader, file: BinaryIO) -> None:
     write_snapshot(
         file,
-        scan_all(reader),
+        reader.nodes(),
         sessions=reader.sessions(),
         acl_lists=reader.acl_lists(),
         zxid=reader.zxid,
@@ -215,7 +215,7 @@ def test_the_engine_replays_apaches_log_into_apaches_tree(tmp_path: Path) -> Non
     assert check(tmp_path, tmp_path, EXTENDED) == []
     reader = open_tree(tmp_path, tmp_path, cache_bytes=1 << 20)
     wanted, nodes = read(VECTORS / "standalone-snapshot.13")
-    mine = {p: (d, raw[:56] + raw[60:], a) for p, d, raw, a in scan_all(reader)}
+    mine = {p: (d, raw[:56] + raw[60:], a) for p, d, raw, a in reader.nodes()}
     assert mine == {p: (d, raw[:56] + raw[60:], a) for p, d, raw, a in nodes}
     assert reader.sessions() == wanted.sessions
     assert reader.digest == int(vectors()["standalone-snapshot.13"]["treeDigestRecomputed"], 16)
@@ -246,7 +246,7 @@ def test_apache_zookeeper_loads_what_was_exported(
 ) -> None:
     mine, server = loaded
     reader = open_tree(mine, mine, cache_bytes=1 << 20)
-    nodes = {p: d for p, d, _, _ in scan_all(reader)}
+    nodes = {p: d for p, d, _, _ in reader.nodes()}
     reader.close()
     assert f"Node count: {len(nodes) + 1}" in words.four_letters(server.port, "srvr")
     code, out, err = apache.shell(server, "get", "-s", "/a")

@@ -17,7 +17,6 @@ import pytest
 
 from tests.harness.raw_stat import RAW_STAT
 from zkd.jute.protocol import Op
-from zkd.storage.check import scan_all
 from zkd.storage.difference import Difference
 from zkd.storage.generation import GenerationWriter
 from zkd.storage.reader import Node, TreeReader
@@ -84,7 +83,7 @@ def written(live: TreeReader, parts: list[bytes], states: list[Tree] | None = No
     state = TreeState(live, cache_bytes=1 << 20, settings=SETTINGS)
     follower = TreeState(live, cache_bytes=1 << 20, settings=SETTINGS)
     preparer = Preparer(state, SETTINGS, Registry())  # type: ignore[arg-type]
-    tree: Tree = {path: node for path, *node in scan_all(live)}  # type: ignore[misc]
+    tree: Tree = {path: node for path, *node in live.nodes()}  # type: ignore[misc]
     zxid = live.zxid
     while parts:
         alone = [part[:1] == rewrite.SET_ACL for part in parts[:5]]

@@ -15,7 +15,7 @@ from test_apache_format import EXTENDED, PLAIN, SETTINGS, VECTORS, imported, rea
 
 from zkd.base.errors import OperatorError
 from zkd.storage.apache_format import FormatError
-from zkd.storage.check import check_tree_file, scan_all
+from zkd.storage.check import check_tree_file
 from zkd.storage.engine import Engine
 from zkd.storage.generation import GenerationWriter
 from zkd.storage.reader import TreeReader, open_tree
@@ -73,7 +73,7 @@ def test_a_recorded_stream_is_read(
     assert check_tree_file(writer.path, bytes(16), EXTENDED) == []
     reader = TreeReader(writer.path)
     assert (reader.zxid, reader.digest) == (zxid, digest)
-    assert len(list(scan_all(reader))) == end.nodes
+    assert len(list(reader.nodes())) == end.nodes
     reader.close()
 
 
@@ -87,7 +87,7 @@ def test_a_stream_gives_the_tree_that_a_follower_of_apaches_made_of_it(
     told = vectors()["snapsync-snapshot.10000002a"]
     assert writer.finish(0x10000002A) == int(told["treeDigestRecomputed"], 16)
     reader = TreeReader(writer.path)
-    mine, theirs = comparable(scan_all(reader)), comparable(nodes)
+    mine, theirs = comparable(reader.nodes()), comparable(nodes)
     mine.pop("/zookeeper/config")  # the follower has put its own configuration there
     theirs.pop("/zookeeper/config")
     assert mine == theirs
@@ -112,7 +112,7 @@ def test_what_is_written_is_read_back(tmp_path: Path, writer: GenerationWriter, 
     assert nodes == StreamEnd(len(vectors()[name]["nodes"]), len(stream), b"")
     assert writer.finish(7) == int(vectors()[name]["treeDigestRecomputed"], 16)
     reader, wanted = TreeReader(writer.path), open_tree(mine, mine, cache_bytes=1 << 20)
-    assert list(scan_all(reader)) == list(scan_all(wanted))
+    assert list(reader.nodes()) == list(wanted.nodes())
     assert reader.sessions() == wanted.sessions()
     assert (reader.node_count, reader.data_bytes) == (wanted.node_count, wanted.data_bytes)
     reader.close()

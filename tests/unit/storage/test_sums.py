@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import io
 import re
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -13,11 +15,17 @@ import pytest
 from tests.harness.raw_stat import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.jute.protocol import Err
+from zkd.jute.txn import HEADER
+from zkd.server.admin.console import scans
 from zkd.storage.check import check_tree_file
-from zkd.storage.errors import RowDamaged
+from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.storage.generation import GenerationWriter
+from zkd.storage.log import READ_SLICE, LogReader, LogWriter
 from zkd.storage.reader import Node, TreeReader
 from zkd.storage.schema import FRESH_NODES
+from zkd.storage.settings import StorageSettings
+from zkd.storage.snap_stream import SIGNATURE, write_stream
+from zkd.storage.treewriter import TreeWriter
 from zkd.tree import acl as acls
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.settings import TreeSettings
@@ -182,3 +190,55 @@ def test_changed_sessions_and_meta_values_are_refused(tree: Path) -> None:
         change("UPDATE meta SET value = value + 1 WHERE key = ?", key)
         with pytest.raises(OperatorError, match="meta table is damaged"):
             TreeReader(tree)
+
+
+@pytest.mark.parametrize(
+    ("sql", "said"),
+    [
+        ("UPDATE node SET data = CAST('valve' AS BLOB) WHERE name = 'n1'", "/n1 does not match"),
+        ("UPDATE node SET stat = zeroblob(68) WHERE name = ''", " / does not match"),
+        ("UPDATE node SET acl = NULL WHERE name = 'n1'", "/n1 does not match"),
+        ("UPDATE node SET acl = 'text' WHERE name = 'n1'", "/n1 does not match"),
+        ("UPDATE session SET timeout = 5 WHERE id = 119", "session 0x77 does not match"),
+        ("DELETE FROM node WHERE name = 'n1'", "14 znodes instead of 15"),
+    ],
+)
+def test_a_snapshot_for_a_learner_ends_at_damage(tree: Path, sql: str, said: str) -> None:
+    with closing(apsw.Connection(str(tree))) as db:
+        db.execute(sql)
+    sent = io.BytesIO()
+    with closing(TreeReader(tree)) as reader, pytest.raises(RowDamaged, match=said):
+        write_stream(sent, reader)
+    assert SIGNATURE.encode() not in sent.getvalue()
+
+
+def test_the_console_lists_no_damaged_child(tree: Path) -> None:
+    with closing(apsw.Connection(str(tree))) as db:
+        db.execute("UPDATE node SET acl = NULL WHERE name = 'n1'")
+    with closing(TreeReader(tree)) as reader:
+        assert len(list(scans.children_between(reader, "/", "n1", "n4", 9))) == 2
+        with pytest.raises(RowDamaged):
+            list(scans.children_between(reader, "/", "n0", "n4", 9))
+        with pytest.raises(RowDamaged):
+            scans.child_stats(reader, "/", 99)
+
+
+def test_a_new_configuration_does_not_make_a_damaged_acl_valid(tree: Path) -> None:
+    with closing(apsw.Connection(str(tree))) as db:
+        db.execute("UPDATE node SET acl = NULL WHERE name = 'config'")
+    with closing(TreeWriter(tree, StorageSettings())) as writer:
+        writer.set_configuration(b"server.1=a:1:2", 1, 1000)
+    with closing(TreeReader(tree)) as reader, pytest.raises(RowDamaged):
+        reader.node("/zookeeper/config")
+
+
+def test_the_log_is_verified_when_it_is_read_backwards(tmp_path: Path) -> None:
+    rows = [(zxid, HEADER.pack(1, 1, zxid, 0, 0)) for zxid in range(1, 2 * READ_SLICE + 2)]
+    with closing(LogWriter(tmp_path / "log", cache_bytes=0, force_sync=False)) as writer:
+        writer.append(rows)
+        writer.purge(1, 1)
+        with closing(LogReader(writer.path)) as log:
+            assert list(log.backwards()) == rows[:0:-1]
+            writer.db.execute("UPDATE txn SET body = zeroblob(32) WHERE zxid = 7")
+            with pytest.raises(LogCorrupt, match="transaction 0x7 is wrong"):
+                list(log.backwards())

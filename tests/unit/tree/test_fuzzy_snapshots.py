@@ -23,7 +23,7 @@ from zkd.jute.codec import buffer, int_, long, string
 from zkd.jute.protocol import Op
 from zkd.server.frontend.cache import Cache
 from zkd.server.frontend.tree_view import TreeView
-from zkd.storage.check import check_tree_file, scan_all
+from zkd.storage.check import check_tree_file
 from zkd.storage.generation import GenerationWriter
 from zkd.storage.reader import TreeReader
 from zkd.storage.settings import StorageSettings
@@ -117,7 +117,7 @@ def assert_member_catches_up(leader: Leader, folder: Path) -> None:
         storage.flush()
     assert check_tree_file(writer.path, TREE_ID, SETTINGS) == []
     with closing(TreeReader(writer.path)) as stored:
-        assert {row[0]: row[1:] for row in scan_all(stored)} == truth.nodes
+        assert {row[0]: row[1:] for row in stored.nodes()} == truth.nodes
         assert stored.sessions() == truth.live
 
 

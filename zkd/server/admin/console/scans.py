@@ -31,7 +31,7 @@ Place = tuple[str, str]
 CACHE_BYTES: Final = 2 << 20
 SLICE_ROWS: Final = 5000
 RANGE: Final = "FROM node WHERE (parent, name) > (?, ?) AND parent < ? ORDER BY parent, name"
-BETWEEN: Final = "FROM node WHERE parent = ? AND name > ? AND name < ?"
+BETWEEN: Final = "parent = ? AND name > ? AND name < ?"
 
 
 @contextmanager
@@ -50,7 +50,8 @@ def slices(
     reader: TreeReader, path: str, columns: str = "", after: Place | None = None
 ) -> Iterator[list[Any]]:
     """The rows of all znodes below `path` that follow `after`, in lists. A row has parent, name
-    and `columns`, which is SQL that begins with a comma."""
+    and `columns`, which is SQL that begins with a comma. The rows are not verified: they are for
+    sums, and for finding znodes that are then read."""
     top = path.rstrip("/")
     sql = f"SELECT parent, name{columns} {RANGE} LIMIT {SLICE_ROWS}"
     for begin, end in (((top, ""), top + "\0"), ((top + "/", ""), top + "0")):
@@ -115,29 +116,20 @@ def ephemeral_paths(reader: TreeReader, limit: int) -> list[str]:
 
 def child_stats(reader: TreeReader, path: str, limit: int) -> list[tuple[str, bytes]]:
     """The name and the raw stat of at most `limit` children."""
-    sql = "SELECT name, stat FROM node WHERE parent = ? AND name > '' LIMIT ?"
-    rows: list[Any] = reader.db.execute(sql, (path.rstrip("/"), limit)).fetchall()
-    return rows
+    rows = reader.rows("parent = ? AND name > '' LIMIT ?", (path.rstrip("/"), limit), data=False)
+    return [(name, stat) for _, name, _, stat, _ in rows]
 
 
 def children_between(
     reader: TreeReader, path: str, after: str, before: str, limit: int
 ) -> Iterator[tuple[str, bytes, bytes | None]]:
     """The name, the raw stat and the ACL of the last `limit` children between two names."""
-    sql = f"SELECT name, stat, acl {BETWEEN} ORDER BY name DESC LIMIT ?"
-    rows: Any = reader.db.execute(sql, (path.rstrip("/"), after, before, limit))
-    return iter(rows)
+    values = path.rstrip("/"), after, before, limit
+    rows = reader.rows(f"{BETWEEN} ORDER BY name DESC LIMIT ?", values, data=False)
+    return ((name, stat, acl) for _, name, _, stat, acl in rows)
 
 
 def has_more_between(reader: TreeReader, path: str, after: str, before: str, most: int) -> bool:
     """Whether more than `most` children are between two names."""
-    sql = f"SELECT 1 {BETWEEN} LIMIT 1 OFFSET ?"
+    sql = f"SELECT 1 FROM node WHERE {BETWEEN} LIMIT 1 OFFSET ?"
     return bool(reader.db.execute(sql, (path.rstrip("/"), after, before, most)).get)
-
-
-def session_timeout(reader: TreeReader, session: int) -> int | None:
-    """The timeout of a session in ms; None if there is no such session."""
-    found: int | None = reader.db.execute(
-        "SELECT timeout FROM session WHERE id = ?", (session,)
-    ).get
-    return found

@@ -102,7 +102,7 @@ def session(call: Call) -> Json:
 def _stored_timeout(call: Call, session: int, *, must_exist: bool) -> int | None:
     """The timeout of a session in the tree's file. Raises ApiError if it must be there."""
     with scans.tree_file(call.config) as reader:
-        timeout_ms = scans.session_timeout(reader, session)
+        timeout_ms = reader.session_timeout(session)
     if timeout_ms is None and must_exist:
         raise ApiError("no_session", f"There is no session {hexadecimal(session)}.")
     return timeout_ms

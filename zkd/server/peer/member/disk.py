@@ -317,9 +317,16 @@ class LogHistory:
     def __init__(self, config: Config) -> None:
         self._data_dir = config.data_dir
         self._log = LogReader(config.data_log_dir / LOG_NAME)
+        self._damaged = 0
+        """The last row that could not be sent; 0 if there is none."""
+
+    def skip(self, zxid: int) -> None:
+        """Treat the log as if it began at a damaged row: a learner below it gets a snapshot."""
+        self._damaged = max(self._damaged, zxid)
 
     def first(self) -> int | None:
-        return self._log.first()
+        first = self._log.first()
+        return None if first is None else max(first, self._log.floor(self._damaged) or first)
 
     def last(self) -> int | None:
         return self._log.floor((1 << 63) - 1)

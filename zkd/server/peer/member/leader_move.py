@@ -1,4 +1,4 @@
-"""Transfer of leadership to another server, on an operator's request or before a shutdown.
+"""Transfer of leadership to another server, on request, before a shutdown, or after damage.
 
 What happens between the servers is the core's (`zkd/zab/handover.py`). An operator asks any member
 over the bus (`zkd leader move`); one that follows hands the wish on to the leader. A leader that is
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 STOP_WITHIN_S: Final = 2.0
 """How long a stop waits for a successor at most."""
+GIVE_WAY_EVERY_S: Final = 30.0
 
 
 class LeaderMove:
@@ -43,6 +44,7 @@ class LeaderMove:
         self.refused = ""
         """Why the last wish has come to nothing."""
         self._stopping = False
+        self._gives_way_at = 0.0
 
     def want(self, to: int) -> None:
         """An operator on this machine wants `to` to lead."""
@@ -51,6 +53,14 @@ class LeaderMove:
             self.refused = "this server is still starting"
             return
         self._move(to)
+
+    def give_way(self) -> None:
+        """This server cannot send a snapshot, so let another server lead if one can. The pause
+        limits the handovers if all voters have that fault."""
+        now = self._loop.time()
+        if self._leads() and not self._stopping and now >= self._gives_way_at:
+            self._gives_way_at = now + GIVE_WAY_EVERY_S
+            self._move(None)
 
     def asked(self, output: HandOverAsked) -> None:
         """An operator on another machine wants it."""

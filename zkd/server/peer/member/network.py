@@ -103,6 +103,8 @@ class Network:
         self.links: dict[int, Link] = {}
         self._numbers: dict[Link, int] = {}
         self._unflushed: list[Link] = []
+        self.on_unsent: Callable[[Exception], None] = lambda _: None
+        """Gets the error that has kept a snapshot or transactions from a learner."""
         self._held: dict[int, list[list[Packet]]] = {}
         """What comes behind a SNAP, by connection."""
         self._counter = itertools.count(1)
@@ -623,7 +625,13 @@ class Network:
         rows above `after`."""
         progress = Progress(link)
         self.holds.hold(progress, after)
-        link.ended.add_done_callback(lambda _: self.holds.release(progress))
+
+        def ended(_: object) -> None:
+            self.holds.release(progress)
+            if link.failure is not None:
+                self.on_unsent(link.failure)
+
+        link.ended.add_done_callback(ended)
 
         async def written(sink: Sink) -> None:
             self.holds.release(progress)
@@ -659,6 +667,7 @@ class Network:
                 )
         except (OSError, OperatorError, apsw.Error) as e:
             link.abort(f"the snapshot cannot be sent: {e}")
+            self.on_unsent(e)
         else:
             if self.links.get(conn) is link:
                 self._driver.feed(i.SnapshotStarted(conn, zxid))

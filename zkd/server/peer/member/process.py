@@ -60,6 +60,7 @@ from zkd.server.peer.member.upkeep import Upkeep
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
 from zkd.storage.agreement import MEND_INCOMPLETE
+from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.freshness import Freshness
@@ -160,6 +161,7 @@ class MemberProcess:
         self.leader_move = LeaderMove(
             loop, parts.log, self.driver, lambda: self.service.leads, self.over.set
         )
+        self.network.on_unsent = self._unsent
         self.disk_stall = DiskStall(parts.log, config.data_log_dir)
         self.preference = Preference()
         self.refusal = Refusal(parts.log, config)
@@ -514,6 +516,15 @@ class MemberProcess:
         self.log.error("member.halted", reason=reason)
         self._trusted = False
         self._begin_anew(reason)
+
+    def _unsent(self, error: Exception) -> None:
+        """A learner was not synchronized. If damage is the cause, its next attempt must take
+        another way. An observer tries another relay or observer master by itself."""
+        if isinstance(error, RowDamaged):
+            self.metrics.damaged(error)
+            self.leader_move.give_way()
+        elif isinstance(error, LogCorrupt) and self._history is not None:
+            self._history.skip(error.zxid)
 
     def _snapshot_installed(self, zxid: int) -> None:
         """A snapshot of the leader's has taken the place of this server's state."""

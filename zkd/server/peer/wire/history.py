@@ -4,13 +4,16 @@ keep those transactions from being purged."""
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import closing
 from pathlib import Path
+
+import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.jute.quorum import encode_history
 from zkd.server.peer.wire.link import Producer, Sink
+from zkd.storage.errors import LogCorrupt
 from zkd.storage.log import LOG_NAME, MAX_ZXID, LogReader
 
 BATCH_BYTES = 128 << 10
@@ -48,6 +51,17 @@ class PurgeHolds:
             self._tell(lowest)
 
 
+def _rows(log: LogReader, after: int, upto: int) -> Iterator[tuple[int, bytes]]:
+    """`LogReader.read`, with a damaged page reported like a damaged row."""
+    try:
+        yield from log.read(after, upto)
+    except apsw.CorruptError as error:
+        what = f"the log cannot be read: {error}"
+        raise LogCorrupt(
+            what, str(log.path), zxid=upto, good=after, mend="see `zkd check`"
+        ) from None
+
+
 def history(log_dir: Path, after: int, upto: int, *, vfs: str = "") -> Producer:
     """PROPOSAL and COMMIT of every transaction in (after, upto]; `upto` must be durable here.
 
@@ -59,7 +73,7 @@ def history(log_dir: Path, after: int, upto: int, *, vfs: str = "") -> Producer:
             last = after
             batch: list[tuple[int, bytes]] = []
             size = 0
-            for zxid, body in log.read(after, upto):
+            for zxid, body in _rows(log, after, upto):
                 batch.append((zxid, body))
                 size += len(body)
                 last = zxid

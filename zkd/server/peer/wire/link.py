@@ -122,6 +122,8 @@ class Link(asyncio.Protocol):
         self.events = events
         self.where = where
         self.reason = ""
+        self.failure: Exception | None = None
+        """The error with which a producer has ended this link."""
         self.ready: asyncio.Future[None] = loop.create_future()
         """Done when packets may be exchanged; ConnectionError if it does not come to that."""
         self.ended: asyncio.Future[None] = loop.create_future()
@@ -290,7 +292,7 @@ class Link(asyncio.Protocol):
         try:
             await producer(_Sink(self))
         except (OSError, OperatorError, apsw.Error) as e:
-            reason = str(e) or type(e).__name__
+            reason, self.failure = str(e) or type(e).__name__, e.with_traceback(None)
             if not isinstance(e, ConnectionError):  # this server's own fault
                 log.warning("history.not_sent", peer=self.where, reason=reason)
         except BaseException as e:

@@ -80,6 +80,8 @@ class Remote:
         """`counted`: see `Link.compress`."""
         self.opening: dict[Link, _Opening] = {}
         """The connections whose packets must pass through `received` and `greet`."""
+        self._source: int | None = None
+        """The server that has sent the last snapshot."""
         self.resumable_from: int | None = None
         """The server that can continue this learner's unfinished snapshot. It is forgotten at
         the next connection, because that server may refuse this learner."""
@@ -228,17 +230,19 @@ class Remote:
     def _begin(self, link: Link, sid: int | None, packet: Packet) -> Assembly:
         """The snapshot that SNAPBEGIN names: the unfinished one, or a new one."""
         zxid, position = packet[1], Position.read(packet[2])
-        settings, assembly = self._settings, self._assembly
+        settings, assembly, preferred = self._settings, self._assembly, sid
         if assembly is not None and (assembly.zxid, assembly.position) == (zxid, position):
             self._cancel_expiry()
             log.info("snapshot.resumed", peer=link.where, zxid=hex(zxid), offset=position.offset)
         elif position.offset:
             raise Malformed("SNAPBEGIN continues a snapshot that this server does not have")
         else:
+            if assembly is not None and sid == self._source:
+                preferred = None  # this server has failed to resume: its tree may be damaged
             self.discard_received()
             directories = settings.data_dir, settings.log_dir
             assembly = Assembly(position.id, zxid, directories, settings.tree, settings.limit)
-        self._assembly, self.resumable_from = assembly, sid
+        self._assembly, self._source, self.resumable_from = assembly, sid, preferred
         link.ended.add_done_callback(lambda _: self._keep(assembly, link.loop))
         return assembly
 

@@ -9,7 +9,7 @@ It lives for one SNAP. Its only argument is JSON; it talks with its parent over 
                 parent has read already
                 child: {"end": true}     only if `drain`: the stream is over, the rest is wanted
                 child: the same, {"digest": d, "rest": n}, and n bytes from beyond the end
-    either      child: {"error": [what, where, mend]}
+    either      child: {"error": [what, where, mend], "damaged": whether the sender's tree is}
 
 Messages are lines; `peak` is the memory that this process has needed, in bytes. The descriptor is
 a socket that others use too (non-blocking, so it is polled), or under TLS a pipe to the parent.
@@ -38,6 +38,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
 from zkd.storage.apache_format import FormatError
+from zkd.storage.errors import MEND_READ, TreeDamaged
 from zkd.storage.generation import GenerationWriter
 from zkd.storage.log import LOG_NAME, LogReader
 from zkd.storage.reader import open_tree
@@ -199,24 +200,27 @@ def main(argument: str) -> int:
     try:
         die_with_parent(job.parent)
         error = _attempt(job, control)
-        if error:
-            control.say(error=error)
+        if error is not None:
+            damaged = job.send and isinstance(error, TreeDamaged)
+            control.say(error=[error.what, error.where, error.mend], damaged=damaged)
     except SupervisorGone:
         return 1
-    return 1 if error else 0
+    return 0 if error is None else 1
 
 
-def _attempt(job: Job, control: Control) -> list[str]:
-    """What, where and how to fix it, if it fails."""
+def _attempt(job: Job, control: Control) -> OperatorError | None:
+    """Do the job; returns the error if it fails."""
     try:
         (send if job.send else receive)(job, control)
     except FormatError as e:
-        return [e.what, e.where, ""]
+        return OperatorError(e.what, e.where)
     except OperatorError as e:
-        return [e.what, e.where, e.mend]
+        return e
+    except apsw.CorruptError as e:
+        return TreeDamaged(f"the tree cannot be read: {e}", job.data_dir, MEND_READ)
     except (apsw.Error, OSError) as e:
-        return [f"{type(e).__name__}: {e}", job.data_dir, ""]
-    return []
+        return OperatorError(f"{type(e).__name__}: {e}", job.data_dir)
+    return None
 
 
 if __name__ == "__main__":

@@ -25,6 +25,7 @@ from zkd.jute.quorum import Kind, encode
 from zkd.server.peer.wire.link import Link, Sink
 from zkd.server.peer.wire.snapshot_child import Job
 from zkd.server.peer.wire.sockets import log
+from zkd.storage.errors import RowDamaged
 from zkd.storage.generation import remove_tree
 from zkd.storage.log import LOG_NAME, LogReader
 from zkd.storage.reader import tree_path
@@ -266,13 +267,14 @@ class Child:
         socket.send_fds(self.control, [json.dumps(message).encode() + b"\n"], [fd])
 
     async def hear(self) -> dict[str, Any]:
-        """The next message. OperatorError: the child has failed, or ended without a word."""
+        """The next message. OperatorError: the child has failed, or ended without a word.
+        RowDamaged: the tree that it sends is damaged."""
         while b"\n" not in self._buffer:
             await self._more()
         line, _, self._buffer = self._buffer.partition(b"\n")
         message: dict[str, Any] = json.loads(line)
         if "error" in message:
-            raise OperatorError(*message["error"])
+            raise (RowDamaged if message["damaged"] else OperatorError)(*message["error"])
         return message
 
     async def take(self, size: int) -> bytes:

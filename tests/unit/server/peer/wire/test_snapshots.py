@@ -22,7 +22,7 @@ from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.link import Sink
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.snapshots import MODULE, receive_snapshot, send_snapshot
-from zkd.storage.check import check, scan_all
+from zkd.storage.check import check
 from zkd.storage.engine import Engine
 from zkd.storage.reader import open_tree
 from zkd.storage.replay import replayer
@@ -59,7 +59,7 @@ def filled(folder: Path, count: int = COUNT) -> Path:
 def contents(folder: Path) -> tuple[Any, ...]:
     reader = open_tree(folder, folder, cache_bytes=1 << 20)
     try:
-        return reader.zxid, reader.digest, list(scan_all(reader)), reader.sessions()
+        return reader.zxid, reader.digest, list(reader.nodes()), reader.sessions()
     finally:
         reader.close()
 
