@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -107,8 +108,13 @@ def reached_line(reached: Mapping[int, int]) -> bytes:
 
 def read_journal(folder: Path) -> Callers:
     """The callers in the journal of a history, without lines that were cut. Raises OSError."""
+    return parse_journal(journal_bytes(folder))
+
+
+def parse_journal(content: bytes) -> Callers:
+    """The callers in the content of a journal, without lines that were cut."""
     found = Callers()
-    for line in _journal(folder).splitlines():
+    for line in io.BytesIO(content):
         try:
             found.add(Caller.of(json.loads(line)))
         except BAD_JSON:
@@ -118,7 +124,7 @@ def read_journal(folder: Path) -> Callers:
 
 def read_reached(folder: Path) -> dict[int, int]:
     """The values of the journal's last `reached_line` that is whole. Raises OSError."""
-    for rest in reversed(_journal(folder).split(_REACHED)[1:]):
+    for rest in reversed(journal_bytes(folder).split(_REACHED)[1:]):
         try:
             reached = json.loads(rest.partition(b"\n")[0].removesuffix(b"]"))
             return {int(server): int(zxid) for server, zxid in reached.items()}
@@ -127,7 +133,8 @@ def read_reached(folder: Path) -> dict[int, int]:
     return {}
 
 
-def _journal(folder: Path) -> bytes:
+def journal_bytes(folder: Path) -> bytes:
+    """The content of the journal of a history; empty if there is no journal. Raises OSError."""
     try:
         return (folder / JOURNAL).read_bytes()
     except FileNotFoundError:

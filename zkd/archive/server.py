@@ -10,13 +10,14 @@ import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
+from functools import cached_property
 from itertools import count
 from pathlib import Path
 from typing import Final
 
 import apsw
 
-from zkd.archive.callers import Callers, read_journal
+from zkd.archive.callers import Callers, journal_bytes, parse_journal
 from zkd.archive.names import SegmentFile, SnapshotFile
 from zkd.archive.omitted_files import copy_without_values, stored_paths
 from zkd.archive.omitting import without_values
@@ -89,12 +90,18 @@ class ServerTimeline(Timeline):
             self.node_count, self._tree_zxid = tree.node_count, tree.zxid
         self.committed = min(known, self.log.last())
         store = FolderStore(self.data_dir / HISTORY_NAME)
-        self.callers: Callers = read_journal(store.path)  # first: segments take callers out of it
+        self._journal = journal_bytes(store.path)  # first: segments take callers out of it
         names = store.names()
         for attempt in count():
             super().__init__(store, _name(self.meta, attempt, self._ensemble), names)
             if self._agrees_with_log():
                 return
+
+    @cached_property
+    def callers(self) -> Callers:
+        """The callers that were in no segment when the timeline was opened. The recorder has them
+        in memory, and sets this attribute."""
+        return parse_journal(self._journal)
 
     @property
     def ensemble(self) -> EnsembleIdentity:

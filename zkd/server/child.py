@@ -111,6 +111,8 @@ class Child:
     """Whether the supervisor has refused the configuration at the last SIGHUP."""
     progress: str = ""
     """How far a long start of the storage process is, in words; empty when it is over."""
+    trim_interval_s: float = TRIM_INTERVAL_S
+    """How often this process returns the heap's free pages."""
     _last_alive: float = 0.0
     _last_stacks: float = 0.0
     _last_trim: float = 0.0
@@ -159,7 +161,7 @@ class Child:
             self._last_alive = now
             self.stay_reachable()
             logs.tick_events()
-            if now - self._last_trim >= TRIM_INTERVAL_S:
+            if now - self._last_trim >= self.trim_interval_s:
                 self._last_trim = now
                 return_free_memory()
             if about is None:

@@ -166,10 +166,10 @@ def read_events(data_dir: Path) -> list[Event]:
     A directory without an event file has no events. Raises OSError if the file cannot be read.
     """
     try:
-        content = (data_dir / FILE_NAME).read_bytes()
+        with (data_dir / FILE_NAME).open("rb") as lines:
+            return _events_in(lines)
     except FileNotFoundError:
         return []
-    return parse_events(content)
 
 
 def latest_events(data_dir: Path) -> tuple[list[Event], list[Event]]:
@@ -202,7 +202,13 @@ def parse_events(
 
     Without `joined`, a storm stays as it was written: up to two events for each second.
     """
-    entries = _mark_unclean_starts(filter(None, map(_entry, io.BytesIO(content))))
+    return _events_in(io.BytesIO(content), since_ms, until_ms, joined=joined)
+
+
+def _events_in(
+    lines: Iterable[bytes], since_ms: int = 0, until_ms: int | None = None, *, joined: bool = True
+) -> list[Event]:
+    entries = _mark_unclean_starts(filter(None, map(_entry, lines)))
     wanted = (
         one
         for one in entries

@@ -10,6 +10,8 @@ KEPT_BYTES = 16 << 20
 """How much freed memory a process keeps for what it needs next."""
 MAPPED_BYTES = 4 << 20
 """What is larger than this is given back to the system at once when it is freed."""
+UNKEPT_BYTES = 128 << 10
+"""The same limit for a process that keeps nothing. It is the value with which glibc begins."""
 _LIBC = ctypes.CDLL(None)
 
 
@@ -19,6 +21,13 @@ def keep_freed_memory() -> None:
     front-end's time with values of 10 kB."""
     _call("mallopt", M_TRIM_THRESHOLD, KEPT_BYTES)
     _call("mallopt", M_MMAP_THRESHOLD, MAPPED_BYTES)
+
+
+def keep_no_large_blocks() -> None:
+    """Return each large block to the system when it is freed. By default glibc raises its limit to
+    the largest block that has been freed. All smaller blocks then come from the heap, which grows
+    whenever a lasting block is placed behind them."""
+    _call("mallopt", M_MMAP_THRESHOLD, UNKEPT_BYTES)
 
 
 def share_one_heap() -> None:

@@ -98,11 +98,12 @@ def test_a_storm_is_joined_whichever_process_writes_first() -> None:
     assert storms == [(20_000, 20_000, 1), (99_000, 103_000, 3)]
 
 
-def test_the_entries_of_a_long_storm_are_not_in_memory_at_once() -> None:
+def test_the_entries_of_a_long_storm_are_not_in_memory_at_once(tmp_path: Path) -> None:
     content = b"".join(lines_of(*((n * 1000, "loop.stalled", {"ms": 1}) for n in range(3000))))
+    (tmp_path / FILE_NAME).write_bytes(content)
     tracemalloc.start()
     try:
-        assert sum(one.count for one in parse_events(content)) == 3000
+        assert sum(one.count for one in read_events(tmp_path)) == 3000
         assert tracemalloc.get_traced_memory()[1] < len(content) / 4
     finally:
         tracemalloc.stop()

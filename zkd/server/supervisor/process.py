@@ -39,7 +39,7 @@ from zkd.logs.format import conceal
 from zkd.metrics import descriptors
 from zkd.plugins import loader
 from zkd.server import stacks
-from zkd.server.child import NOT_SERVING, Board, Child, quiet_collector
+from zkd.server.child import ALIVE_INTERVAL_S, NOT_SERVING, Board, Child, quiet_collector
 from zkd.server.supervisor import client_ports, signals
 from zkd.server.supervisor.reload_round import ReloadRound
 from zkd.server.supervisor.socket_folder import SocketFolder
@@ -48,7 +48,7 @@ from zkd.server.supervisor.temporary_files import temporary_folder
 from zkd.server.supervisor.workers import Worker, main_of, preload, title
 from zkd.system import rights, syscalls
 from zkd.system.cgroup import ControlGroup
-from zkd.system.heap import keep_freed_memory, share_one_heap
+from zkd.system.heap import keep_freed_memory, keep_no_large_blocks, share_one_heap
 from zkd.system.ownership import give_to_owner
 from zkd.system.parent import SupervisorGone, die_with_parent
 
@@ -238,6 +238,8 @@ class Supervisor:
         log = logs.get(worker.name)
         if worker.kind == "admin":
             share_one_heap()
+            keep_no_large_blocks()
+            child.trim_interval_s = ALIVE_INTERVAL_S  # its tasks are large, short and rare
         else:
             quiet_collector()
             keep_freed_memory()
