@@ -207,3 +207,43 @@ def test_the_plan_of_a_restore_says_whether_the_leader_would_refuse_it(
     )
     assert (json.loads(run_zkd(*plan, "--json")[1])["refusal"] is None) == (leads == ZKD)
     assert client.exists("/app") is None
+
+
+def test_apache_takes_the_counters_of_a_copy(mixed: BlockingEnsemble, run_zkd: RunZkd) -> None:
+    mixed.start(2, APACHE)
+    mixed.start(1, ZKD)
+    mixed.serves(1, 2)
+    assert mixed.role(2) == "leader"
+    client = mixed.client(2)
+    multi = client.transaction()
+    multi.create("/log")
+    for number in range(300):
+        multi.create("/log/n-", sequence=True)
+        multi.delete(f"/log/n-{number:010}")
+    multi.commit()
+    status, text = run_zkd("cp", "/log", "/copy", f"127.0.0.1:{mixed.ports[2]}")
+    assert status == 0, text
+    assert client.create("/copy/", sequence=True) == "/copy/0000000300"
+
+
+def test_an_apache_follower_gets_the_versions_of_a_restore(
+    mixed: BlockingEnsemble, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    config = mixed.start(2, ZKD).config
+    mixed.start(1, APACHE)
+    mixed.serves(1, 2)
+    assert mixed.role(2) == "leader"
+    client = mixed.client(1)
+    for name in ("gone", "typed"):
+        client.create(f"/app/{name}", makepath=True)
+    assert run_zkd("snapshot", config, "--output", tmp_path / "tree.zkd")[0] == 0
+    for name in ("gone", "typed"):
+        client.delete(f"/app/{name}")
+    client.create("/app/typed", ephemeral=True)
+    before = client.exists("/app").cversion
+    restore = "restore", tmp_path / "tree.zkd", config, "--path", "/app", "--delete-ephemerals"
+    assert run_zkd(*restore)[0] == 0
+    client.sync("/")
+    assert client.exists("/app").cversion > before
+    assert (client.exists("/app/typed").version, client.exists("/app/typed").aversion) == (1, 1)
+    assert seen(mixed.ports[1]) == seen(mixed.ports[2])

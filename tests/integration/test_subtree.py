@@ -133,6 +133,7 @@ def test_replace_and_delete_make_a_subtree_as_it_was(
             "left_alone": 6,
             "deleted": 3,
             "ephemerals_skipped": 0,
+            "counters_advanced": 0,
         },
     )
     assert paths(client, "/app") == before | {"/app/members", "/app/members/one"}
@@ -171,7 +172,7 @@ def test_containers_and_ttls_that_a_file_names(
     first, top, _ = file.read_text().splitlines()
     kinds: tuple[dict[str, object], ...] = ({"kind": "container"}, {"kind": "ttl", "ttl_ms": 60000})
     znodes = [json.dumps(json.loads(top) | {"path": f"k{i}"} | k) for i, k in enumerate(kinds)]
-    file.write_text("\n".join([first, top, *znodes, '{"znodes": 3}']))
+    file.write_text("\n".join([first, top, *znodes, '{"znodes": 3, "counters": {}}']))
     assert run_zkd("subtree", "import", file, server.hosts) == (
         0,
         "2 created, 0 changed, 0 deleted, 1 unchanged\n",
@@ -185,7 +186,7 @@ def test_what_may_not_be_read_is_named(
     status, printed = run_zkd("subtree", "export", "/app", server.hosts)
     assert status == 1
     assert printed.endswith(
-        '{"znodes": 7, "left_out": 1}\n'
+        '{"znodes": 7, "left_out": 1, "counters": {"": 5}}\n'
         "omitted, because this session has no read permission: /app/closed\n"
     )
     file = tmp_path / "app.jsonl"
@@ -197,7 +198,7 @@ def test_what_may_not_be_read_is_named(
     assert client.exists("/app/closed")
     login = ("--auth", "digest:u:p")
     status, printed = run_zkd("subtree", "export", "/app", "-s", server.hosts, *login)
-    assert (status, printed.splitlines()[-1]) == (0, '{"znodes": 8}')
+    assert (status, printed.splitlines()[-1]) == (0, '{"znodes": 8, "counters": {}}')
     assert run_zkd("subtree", "export", "/nothing", server.hosts)[0] == 2
     missing = tmp_path / "no" / "file"
     status, printed = run_zkd("subtree", "export", "/app", server.hosts, "--output", missing)

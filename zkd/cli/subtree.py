@@ -16,17 +16,24 @@ from zkd.cli.tables import show
 from zkd.client.access import connected, longest_request
 from zkd.client.requests import REQUEST_MAX
 from zkd.client.subtree import exporting, importing
+from zkd.client.subtree.counters import STEPS_MAX
 from zkd.client.subtree.stored import names_files, stored_subtree, znode_of
 from zkd.client.subtree.usage import Usages
 from zkd.client.subtree.writing import Writer
 from zkd.client.target import Target
-from zkd.client.text import some_of
+from zkd.client.text import explain, some_of
 
 _SERVER = options.server(options.SESSION_S)
 _FROM = click.option("--from", "files", type=click.Path(exists=True), hidden=True)
 _EPHEMERALS = click.option(
     "--ephemerals", type=click.Choice(["skip", "persistent"]), default="skip", show_default=True,
     help="Skip ephemeral znodes, or create them as persistent znodes.",
+)  # fmt: skip
+_COUNTERS = click.option(
+    "--counters", type=click.Choice([importing.AUTO, importing.KEEP, importing.RESET]),
+    default=importing.AUTO, show_default=True,
+    help=f"auto keeps the sequence counters, and refuses if that takes over {STEPS_MAX:,} steps. "
+    "keep has no limit. reset lets sequential names be used again.",
 )  # fmt: skip
 
 
@@ -45,7 +52,8 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
 
     Clients can keep writing during the export, so each znode is exported as it was when it was
     read. Containers and TTL znodes are exported as persistent znodes, because servers do not reveal
-    these types to clients. An export of / omits /zookeeper, including the quotas.
+    these types to clients. An export of / omits /zookeeper, including the quotas. The last line
+    has the sequence counters.
 
     If SERVER is a zkd or Apache ZooKeeper snapshot, or the data directory of a running or stopped
     server, the command reads the files. Such an export preserves containers and TTLs, and ignores
@@ -100,13 +108,14 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
 )  # fmt: skip
 @options.yes("Confirm --delete-others.")
 @_EPHEMERALS
+@_COUNTERS
 @click.option(
     "--max-request", type=click.IntRange(min=1), metavar="BYTES",
     help="jute.maxbuffer of the servers. [default: the value in CONFIG, or 1048575]",
 )  # fmt: skip
 @options.as_json(
-    "Print a JSON object with path, plan, created, changed, left_alone, deleted and "
-    "ephemerals_skipped."
+    "Print a JSON object with path, plan, created, changed, left_alone, deleted, "
+    "ephemerals_skipped and counters_advanced."
 )
 def import_(
     file: str,
@@ -118,6 +127,7 @@ def import_(
     deletes: bool,
     yes: bool,
     ephemerals: str,
+    counters: str,
     max_request: int | None,
     as_json: bool,
 ) -> None:
@@ -130,8 +140,15 @@ def import_(
     --overwrite. Znodes are created in transactions of up to 500, which clients see one by one. TTLs
     start again. After an interruption, run the same command again.
 
+    Sequence counters are advanced last, also on existing znodes, so that no sequential name is used
+    twice. Start the application only after the import. Each step creates and deletes a child, which
+    requires both permissions. An export by zkd 1.0.0 or earlier has no counters; the names of
+    sequential znodes then give a lower bound.
+
     The ACL of a new znode applies immediately, including to the creation of its children.
     Authenticate as users with the necessary permissions, or as the superuser.
+
+    Exit status: 1 if a sequence counter could not be advanced.
     """
     if deletes and not (plan or yes):
         raise click.UsageError("--delete-others requires --yes, or --plan to preview the changes")
@@ -153,6 +170,7 @@ def import_(
             contents,
             progress,
             deletes=deletes,
+            mode=counters,
             replace=overwrite,
             plan=plan,
             ephemerals=ephemerals != "skip",
@@ -160,6 +178,14 @@ def import_(
             max_request=limit,
         )
     _tell_counts(writer, as_json=as_json)
+    if contents.lacks_counters and counters != importing.RESET:
+        terminal.tell(
+            "warning: this export has no sequence counters, so they continue after the highest "
+            "sequential name in it; numbers of deleted znodes can be used again, which makes "
+            "applications such as ClickHouse lose data; export again with this version of zkd"
+        )
+    if _tell_counters_behind(writer):
+        raise SystemExit(1)
 
 
 @click.command()
@@ -168,14 +194,24 @@ def import_(
 @_SERVER
 @options.recursive("Also copy the znodes below SOURCE.", old=["-r"])
 @_EPHEMERALS
+@_COUNTERS
 @options.as_json("Print the counts as a JSON object.")
 def cp(
-    source: str, destination: str, target: Target, recursive: bool, ephemerals: str, as_json: bool
+    source: str,
+    destination: str,
+    target: Target,
+    recursive: bool,
+    ephemerals: str,
+    counters: str,
+    as_json: bool,
 ) -> None:
     """Copy the znode SOURCE to DESTINATION, which must not exist.
 
-    Data and ACLs are copied; versions and timestamps are not. The copy is not atomic: clients see
-    the znodes appear in batches.
+    Data, ACLs and sequence counters are copied; versions and timestamps are not. The copy is not
+    atomic: clients see the znodes appear in batches. Counters are advanced last, as by `zkd subtree
+    import`.
+
+    Exit status: 1 if ACLs hide some znodes, or if a sequence counter could not be advanced.
     """
     with connected(target) as client, bar(as_json) as progress:
         writer, refused = importing.copy(
@@ -185,9 +221,13 @@ def cp(
             progress,
             recursive=recursive,
             ephemerals=ephemerals != "skip",
+            mode=counters,
         )
     _tell_counts(writer, as_json=as_json)
+    is_behind = _tell_counters_behind(writer)
     _tell_refused(refused)
+    if is_behind:
+        raise SystemExit(1)
 
 
 @click.command()
@@ -244,6 +284,17 @@ def _tell_refused(refused: list[str]) -> None:
             f"omitted, because this session has no read permission: {some_of(refused)}", err=True
         )
         raise SystemExit(1)
+
+
+def _tell_counters_behind(writer: Writer) -> bool:
+    """Name the sequence counters that were not advanced. Return whether there are any."""
+    if errors := writer.counters_behind:
+        terminal.tell(
+            f"the sequence counters of {some_of([error.path or '' for error in errors])} were not "
+            f"advanced, so sequential names can be used again ({explain(errors[0])}); repeat this "
+            "as a user who can create and delete children there, or add --counters reset"
+        )
+    return bool(errors)
 
 
 def _tell_counts(writer: Writer, *, as_json: bool) -> None:

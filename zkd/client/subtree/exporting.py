@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sized
+from collections.abc import Callable, Iterable, Iterator, Sized
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import IO
 
 from zkd.base.errors import OperatorError
 from zkd.client.session import Client, ZkError
 from zkd.client.subtree import lines
+from zkd.client.subtree.counters import Tally
 from zkd.client.subtree.reading import TOLD_EVERY, Progress, subtree
 from zkd.system import rights
 from zkd.system.files import replacing
@@ -41,7 +43,8 @@ def export_served(
         total = client.descendants_count(top) + 1 if with_total else 0
     refused: list[str] = []
     znodes = (found.relative_to(top) for found in subtree(client, top, refused))
-    return export(znodes, top, zxid, file, progress, total, refused), refused
+    finish = partial(Tally.read_again, client=client, top=top)
+    return export(znodes, top, zxid, file, progress, total, refused, finish), refused
 
 
 def export(
@@ -52,16 +55,19 @@ def export(
     progress: Progress,
     total: int = 0,
     refused: Sized = (),
+    finish: Callable[[Tally], None] = lambda tally: None,
 ) -> int:
-    """Write the file, and return the number of znodes. Nothing is written before the first one."""
+    """Write the file, and return the number of znodes. Nothing is written before the first one.
+    `finish` may update the counters after the last one."""
     now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    count = 0
-    for count, znode in enumerate(znodes, 1):
+    count, tally = 0, Tally()
+    for count, znode in enumerate(map(tally.note, znodes), 1):
         if count == 1:
             file.write(f"{lines.first_line(top, now, zxid)}\n".encode())
         file.write(f"{lines.line_of(znode)}\n".encode())
         if not count % TOLD_EVERY:
             progress("znodes", count, total)
-    file.write(f"{lines.last_line(count, len(refused))}\n".encode())
+    finish(tally)
+    file.write(f"{lines.last_line(count, len(refused), tally.needed())}\n".encode())
     file.flush()
     return count

@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from typing import IO, Any, NamedTuple
+from typing import IO, Any, Final, NamedTuple
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.client.session import Client
-from zkd.client.subtree import key_values, lines
-from zkd.client.subtree.lines import Znode
+from zkd.client.subtree import counters, key_values, lines
+from zkd.client.subtree.counters import Tally
+from zkd.client.subtree.lines import Znode, joined
 from zkd.client.subtree.reading import Progress, subtree
 from zkd.client.subtree.writing import Writer, request_bytes
 from zkd.client.text import checked
+
+AUTO: Final = "auto"
+KEEP: Final = "keep"
+RESET: Final = "reset"
+"""What happens to sequence counters. AUTO is KEEP, but refuses more than `counters.STEPS_MAX`."""
 
 
 class Contents(NamedTuple):
@@ -27,6 +33,11 @@ class Contents(NamedTuple):
     has_acls: bool = True
     implied: Container[str] = ()
     """The paths that are only the parents of keys, and have no data in the file."""
+    counters: Mapping[str, int] = {}
+    """The sequence counters that the creation of `children` does not reach."""
+    children: Mapping[str, int] = {}
+    lacks_counters: bool = False
+    """Whether the file is an export without counters, so that `counters` are lower bounds."""
 
 
 @contextmanager
@@ -48,28 +59,47 @@ def examined(
             pipe, file = file, stack.enter_context(tempfile.TemporaryFile())
             shutil.copyfileobj(pipe, file)
             file.seek(0)
-        paths, top = _examined(file, name, top, limit, deletes)
+        contents = _examined(file, name, top, limit, deletes)
         file.seek(0)
-        yield Contents(top, (znode for _, znode in lines.read(file, name)), paths)
+        yield contents._replace(znodes=(znode for _, znode in lines.read(file, name)))
 
 
 def write(
-    client: Client, contents: Contents, progress: Progress, *, deletes: bool, **options: Any
+    client: Client,
+    contents: Contents,
+    progress: Progress,
+    *,
+    deletes: bool,
+    mode: str = AUTO,
+    **options: Any,
 ) -> Writer:
-    """Import an examined file. `options` are further arguments of the Writer that is returned."""
-    top, znodes, paths, has_acls, implied = contents
+    """Import an examined file. `mode` is for the counters. `options` are further arguments of the
+    Writer that is returned."""
+    top, znodes, paths, has_acls, implied, wanted, children, _ = contents
     _require_parent(client, top)
+    steps = {} if mode == RESET else counters.lacking(client, top, wanted, children)
+    if mode == AUTO:
+        _require_few(steps, top)
     writer = Writer(client, top, keep_acls=not has_acls, keep_data=implied, **options)
     writer.write(znodes, lambda done: progress("znodes", done, len(paths)))
     if deletes:
         writer.delete_others(paths.__contains__)
+    _advance(writer, {path: wanted[path] for path in steps}, progress)
     return writer
 
 
 def copy(
-    client: Client, source: str, top: str, progress: Progress, *, recursive: bool, ephemerals: bool
+    client: Client,
+    source: str,
+    top: str,
+    progress: Progress,
+    *,
+    recursive: bool,
+    ephemerals: bool,
+    mode: str = AUTO,
 ) -> tuple[Writer, list[str]]:
-    """Copy `source` to the new path `top`. Return the Writer, and the paths that an ACL hides."""
+    """Copy `source` to the new path `top`. `mode` is for the counters. Return the Writer, and the
+    paths that an ACL hides."""
     if f"{top}/".startswith("/" if source == "/" else f"{source}/"):
         what = "the destination is inside the source subtree"
         raise OperatorError(what, top, "choose another path")
@@ -80,24 +110,56 @@ def copy(
     if stat.numChildren and not recursive:
         raise OperatorError("the znode has children", source, "use -R to copy the whole subtree")
     _require_parent(client, top)
+    if mode == AUTO:
+        first = Tally()
+        for found in subtree(client, source, [], acl=False):
+            first.note(found.relative_to(source))
+        _require_few({path: n - first.children[path] for path, n in first.needed().items()}, source)
     total = client.descendants_count(source) + 1 if stat.numChildren else 1
     writer = Writer(client, top, ephemerals=ephemerals)
     refused: list[str] = []
     znodes = (found.relative_to(source) for found in subtree(client, source, refused))
-    writer.write(znodes, lambda done: progress("znodes", done, total))
+    tally = Tally()
+    writer.write(map(tally.note, znodes), lambda done: progress("znodes", done, total))
+    if mode != RESET:
+        tally.read_again(client, source)
+        _advance(writer, tally.needed(), progress)
     return writer, refused
 
 
-def _examined(
-    source: IO[bytes], name: str, to: str | None, limit: int, delete: bool
-) -> tuple[set[str], str]:
-    """Return the paths in a file, and the path of its top. Raises OperatorError if the file cannot
+def _require_few(steps: Mapping[str, int], top: str) -> None:
+    """Raises OperatorError if advancing the counters by these steps would take too long."""
+    if (total := sum(steps.values())) > counters.STEPS_MAX:
+        path = max(steps, key=steps.__getitem__)
+        raise OperatorError(
+            f"keeping the sequence counters requires {total:,} creates and deletes, "
+            f"{steps[path]:,} of them for this znode; the limit is {counters.STEPS_MAX:,}",
+            printable(joined(top, path)),
+            "nothing was written; add --counters keep to wait for them, or --counters reset if no "
+            "application relies on sequential names in this subtree; `zkd restore --path` sets "
+            "counters at once",
+        )
+
+
+def _advance(writer: Writer, wanted: Mapping[str, int], progress: Progress) -> None:
+    """Advance the counters below the writer's top, or only name them in a plan."""
+    for path in wanted:
+        writer.tell("advance the sequence counter of", joined(writer.top, path))
+    if not writer.plan:
+        place = writer.client, writer.top
+        writer.counters_behind = counters.advance(*place, wanted, writer.max_request, progress)
+    writer.counts.counters_advanced = len(wanted) - len(writer.counters_behind)
+
+
+def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: bool) -> Contents:
+    """Return the contents of a file, without its znodes. Raises OperatorError if the file cannot
     be written whole, and if `delete` would remove what the export could not read."""
     top = to or checked(lines.top_of(source, name))
     source.seek(0)
     known: set[str] = set()
     childless: set[str] = set()
     last: dict[str, Any] = {}
+    tally = Tally()
     for number, znode in lines.read(source, name, last):
         parent = znode.path.rpartition("/")[0]
         fault = ""
@@ -110,7 +172,7 @@ def _examined(
         if fault:
             raise OperatorError(fault, f"{name}, line {number}", "correct the line")
         _require_size(znode, top, limit, f"{name}, line {number}")
-        known.add(znode.path)
+        known.add(tally.note(znode).path)
         if znode.kind == lines.EPHEMERAL:
             childless.add(znode.path)
     if delete and last.get("left_out"):
@@ -120,7 +182,12 @@ def _examined(
             name,
             "export the subtree as a user who can read all of it, or omit --delete-others",
         )
-    return known, top
+    stated = last.get("counters", tally.by_names)
+    wanted = tally.needed(
+        {path: stated[path] for path in stated if path in known and path not in childless}
+    )
+    is_old = "counters" not in last and last["zxid"] is not None
+    return Contents(top, (), known, counters=wanted, children=tally.children, lacks_counters=is_old)
 
 
 def _examined_keys(znodes: Iterable[Znode], name: str, top: str, limit: int) -> set[str]:

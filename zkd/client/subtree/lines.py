@@ -3,10 +3,12 @@
     {"zkd_subtree": 1, "path": "/app", "time": "2026-12-22T19:00:00Z", "zxid": "0x1f"}
     {"path": "", "data": "some text", "acl": ["world:anyone:cdrwa"], "kind": "persistent"}
     {"path": "a/b", "data_base64": "AP8=", "acl": ["world:anyone:cdrwa"], "kind": "persistent"}
-    {"znodes": 2}
+    {"znodes": 2, "counters": {"a": 30}}
 
 Paths are relative to that of the first line, and a znode comes after its parent. The last line has
-the number of znodes, so that a file that was cut off is noticed.
+the number of znodes, so that a file that was cut off is noticed. It also has the sequence counters
+that are above the number of children (counters.py). Releases up to 1.0.0 ignore them there, whereas
+they refuse an unknown field of a znode.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -27,18 +29,21 @@ VERSION = 1
 PERSISTENT, EPHEMERAL, CONTAINER, TTL = "persistent", "ephemeral", "container", "ttl"
 KINDS = (PERSISTENT, EPHEMERAL, CONTAINER, TTL)
 TTL_MAX_MS = (1 << 40) - 1
+COUNTER_MAX = (1 << 32) - 1
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 
 @dataclass(frozen=True, slots=True)
 class Znode:
-    """One znode. `path` is relative to the top of the subtree, which has the path ""."""
+    """One znode. `path` is relative to the top of the subtree, which has the path "".
+    `counter`: the creates below it so far; 0 in a znode that was read from a line."""
 
     path: str
     data: bytes | None
     acl: tuple[ACL, ...]
     kind: str = PERSISTENT
     ttl_ms: int = 0
+    counter: int = 0
 
     def below(self, top: str) -> str:
         """Return the znode's whole path in a subtree that begins at `top`."""
@@ -57,9 +62,10 @@ def first_line(path: str, time: str, zxid: int) -> str:
     return json_line({"zkd_subtree": VERSION, "path": path, "time": time, "zxid": f"0x{zxid:x}"})
 
 
-def last_line(count: int, left_out: int = 0) -> str:
+def last_line(count: int, left_out: int = 0, counters: Mapping[str, int] | None = None) -> str:
     """Return the last line. `left_out` is the number of subtrees that could not be read."""
-    return json_line({"znodes": count} | ({"left_out": left_out} if left_out else {}))
+    fields = {"znodes": count} | ({"left_out": left_out} if left_out else {})
+    return json_line({**fields, "counters": dict(counters or {})})
 
 
 def line_of(znode: Znode) -> str:
@@ -85,7 +91,8 @@ def _data_fields(data: bytes | None) -> dict[str, str | None]:
 def read(
     file: Iterable[bytes], name: str, last: dict[str, Any] | None = None
 ) -> Iterator[tuple[int, Znode]]:
-    """Every znode of a file with the number of its line; `last` gets the fields of the last line.
+    """Every znode of a file with the number of its line; `last` gets the fields of the last line,
+    and the zxid of the first.
 
     Raises OperatorError, which names the line and the cause, where the file is not whole.
     """
@@ -96,6 +103,8 @@ def read(
         if not begun:
             _check_first(fields, f"{name}, line {number}")
             begun = True
+            if last is not None:
+                last["zxid"] = fields.get("zxid")
         elif ended:
             raise _fault("there is more data after the last line of the subtree", name, number)
         elif "znodes" in fields:
@@ -105,6 +114,7 @@ def read(
                     f"{count}"
                 )
                 raise _fault(what, name, number)
+            _check_counters(fields.get("counters", {}), name, number)
             ended = True
             if last is not None:
                 last.update(fields)
@@ -168,6 +178,14 @@ def _check_first(fields: dict[str, Any], where: str) -> None:
     if version not in (VERSION, str(VERSION)):
         what = f"the file has format version {version!r}, but this zkd reads version {VERSION}"
         raise OperatorError(what, where, "use the version of zkd that wrote it, or a later version")
+
+
+def _check_counters(counters: object, name: str, number: int) -> None:
+    if not isinstance(counters, dict) or not all(
+        type(one) is int and 0 <= one <= COUNTER_MAX for one in counters.values()
+    ):
+        what = f"counters must map paths to integers between 0 and {COUNTER_MAX}"
+        raise _fault(what, name, number)
 
 
 def _fault(what: str, name: str, number: int) -> OperatorError:

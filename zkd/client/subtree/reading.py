@@ -43,7 +43,13 @@ class Found(NamedTuple):
         containers or have a time to live: these are persistent here."""
         path = self.path[len(top) :].lstrip("/")
         kind = EPHEMERAL if self.stat.ephemeralOwner else PERSISTENT
-        return Znode(path, self.data, self.acl, kind)
+        return Znode(path, self.data, self.acl, kind, counter=counter_of(self.stat))
+
+
+def counter_of(stat: Stat) -> int:
+    """The number of creates below a znode. Its cversion is twice that number, less the children,
+    and wraps at 32 bits."""
+    return (stat.cversion + stat.numChildren & 0xFFFFFFFF) // 2
 
 
 def read(client: Client, paths: Sequence[str], *, acl: bool) -> Iterator[Found | ZkError]:

@@ -9,6 +9,7 @@ from zkd.base.errors import OperatorError
 from zkd.client.subtree import lines
 from zkd.client.target import Target
 from zkd.client.trees import opened_tree
+from zkd.jute.codec import int_at
 from zkd.jute.records import ACL, Id
 from zkd.plugins.api import SnapshotNode
 from zkd.tree import acl, ephemeral, stat
@@ -56,4 +57,5 @@ def znode_of(node: SnapshotNode, top: str) -> lines.Znode:
         kind = lines.TTL  # as Apache ZooKeeper 3.5.3 wrote it
     entries = tuple(ACL(perms, Id(scheme, ident)) for perms, scheme, ident in acl.parse(node.acl))
     ttl_ms = ephemeral.ttl_ms(owner) if kind == lines.TTL else 0
-    return lines.Znode(node.path[len(top) :].lstrip("/"), node.data, entries, kind, ttl_ms)
+    counter = int_at(node.stat, stat.CVERSION) & lines.COUNTER_MAX
+    return lines.Znode(node.path[len(top) :].lstrip("/"), node.data, entries, kind, ttl_ms, counter)

@@ -46,6 +46,7 @@ class Counts:
     left_alone: int = 0
     deleted: int = 0
     ephemerals_skipped: int = 0
+    counters_advanced: int = 0
 
 
 def creation(path: str, znode: Znode) -> rq.Request:
@@ -86,6 +87,8 @@ class Writer:
 
     def __post_init__(self) -> None:
         self.counts = Counts()
+        self.counters_behind: list[ZkError] = []
+        """The refusal for each sequence counter that an import or a copy could not advance."""
         self._empty: set[str] = set()
         """Znodes that this writer creates without their data, which do not fit the request."""
         self._closing: dict[str, list[ACL]] = {}

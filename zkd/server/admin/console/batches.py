@@ -8,18 +8,22 @@ deleted and created again can have the same version.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import groupby
 from typing import Final
 
+from zkd.base.errors import OperatorError
 from zkd.client import requests as rq
 from zkd.client.subtree import writing
 from zkd.config.gate import Denied
 from zkd.jute.codec import long_at
 from zkd.jute.protocol import Err, Op
+from zkd.local import rewriting
 from zkd.server.admin.console import write_routes
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
+from zkd.tree import rewrite
+from zkd.tree.paths import parent_and_name
 from zkd.tree.stat import CZXID, MZXID
 
 TRIES: Final = 3
@@ -108,11 +112,18 @@ class Writer:
 
 @contextmanager
 def writer(
-    call: Call, noun: str, writes: Sequence[Write], seen: Mapping[str, bytes]
+    call: Call,
+    noun: str,
+    writes: Sequence[Write],
+    seen: Mapping[str, bytes],
+    counters: Sequence[bytes] = (),
 ) -> Iterator[Writer]:
-    """A writer with its session. An error says how far the work, which `noun` names, has come."""
-    with write_routes.Session(call) as session:
+    """A writer with its session. An error says how far the work, which `noun` names, has come.
+    `counters`: parts (zkd/tree/rewrite.py) that set sequence counters after the writes."""
+    with write_routes.Session(call) as session, ExitStack() as stack:
         own = Writer(call, session, writes, seen)
+        if counters:
+            stack.enter_context(_setting_counters(call, own, counters))
         try:
             yield own
         except (ApiError, Denied) as error:
@@ -120,3 +131,31 @@ def writer(
                 raise
             text = f"The {noun} stopped after {own.done:,} of {len(writes):,} writes, which remain."
             raise type(error)(error.code, f"{text} {error}") from error
+
+
+@contextmanager
+def _setting_counters(call: Call, own: Writer, counters: Sequence[bytes]) -> Iterator[None]:
+    """Set counters at the end, also after a refusal, but only where the leader has accepted a write
+    of the caller. No client request can do that. A leader that cannot is noticed first."""
+
+    def write() -> None:
+        paths = own.written | {parent_and_name(path)[0] for path in own.written}
+        parts = (part for part in counters if rewrite.path_of(part) in paths)
+        rewriting.write(trusted, parts, call.config.jute_maxbuffer)
+
+    try:
+        with closing(rewriting.Session(call.console.site.runtime_dir())) as trusted:
+            try:
+                yield
+            except (ApiError, Denied):
+                with suppress(OperatorError):
+                    write()
+                raise
+            write()
+    except OperatorError as error:
+        raise ApiError("unavailable", counters_refused(error.what)) from error
+
+
+def counters_refused(reason: str) -> str:
+    """The text for a leader that does not set sequence counters."""
+    return f"The counters of sequential znodes cannot be set: {reason}."

@@ -9,13 +9,10 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from contextlib import ExitStack, closing, suppress
 from typing import Final
 
-from zkd.base.errors import OperatorError
 from zkd.base.units import hexadecimal
 from zkd.client import requests as rq
-from zkd.config.gate import Denied
 from zkd.local import rewriting
 from zkd.restore.as_user import SKIP, UserPlan
 from zkd.restore.live import CHANGE, CREATE, DELETE
@@ -24,8 +21,6 @@ from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.restore_plans import Planned, Wish
 from zkd.server.admin.console.values import Json
-from zkd.tree import rewrite
-from zkd.tree.paths import parent_and_name
 
 STEPS_MAX: Final = 50
 """The most listed steps of each kind."""
@@ -49,12 +44,7 @@ def restore(call: Call) -> Json:
     if planned.plan.fingerprint(wish.zxid) != shown:
         text = "The tree has changed since this plan was made. Nothing was restored."
         raise ApiError("bad_version", text)
-    try:
-        with ExitStack() as stack:
-            _carry_out(call, wish, planned.plan, stack)
-    except OperatorError as error:
-        text = f"The counters of sequential znodes cannot be restored: {error.what}."
-        raise ApiError("unavailable", text) from error
+    _carry_out(call, wish, planned.plan)
     return _described(wish, planned)
 
 
@@ -78,29 +68,11 @@ def _described(wish: Wish, planned: Planned) -> Json:
     }
 
 
-def _carry_out(call: Call, wish: Wish, plan: UserPlan, stack: ExitStack) -> None:
-    """Raises OperatorError for the counters. A leader that cannot set them is noticed first."""
-    trusted = None
-    if plan.counters:
-        trusted = stack.enter_context(closing(rewriting.Session(call.console.site.runtime_dir())))
+def _carry_out(call: Call, wish: Wish, plan: UserPlan) -> None:
     writes = [(write.path, rq.Request(write.op, write.body)) for write in plan.writes]
-    writer = stack.enter_context(batches.writer(call, "restore", writes, plan.seen))
-    deadline = time.monotonic() + WRITE_WITHIN_S
-
-    def set_counters() -> None:
-        """Only where the leader has accepted a write of the caller."""
-        paths = writer.written | {parent_and_name(path)[0] for path in writer.written}
-        parts = (part for part in plan.counters if rewrite.path_of(part) in paths)
-        if trusted is not None:
-            rewriting.write(trusted, parts, call.config.jute_maxbuffer)
-
-    try:
+    with batches.writer(call, "restore", writes, plan.seen, plan.counters) as writer:
+        deadline = time.monotonic() + WRITE_WITHIN_S
         for batch in writer.batches(rewriting.BATCH_PARTS):
             if time.monotonic() > deadline:
                 raise wish.beyond(f"the console's limit of {WRITE_WITHIN_S} s for writing")
             writer.send(batch)
-    except (ApiError, Denied):
-        with suppress(OperatorError):
-            set_counters()
-        raise
-    set_counters()

@@ -16,8 +16,9 @@ from zkd.base.units import hexadecimal
 from zkd.bus.queries import Applied
 from zkd.client import requests as rq
 from zkd.client.subtree import exporting, lines, stored, writing
+from zkd.client.subtree.counters import Tally
 from zkd.config.omission import Omission
-from zkd.jute.codec import int_at, long_at
+from zkd.jute.codec import int_at, long_at, wrap_int
 from zkd.jute.protocol import Perm
 from zkd.plugins.api import SnapshotNode
 from zkd.server.admin.console import batches, scans, values
@@ -27,6 +28,7 @@ from zkd.server.admin.console.values import Json
 from zkd.storage.reader import TreeReader
 from zkd.storage.schema import join
 from zkd.tree import acl as acls
+from zkd.tree import rewrite
 from zkd.tree import stat as stats
 from zkd.tree.paths import ROOT, SYSTEM, is_below, is_valid, parent_and_name
 
@@ -41,6 +43,7 @@ DELETING_S: Final = 5.0
 """A request begins no further batch of deletes after this time."""
 COUNTER: Final = 0xFFFF_FFFF
 """The part of a zxid that counts the transactions of an epoch."""
+COUNTER_STEP: Final = 1 << 30
 
 
 @dataclass(slots=True)
@@ -113,7 +116,7 @@ def delete(call: Call) -> Json:
 
 
 def copy(call: Call) -> Json:
-    """Copy a subtree with its ACLs to a new path. Ephemeral znodes are skipped."""
+    """Copy a subtree with its ACLs and sequence counters, but without ephemeral znodes."""
     source, top, caller = call.path(), call.body.get("to"), call.caller
     if not isinstance(top, str) or not is_valid(top):
         raise ApiError("bad_request", "`to` must be the path of a znode, such as /app/b.")
@@ -128,9 +131,9 @@ def copy(call: Call) -> Json:
         raise ApiError("no_auth", f"{text} Nothing was copied.")
     acl_of: dict[str, bytes | None] = {}
     creations: dict[str, rq.Request] = {}
-    omission = Omission(call.config.history_omit)
+    omission, tally = Omission(call.config.history_omit), Tally()
     for node in found.nodes:
-        znode = stored.znode_of(node, source)
+        znode = tally.note(stored.znode_of(node, source))
         if znode.kind != lines.EPHEMERAL:
             path = znode.below(top)
             if omission.omits(node.path, node.data) and not omission.covers(path):
@@ -142,11 +145,19 @@ def copy(call: Call) -> Json:
             acl_of[node.path], creations[path] = node.acl, writing.creation(path, znode)
     if not creations:
         raise ApiError("refused", "An ephemeral znode cannot be copied.")
-    with batches.writer(call, "copy", list(creations.items()), {}) as writer:
+    needed = tally.needed().items()
+    counters = [part for path, n in needed for part in _counter_parts(lines.joined(top, path), n)]
+    with batches.writer(call, "copy", list(creations.items()), {}, counters) as writer:
         for batch in writer.batches(writing.BATCH):
             writer.send(batch)
     skipped = len(found.nodes) - len(creations)
     return {"path": top, "created": len(creations), "ephemerals_skipped": skipped}
+
+
+def _counter_parts(path: str, counter: int) -> list[bytes]:
+    """A counter moves by less than half its range at once, so a wrapped one takes further steps."""
+    steps = [*range(COUNTER_STEP, counter, COUNTER_STEP), counter]
+    return [rewrite.set_counter(path, wrap_int(step)) for step in steps]
 
 
 # -- reading -------------------------------------------------------------------------------------

@@ -80,7 +80,7 @@ function Duplicate({ path, onDone, onClose }) {
 
   return html`
     <${Confirm} title="Duplicate this subtree" verb="Duplicate" tone="primary" onConfirm=${copy} onClose=${onClose}>
-      <p>Copies ${mono(path)} and everything below it, with data and ACLs. Ephemeral znodes are skipped.</p>
+      <p>Copies ${mono(path)} and everything below it, with data, ACLs and sequence counters. Ephemeral znodes are skipped.</p>
       <label>New path<input ref=${field} class="mono" defaultValue="${path}-copy" autofocus autocomplete="off" autocapitalize="off" spellcheck=${false} /></label>
     <//>
   `;

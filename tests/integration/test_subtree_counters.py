@@ -1,0 +1,156 @@
+"""Every copy of a subtree continues the sequential names of its source, or says that it cannot."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.security import make_acl
+
+from tests.harness.admin import ON, port_of
+from tests.harness.console_api import Api
+from tests.integration.conftest import RunZkd
+from zkd.client.subtree import counters, exporting
+from zkd.client.target import Target
+from zkd.local import rewriting
+from zkd.testing import Server, server
+from zkd.tree import rewrite
+
+USED = 600
+"""More steps than one multi holds."""
+
+
+@pytest.fixture(scope="module", name="running")
+def _running() -> Iterator[Server]:
+    with server({**ON, "console.write": "true", "flush.interval": 100}, frontends=1) as one:
+        yield one
+
+
+@pytest.fixture(scope="module", name="client")
+def _client(running: Server) -> KazooClient:
+    """/table has a log whose first entries are deleted, and a parent with no child left."""
+    client = running.client(timeout=60)
+    for path in ("/table/log", "/table/blocks", "/table/plain/backup-1798000000"):
+        client.create(path, makepath=True)
+    multi = client.transaction()
+    for number in range(USED):
+        multi.create("/table/blocks/block-", sequence=True)
+        multi.delete(f"/table/blocks/block-{number:010}")
+    for number in range(30):
+        multi.create("/table/log/log-", sequence=True)
+        if number < 20:
+            multi.delete(f"/table/log/log-{number:010}")
+    multi.commit()
+    return client
+
+
+def next_numbers(client: KazooClient, top: str) -> list[int]:
+    parents = (f"{top}/{name}" for name in ("log", "blocks", "plain"))
+    return [int(client.create(f"{parent}/n-", sequence=True)[-10:]) for parent in parents]
+
+
+def exported(run_zkd: RunZkd, source: object, path: str, file: Path) -> Path:
+    assert run_zkd("subtree", "export", path, source, "--output", file)[0] == 0
+    return file
+
+
+@pytest.mark.parametrize("tool", ["cp", "import", "files", "console"])
+def test_a_copy_continues_the_sequences(
+    running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path, tool: str
+) -> None:
+    top = f"/by-{tool}"
+    if tool == "cp":
+        assert run_zkd("cp", "-R", "/table", top, running.hosts)[0] == 0
+    elif tool == "console":
+        api = Api(port_of(running)).user("digest ops:secret")
+        assert api.send("POST", "/subtree/copy", {"to": top}, path="/table").status == 201
+    else:
+        source = running.data_dir if tool == "files" else running.hosts
+        file = exported(run_zkd, source, "/table", tmp_path / "table")
+        command = "subtree", "import", file, running.hosts, "--into", top
+        assert f"advance the sequence counter of {top}/blocks\n" in run_zkd(*command, "--plan")[1]
+        reports = [json.loads(run_zkd(*command, "--json")[1]) for _ in range(2)]
+        assert [one["counters_advanced"] for one in reports] == [2, 0]
+    assert client.get_children(f"{top}/blocks") == []
+    assert next_numbers(client, top) == [30, USED, 1]
+
+
+def test_names_bound_the_counters_of_an_earlier_export(
+    running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    file = exported(run_zkd, running.hosts, "/table", tmp_path / "table")
+    *lines, last = file.read_text().splitlines()
+    file.write_text("\n".join([*lines, json.dumps({"znodes": json.loads(last)["znodes"]})]))
+    status, text = run_zkd("subtree", "import", file, running.hosts, "--into", "/old")
+    assert (status, "warning: this export has no sequence counters" in text) == (0, True)
+    assert next_numbers(client, "/old") == [30, 0, 1]
+
+
+def test_an_export_has_the_counter_of_a_child_that_is_newer_than_its_parents_stat(
+    running: Server,
+    client: KazooClient,
+    run_zkd: RunZkd,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    client.delete(client.create("/busy/n-", sequence=True, makepath=True))
+    client.create("/busy/n-", sequence=True)
+    subtree = exporting.subtree
+
+    def racing(*arguments: object) -> Iterator[object]:
+        for found in subtree(*arguments):
+            yield found
+            if found.path == "/busy":
+                client.create("/busy/n-", sequence=True)
+
+    monkeypatch.setattr(exporting, "subtree", racing)
+    file = exported(run_zkd, running.hosts, "/busy", tmp_path / "busy")
+    assert json.loads(file.read_text().splitlines()[-1]) == {"znodes": 3, "counters": {"": 3}}
+
+
+def test_a_huge_counter_is_refused_before_any_write(
+    running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    client.create("/huge/locks", makepath=True)
+    with closing(rewriting.Session(Target(data=running.data_dir).sockets)) as session:
+        rewriting.write(session, [rewrite.set_counter("/huge/locks", 2_000_000_000)], 1 << 20)
+    file = exported(run_zkd, running.hosts, "/huge", tmp_path / "huge")
+    for top, command in (
+        ("/huge-1", ("cp", "-R", "/huge", "/huge-1", running.hosts)),
+        ("/huge-2", ("subtree", "import", file, running.hosts, "--into", "/huge-2")),
+    ):
+        status, text = run_zkd(*command)
+        assert (status, client.exists(top)) == (2, None)
+        assert "requires 2,000,000,000 creates" in text
+        assert "/locks" in text
+        assert run_zkd(*command, "--counters", "reset")[0] == 0
+        assert client.exists(f"{top}/locks").cversion == 0
+    api = Api(port_of(running)).user("digest ops:secret")
+    assert api.send("POST", "/subtree/copy", {"to": "/huge-3"}, path="/huge").status == 201
+    assert client.create("/huge-3/locks/", sequence=True) == "/huge-3/locks/2000000000"
+
+
+def test_keep_has_no_limit(
+    running: Server, client: KazooClient, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(counters, "STEPS_MAX", USED)
+    command = "cp", "-R", "/table", "/kept", running.hosts
+    assert run_zkd(*command)[0] == 2
+    assert run_zkd(*command, "--counters", "keep")[0] == 0
+    assert next_numbers(client, "/kept") == [30, USED, 1]
+
+
+def test_a_counter_that_an_acl_protects_is_named(
+    running: Server, client: KazooClient, run_zkd: RunZkd
+) -> None:
+    for name in ("closed", "open"):
+        client.delete(client.create(f"/acls/{name}/n-", sequence=True, makepath=True))
+    client.set_acls("/acls/closed", [make_acl("world", "anyone", read=True, create=True)])
+    status, text = run_zkd("cp", "-R", "/acls", "/acls-copy", running.hosts)
+    assert (status, "counters of /acls-copy/closed were not advanced" in text) == (1, True), text
+    assert client.get_children("/acls-copy/closed") == []
+    assert client.create("/acls-copy/open/", sequence=True).endswith("1")
