@@ -16,6 +16,7 @@ from typing import Final
 
 from zkd.archive.callers import Caller
 from zkd.archive.lineage import share_a_znode
+from zkd.archive.manifest import Manifest
 from zkd.archive.names import ManifestFile, SnapshotFile
 from zkd.archive.packing import Damaged
 from zkd.archive.reach import shortfall_ms
@@ -24,6 +25,7 @@ from zkd.archive.segment import Segment, now_ms
 from zkd.archive.server import CACHE_BYTES, BackupSource, ServerTimeline
 from zkd.archive.timeline import Timeline, put_segment, timelines
 from zkd.backup.admission import Place, admit, continues, contradicts
+from zkd.backup.beginnings import begins_late, first_base, is_continuation, send_base, was_skipped
 from zkd.backup.catalog import Catalog
 from zkd.backup.destination import Destination
 from zkd.backup.merging import Merger
@@ -58,7 +60,7 @@ class Round:
 
     `complete_ms`: it has all that the server had acknowledged at this time (ms since 1970); None if
     the server is a member that does not serve, or if the round did not write to the destination.
-    `gap`: the server no longer had some transactions. `size`: bytes sent. `shortfall_ms`: see
+    `gap`: this round has left out transactions. `size`: bytes sent. `shortfall_ms`: see
     zkd/archive/reach.py. `contenders`: see `Place`. `omitted`: transactions were not sent, because
     the server has them only without their values.
     """
@@ -100,6 +102,8 @@ class Sender:
         """The name of the server's timeline and its identity when it got the place."""
         self._merger = Merger()
         self._timeline = ""
+        self._lost_ms = 0
+        """The end of the last earlier timeline of which the destination lacks a part."""
         self._manifest = (0, -math.inf)
         """The zxid in the last manifest, and the monotonic time at which that was written."""
 
@@ -129,7 +133,8 @@ class Sender:
         if self._destination.can_remove:
             self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
         own = map(catalog.described, catalog.own & catalog.timeline_names())
-        done.shortfall_ms = shortfall_ms(own, self._rule().horizon_ms)
+        horizon_ms = self._rule().horizon_ms
+        done.shortfall_ms = max(shortfall_ms(own, horizon_ms), self._lost_ms - horizon_ms)
         done.size, done.seconds = catalog.bytes_put, time.monotonic() - begun
         self._catalog = catalog
         return done
@@ -147,9 +152,12 @@ class Sender:
             place = self._admitted(server, catalog, take_over)
             done.timeline = name = place.name
             done.contenders = place.contenders
+            continuing = is_continuation(server, name, catalog)
             if name != self._timeline:
-                self._finish_earlier(server, catalog, done)
+                self._finish_earlier(server, place, catalog, done)
                 self._timeline, self._merger, self._manifest = name, Merger(), (0, -math.inf)
+            is_new = continuing and not catalog.timeline(name).pieces()
+            base = self._send_base(server, catalog.timeline(name)) if is_new else None
             for segment in self._send_missing(server, catalog.timeline(name), done):
                 if self._destination.can_remove and (merged := self._merger.add(segment)):
                     put_segment(catalog, name, merged)
@@ -157,14 +165,20 @@ class Sender:
             done.zxid = max((piece.last for piece in stored.pieces()), default=0)
             is_reached = _reaches(stored, server.committed)
             if not done.snapshot and (snapshot or not is_reached or self._is_snapshot_due(stored)):
-                done.gap = bool(stored.snapshots) and not is_reached
+                done.gap |= bool(stored.snapshots) and not is_reached
                 done.snapshot = self._put_snapshot(server, catalog, name)
+                done.gap |= is_new and begins_late(server, base or done.snapshot, catalog)
                 return True
+            if base is not None:
+                done.snapshot = base
+                done.gap |= begins_late(server, base, catalog)
             if not is_reached:
                 what = "the server's data changed during the backup"
                 raise OperatorError(what, str(config.data_dir), "try again")
             complete_ms = begun_ms if server.is_complete else None
-            self._put_manifest(place, catalog, done, complete_ms, last)
+            recorded = server.described if continuing and name == server.name else None
+            first = None if recorded is None else recorded.first
+            self._put_manifest(place, catalog, done, complete_ms, last, first)
         return False
 
     # -- the timeline --------------------------------------------------------------------------
@@ -249,16 +263,64 @@ class Sender:
                 self._progress("transactions", done.transactions, total)
                 yield segment
 
-    def _finish_earlier(self, server: ServerTimeline, catalog: Catalog, done: Round) -> None:
-        """Send the ends of timelines that the server has left, if its history still has them."""
+    def _finish_earlier(
+        self, server: ServerTimeline, place: Place, catalog: Catalog, done: Round
+    ) -> None:
+        """Send what the history has of the timelines that the server has left since its first
+        backup. What cannot be sent is a gap."""
+        horizon_ms, is_new = self._rule().horizon_ms, not catalog.timeline(place.name).pieces()
         for source in timelines(server.store):
-            if source.name != server.name and source.name in catalog.own:
-                stored = catalog.timeline(source.name)
-                if not contradicts(source, stored):
-                    for _ in self._send_missing(source, stored, done):
-                        continue
+            if source.name == server.name or not source.pieces():
+                continue
+            is_recent = source.last_ms() >= horizon_ms
+            if is_recent and was_skipped(source, server, catalog):
+                base = self._begin_skipped(source, place, catalog)
+                done.gap |= base is not None and begins_late(source, base, catalog)
+            elif source.name not in catalog.own:
+                continue
+            if not self._finish(source, catalog, done) and is_recent:
+                self._lost_ms = max(self._lost_ms, source.last_ms())
+                done.gap |= is_new
+
+    def _finish(self, source: Timeline, catalog: Catalog, done: Round) -> bool:
+        """Send the end of an ended timeline, and how long its last state lasted. Returns False if
+        transactions are missing at its end."""
+        name = source.name
+        if contradicts(source, catalog.timeline(name)):
+            return True
+        for _ in self._send_missing(source, catalog.timeline(name), done):
+            continue
+        end = max((piece.last for piece in catalog.timeline(name).pieces()), default=0)
+        zxid, time_ms = source.quiet_until()
+        manifest = catalog.manifests.get(name)
+        if manifest and end == zxid and (zxid, time_ms) > (manifest.zxid, manifest.time_ms):
+            catalog.put_manifest(name, replace(manifest, zxid=zxid, time_ms=time_ms))
+        return all(file.last <= end for file in source.files)
+
+    def _begin_skipped(
+        self, source: Timeline, place: Place, catalog: Catalog
+    ) -> SnapshotFile | None:
+        """Send the manifest and the first snapshot of a timeline that has ended. The server's
+        manifest names it first, so that it is never taken for the latest timeline."""
+        recorded, present = source.described, catalog.manifests.get(place.name, place.manifest)
+        assert recorded is not None
+        if first_base(source, self._rule().horizon_ms) is None:
+            return None
+        follows = tuple(sorted({*present.follows, source.name}))
+        catalog.put_manifest(place.name, replace(present, follows=follows))
+        earlier = tuple(sorted(catalog.own.intersection(recorded.follows) - {place.name}))
+        catalog.claim(source.name)
+        manifest = Manifest(self._origin, 0, 0, source.ensemble, earlier, first=recorded.first)
+        catalog.put_manifest(source.name, manifest)
+        return self._send_base(source, catalog.timeline(source.name))
 
     # -- snapshots -----------------------------------------------------------------------------
+
+    def _send_base(self, source: Timeline, stored: Timeline) -> SnapshotFile | None:
+        """Begin a timeline with a snapshot from the history, if that has a usable one."""
+        base = first_base(source, self._rule().horizon_ms)
+        scratch, settings = self._destination.state.scratch, tree_settings(self._config)
+        return base and send_base(source, base, stored, scratch, settings)
 
     def _is_snapshot_due(self, stored: Timeline) -> bool:
         """Whether the newest snapshot is old or far behind, and the server's tree is newer."""
@@ -302,13 +364,17 @@ class Sender:
         done: Round,
         complete_ms: int | None,
         last: bool,
+        first: int | None,
     ) -> None:
+        """`first`: the zxid from which the timeline ought to be restorable, if that is not simply
+        its first snapshot."""
         zxid, written = self._manifest
         every_s = IDLE_MANIFEST_EVERY_S if zxid == done.zxid else MANIFEST_EVERY_S
         if last or time.monotonic() - written >= every_s:
             old = catalog.manifests.get(place.name, place.manifest)
             pieces = catalog.timeline(place.name).pieces()
-            first = min(one.first for one in pieces) if old.first is None else old.first
+            sent = min(one.first for one in pieces)
+            first = min(sent, sent if first is None else first) if old.first is None else old.first
             manifest = replace(old, zxid=done.zxid, time_ms=complete_ms or 0, first=first)
             if done.zxid == old.zxid and (complete_ms is None or place.successors):
                 manifest = replace(manifest, time_ms=old.time_ms)
