@@ -27,6 +27,8 @@ from tests.harness import process_tree
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli, testing
+from zkd.archive.store import FolderStore
+from zkd.archive.timeline import timelines
 from zkd.storage.database import PAGE_BYTES
 from zkd.storage.log import LogReader, LogWriter
 from zkd.storage.reader import TreeReader
@@ -212,6 +214,18 @@ def test_rows_missing_at_the_end(image: Image, run_zkd: RunZkd) -> None:
     assert "snapshots that contain some of them are in" in text
     assert [path.name[:8] for path in (data / "snapshots").iterdir()] == ["replaced"]
     assert contents(data) == image.expected(image.last - 10)
+
+
+def test_the_history_keeps_the_moments_before_an_accepted_loss(
+    image: Image, run_zkd: RunZkd
+) -> None:
+    data, end = image.copy(), image.last - 10
+    with closing(apsw.Connection(str(data / "transactions.db"))) as db:
+        db.execute("DELETE FROM txn WHERE zxid > ?", (end,))
+    accepted(data, run_zkd)
+    (ended,) = timelines(FolderStore(data / "history"))
+    assert ended.restorable()[-1].last == end
+    assert ended.quiet_until() == (0, 0), "the lost transactions have followed"
 
 
 def test_a_bit_flipped_in_the_logs_main_file_above_the_tree(image: Image, run_zkd: RunZkd) -> None:

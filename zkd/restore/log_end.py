@@ -15,6 +15,7 @@ from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import storage_settings
 from zkd.local.server_files import require_folders
+from zkd.snapshots.origin import seal_history
 from zkd.storage import identity
 from zkd.storage.aside import Folders, put_aside
 from zkd.storage.check import check_tree_readable
@@ -50,6 +51,7 @@ def accept_log_end(server: Config) -> GivenUp:
     folders = Folders(server.data_dir, server.data_log_dir)
     standalone = not server.distributed and not _was_member(server)
     reached = highest_zxid(folders)
+    seal_history(server, may_be_short=True)  # a loss begins a new timeline
     moved: list[Path] = []
 
     def renews(end: int, promised: int) -> bool:

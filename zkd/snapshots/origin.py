@@ -29,9 +29,10 @@ def origin_of(config: Config) -> Origin:
     return Origin(here, str(config.data_dir.resolve()), config.my_id or 0, tuple(sorted(members)))
 
 
-def seal_history(config: Config) -> None:
+def seal_history(config: Config, *, may_be_short: bool = False) -> None:
     """Put the end of a stopped server's log into its history, before its log or identity is
-    replaced. Missing or damaged files and a full disk are no error: they may be the reason."""
+    replaced. Missing or damaged files and a full disk are no error: they may be the reason.
+    `may_be_short`: transactions may have followed the end of the log."""
     if config.history_retain:
         with (
             suppress(OperatorError, OSError),
@@ -40,4 +41,5 @@ def seal_history(config: Config) -> None:
                 ServerTimeline(config.data_dir, config.data_log_dir, omit=config.history_omit)
             ) as timeline,
         ):
+            timeline.is_complete &= not may_be_short
             seal(timeline, origin_of(config))
