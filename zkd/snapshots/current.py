@@ -20,7 +20,8 @@ from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.plugins.api import SnapshotNode, SnapshotSource
 from zkd.snapshots.trees import TreeSource
-from zkd.storage.errors import LogCorrupt
+from zkd.storage import database
+from zkd.storage.errors import DiskFull, LogCorrupt
 from zkd.storage.files import find_log
 from zkd.storage.generation import NodeRow
 from zkd.storage.log import MAX_ZXID, LogReader
@@ -208,5 +209,7 @@ def reading_tree(where: Path) -> Iterator[None]:
     try:
         yield
     except (apsw.Error, UnicodeDecodeError) as error:
+        if database.is_full(error):
+            raise DiskFull(str(where)) from error
         what = f"the tree cannot be read: {error}"
         raise OperatorError(what, str(where), "see `zkd check`") from error

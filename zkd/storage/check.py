@@ -20,7 +20,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.agreement import GO_ON, MEND_LOG, MEND_OLD_TREE, MEND_TREE, missing, tree_fault
-from zkd.storage.errors import LogCorrupt, RowDamaged
+from zkd.storage.errors import LogCorrupt, RowDamaged, inaccessible
 from zkd.storage.files import TREES, find_log, find_mark
 from zkd.storage.log import LogMeta, LogReader, follows
 from zkd.storage.mark import Claims, read_mark
@@ -78,7 +78,8 @@ def check(
     settings: TreeSettings | None = None,
     progress: Progress = _quiet,
 ) -> list[Finding]:
-    """Everything that is wrong with the files of one server; empty if nothing is."""
+    """Everything that is wrong with the files of one server; empty if nothing is. Raises
+    OperatorError if a full disk or the permissions prevent the check."""
     log_path = find_log(log_dir)
     claims, _ = read_mark(find_mark(log_dir))
     try:
@@ -128,14 +129,13 @@ def _has_tables(path: Path, vfs: str) -> bool:
         return db.table_exists(None, "meta")
 
 
-def _unreadable(path: Path, error: Exception, mend: str) -> Finding:
+def _unreadable(path: Path, error: Exception, mend: str = "") -> Finding:
+    """The finding for a file that cannot be read. Raises OperatorError if its content is not the
+    cause: a repair would then discard intact data."""
     if isinstance(error, OperatorError):
         return Finding(str(path), error.what, error.mend or mend)
-    if isinstance(error, apsw.CantOpenError | apsw.PermissionsError | apsw.ReadOnlyError):
-        mend = (
-            "check that the file exists, and that this user can read it and write to its directory "
-            "(the WAL requires both)"
-        )
+    if path.exists() and (refusal := inaccessible(path, error)):
+        raise refusal from error
     return Finding(str(path), f"cannot be read: {error}", mend)
 
 
@@ -238,7 +238,7 @@ def check_tree_file(
     except OperatorError as e:
         return [Finding(where, e.what)]
     except (apsw.Error, UnicodeDecodeError) as e:
-        return [Finding(where, f"cannot be read: {e}")]
+        return [_unreadable(path, e)]
 
     def still_working() -> bool:
         progress("tree", 0, reader.node_count)
@@ -251,7 +251,7 @@ def check_tree_file(
         if contents and not texts:
             texts = wrong_types(reader.db, values=False) or _TreeCheck(reader, progress).run()
     except (apsw.Error, UnicodeDecodeError) as e:
-        texts = [f"cannot be read: {e}"]
+        texts = [_unreadable(path, e).what]
     finally:
         reader.close()
     return [Finding(where, text) for text in texts]

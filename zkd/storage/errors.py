@@ -6,8 +6,14 @@ the operator: each names its file, and the zxid where there is one.
 
 from __future__ import annotations
 
+from pathlib import Path
+
+import apsw
+
 from zkd.base.errors import OperatorError
 from zkd.jute.protocol import Err
+from zkd.storage.database import is_full
+from zkd.system import ownership
 from zkd.tree.errors import ClientRefusal
 
 MEND_ROW = (
@@ -79,3 +85,21 @@ class RowDamaged(TreeDamaged, ClientRefusal):
         Exception.__init__(self, what, where, mend)
         self.what, self.where, self.mend = what, where, mend
         self.code = Err.DATA_INCONSISTENCY
+
+
+def inaccessible(path: Path, error: BaseException) -> OperatorError | None:
+    """The error to raise if the disk, the mount or the permissions keep a file from being read.
+    Such an error says nothing about the content of the file. None for any other error."""
+    if is_full(error):
+        return DiskFull(str(path))
+    if isinstance(error, apsw.CantOpenError | apsw.ReadOnlyError | apsw.PermissionsError):
+        mend = ownership.mend(path) or (
+            "check the owner and permissions of the directory, and that its disk is neither full "
+            "nor mounted read-only"
+        )
+    elif isinstance(error, apsw.IOError | OSError):
+        mend = ownership.mend(path) if isinstance(error, PermissionError) else ""
+    else:
+        return None
+    how = mend or "check the disk and the permissions"
+    return OperatorError(f"cannot be opened: {error}", str(path), how)

@@ -28,6 +28,7 @@ from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.storage import database, formats, schema
 from zkd.storage.agreement import MEND_TREE
+from zkd.storage.errors import inaccessible
 from zkd.storage.files import tree_path
 from zkd.storage.generation import remove_tree
 from zkd.storage.log import LogWriter
@@ -124,7 +125,7 @@ def _refusal(error: Exception, tree: TreeWriter) -> OperatorError:
             str(folder),
             "free disk space and restart the server; until then it keeps using the old format",
         )
-    return OperatorError(
+    return inaccessible(tree.path, error) or OperatorError(
         f"the tree cannot be written in storage format {formats.TREE}: {error}",
         str(tree.path),
         f"see `zkd check`; {MEND_TREE}",

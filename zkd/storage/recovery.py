@@ -31,7 +31,13 @@ from zkd.storage.agreement import (
     was_copied_before_tree,
 )
 from zkd.storage.check import EMPTY_LOG, check_tree_file, last_durable, tree_digest
-from zkd.storage.errors import DiskFull, LogBehind, LogCorrupt, LogMissing, TreeDamaged
+from zkd.storage.errors import (
+    LogBehind,
+    LogCorrupt,
+    LogMissing,
+    TreeDamaged,
+    inaccessible,
+)
 from zkd.storage.files import (
     END_SESSIONS_NAME,
     IDENTITY_NAME,
@@ -51,7 +57,6 @@ from zkd.storage.renaming import take_new_names
 from zkd.storage.renewal import end_sessions_as_ordered, end_sessions_of
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treewriter import TreeWriter
-from zkd.system import ownership
 from zkd.system.files import sync_folder
 from zkd.tree.effects import Effect
 
@@ -114,19 +119,10 @@ def explained(path: Path, mend: str) -> Iterator[None]:
         yield
     except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError, UnicodeDecodeError) as e:
         raise TreeDamaged(f"the file is damaged: {e}", str(path), mend) from e
-    except (apsw.FullError, apsw.IOError, OSError) as e:
-        if database.is_full(e):
-            raise DiskFull(str(path)) from e
-        how = ownership.mend(path) if isinstance(e, PermissionError) else ""
-        raise OperatorError(
-            f"cannot be opened: {e}", str(path), how or "check the disk and the permissions"
-        ) from e
-    except (apsw.CantOpenError, apsw.ReadOnlyError, apsw.PermissionsError) as e:
-        raise OperatorError(
-            f"cannot be opened: {e}",
-            str(path),
-            ownership.mend(path) or "check the owner and permissions of the directory",
-        ) from e
+    except (apsw.Error, OSError) as e:
+        if (refusal := inaccessible(path, e)) is None:
+            raise
+        raise refusal from e
 
 
 def open_files(

@@ -17,6 +17,7 @@ from typing import Any, Final
 import apsw
 
 from zkd.storage import database
+from zkd.storage.errors import DiskFull
 from zkd.storage.files import TREE_FILE, TREES, find_log, is_locked, tree_path
 from zkd.storage.schema import put_meta, read_meta
 from zkd.storage.settings import StorageSettings
@@ -58,8 +59,10 @@ def log_dir_of(data_dir: Path) -> Path:
     try:
         with closing(database.open_reader(tree_path(data_dir, max(found)), 1 << 16)) as db:
             meta = read_meta(db)
-    except (apsw.Error, UnicodeDecodeError):  # damaged: `zkd check` says so
-        return data_dir
+    except (apsw.Error, UnicodeDecodeError) as error:
+        if database.is_full(error):
+            raise DiskFull(str(data_dir)) from error
+        return data_dir  # damaged: `zkd check` says so
     stored = meta.get("log_dir")
     folder = Path(stored) if stored and isinstance(stored, str) else data_dir
     if not find_log(folder).exists() or _is_copy(data_dir, meta.get("data_dir"), folder):

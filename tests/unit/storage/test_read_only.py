@@ -1,4 +1,4 @@
-"""A stopped server's files where nothing can be written: a volume mounted for reading."""
+"""A stopped server's files where nothing can be written: a read-only volume, or a full disk."""
 
 from __future__ import annotations
 
@@ -11,8 +11,12 @@ from pathlib import Path
 import pytest
 from storage_model import Model, feed, open_engine
 
+from tests.harness import small_disk
+from zkd.snapshots.current import open_current, reading_tree
 from zkd.storage.check import check
+from zkd.storage.errors import DiskFull
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME
+from zkd.tree.settings import TreeSettings
 
 NOBODY = 65534
 
@@ -64,3 +68,31 @@ def test_files_are_checked_where_nothing_can_be_written(folder: Path, old: bool)
     before = sorted(folder.rglob("*"))
     assert findings_of_another_user(folder) == "[]"
     assert sorted(folder.rglob("*")) == before
+
+
+@pytest.mark.parametrize("full", ["data", "log"])
+def test_a_full_disk_is_no_damage(folder: Path, tmp_path: Path, full: str) -> None:
+    places = {"data": folder / "data", "log": folder / "log", full: tmp_path}
+    with small_disk.mounted(tmp_path, 64):
+        shutil.copytree(folder / full, tmp_path, dirs_exist_ok=True)
+        ballast = small_disk.fill(tmp_path)
+        with pytest.raises(DiskFull):
+            check(places["data"], places["log"])
+        with pytest.raises(DiskFull), reading_tree(tmp_path):
+            open_current(places["data"], places["log"], TreeSettings())
+        ballast.unlink()
+        assert check(places["data"], places["log"]) == []
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.parametrize("name", ["data/tree-1.db", f"log/{LOG_NAME}"])
+def test_a_wal_in_a_read_only_directory_is_no_damage(folder: Path, name: str) -> None:
+    """SQLite cannot create the -shm file that the WAL needs."""
+    (folder / f"{name}-wal").write_bytes(bytes(100))
+    for path in folder.rglob("*"):
+        path.chmod(0o555 if path.is_dir() else 0o444)
+    folder.chmod(0o555)
+    said = findings_of_another_user(folder)
+    assert said.startswith("OperatorError")
+    assert "read-only" in said or "chown" in said
+    assert "zkd restore" not in said
