@@ -65,6 +65,7 @@ zkd/server/frontend/from_peer.py
 zkd/server/frontend/grant.py
 zkd/server/frontend/handshake.py
 zkd/server/frontend/long_reads.py
+zkd/server/frontend/newcomers.py
 zkd/server/frontend/other_frontends.py
 zkd/server/frontend/packed.py
 zkd/server/frontend/process.py

@@ -124,6 +124,23 @@ def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
         asyncio.run(work(net))
 
 
+def test_a_member_without_a_leader_does_not_restart_the_timer_of_a_lock_holder() -> None:
+    """It may freeze after any reply, and the client then waits for 2/3 of its timeout."""
+    with wired(far=(1,), syncLimit=100, **{"election.wait": "25s"}) as (ensemble, lines):
+        port = ensemble.servers[1].port
+        with wire.Client(port, timeout_ms=4000) as holder:
+            holder.ask(wire.CREATE, LOCK)
+            for line in lines.values():
+                line.cut(callers_notice=True)
+            cut = asked = time.monotonic()
+            with contextlib.suppress(ConnectionError):
+                while True:
+                    now = time.monotonic()
+                    holder.ask(wire.EXISTS, wire.watched("/lock"))
+                    asked = now
+            assert asked - cut < 4 / 3 + 0.1
+
+
 @slow
 def test_a_client_is_closed_in_time_while_the_peer_process_hangs() -> None:
     with wired(syncLimit=100) as (ensemble, _):

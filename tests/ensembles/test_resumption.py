@@ -10,6 +10,7 @@ import os
 import signal
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from click.testing import CliRunner
@@ -48,6 +49,12 @@ def _dropped():
 def connect(port, **options):
     OPENED.append(until(lambda: wire.Client(port, 30.0, **options)))
     return OPENED[-1]
+
+
+def again(client, port, **options):
+    """Another connection with the session of `client`."""
+    had = client.session
+    return connect(port, session=had.session, password=had.password, **options)
 
 
 def reply_to(client, xid):
@@ -206,6 +213,7 @@ def test_writes_in_flight_on_a_broken_link_are_answered_or_sent_again():
     with wired(far=(1,), **PATIENT) as (ensemble, lines):
         client, other = connect(ensemble.servers[1].port), connect(ensemble.servers[3].port)
         client.ask(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
+        other.ask(wire.SYNC, wire.text("/"))
         lines[3].cut_answers()
         executed = [add(client, "/a"), client.begin(wire.SYNC, wire.text("/")), add(client, "/a")]
         refused = client.begin(wire.DELETE, wire.versioned("/a", -1))
@@ -236,12 +244,45 @@ def test_the_writes_of_a_client_that_has_moved_are_not_sent_again(limit):
         )
         until(client.is_read)
         client.drop()
-        session = {"session": client.session.session, "password": client.session.password}
-        moved = connect(ensemble.servers[2].port, **session)
+        moved = again(client, ensemble.servers[2].port)
         moved.ask(wire.SET_DATA, wire.set_data("/a", b"new", -1))
         lines[3].heal()
         bystander.ask(wire.SYNC, wire.text("/"))
         assert bystander.ask(wire.GET_DATA, wire.watched("/a")).string() == "new"
+
+
+def test_an_abandoned_write_is_refused_while_its_session_has_no_connection():
+    with wired(far=(1,), syncLimit=100) as (ensemble, lines):
+        client, bystander = (connect(ensemble.servers[1].port) for _ in range(2))
+        client.ask(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
+        lines[3].bytes_per_s = 20_000
+        client.begin(wire.SET_DATA, wire.set_data("/a", bytes(40_000), -1))
+        until(client.is_read)
+        client.drop()
+        moved = again(client, ensemble.servers[3].port)
+        moved.ask(wire.SET_DATA, wire.set_data("/a", b"new", -1))
+        moved.drop()
+        bystander.ask(wire.SYNC, wire.text("/"))
+        assert bystander.ask(wire.GET_DATA, wire.watched("/a")).string() == "new"
+
+
+def test_handshakes_wait_for_the_next_leader(members):
+    """Both have reached the follower while it still had the frozen leader."""
+    members.all_serve()
+    leader = members.leader()
+    port = members.servers[leader % 3 + 1].port
+    earlier = connect(port)
+    earlier.drop()
+    session = {"session": earlier.session.session, "password": earlier.session.password}
+    with still(members.servers[leader]), ThreadPoolExecutor() as pool:
+        asked = [
+            pool.submit(wire.Client, port, 30.0, timeout_ms=60_000, **one) for one in ({}, session)
+        ]
+        OPENED.extend(one.result() for one in asked)
+    assert OPENED[-1].session.session == earlier.session.session
+    for client in OPENED[-2:]:
+        assert reply_to(client, add(client, "", wire.EPHEMERAL | wire.SEQUENTIAL)).err == 0
+        client.close()
 
 
 def test_a_member_without_a_majority_answers_reads_and_then_closes():
@@ -255,7 +296,7 @@ def test_a_member_without_a_majority_answers_reads_and_then_closes():
         until(lambda: not mode(port))
         writer.begin(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
         assert reader.call(wire.EXISTS, wire.watched("/a"))[0] == wire.NO_NODE
-        with pytest.raises(ConnectionError):
+        with pytest.raises(ConnectionError):  # after a wait
             wire.Client(port)
         assert writer.wait_closed() == b""
         assert reader.wait_closed() == b""
@@ -359,11 +400,15 @@ def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit
         assert holder.wait_closed() == b""
         home.ask(wire.CREATE, wire.create("/new", b"", wire.OPEN, 0))
         assert reader.call(wire.EXISTS, wire.watched("/lock"))[0] == 0
-        assert reader.call(wire.SYNC, wire.text("/"))[0] == Err.CONNECTION_LOSS
-        assert reply_to(reader, add(reader, "")).err == Err.CONNECTION_LOSS
+        had = holder.session
+        for password in (had.password, bytes(16)):  # it owns a lock; it is a stranger
+            with pytest.raises((ConnectionError, wire.ServerSilent)):
+                wire.Client(port, 2.0, session=had.session, password=password, timeout_ms=4000)
+            had = reader.session
         for line in lines.values():
             line.heal()
-        until(lambda: reader.call(wire.SYNC, wire.text("/"))[0] == 0)
+        read_until(reader, lambda: mode(port) and metric(port, RESUMED))
+        reader.ask(wire.SYNC, wire.text("/"))
         assert reader.events == [(CREATED, "/new")]
         assert reply_to(reader, add(reader, "", wire.EPHEMERAL)).err == 0
         assert children(home, "/") == ["n", "new", "zookeeper"]
@@ -371,6 +416,49 @@ def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit
             line.cut()
         with pytest.raises(Closed):  # it owns an ephemeral now
             read_until(reader, lambda: False)
+
+
+@pytest.mark.parametrize("local", ["false", slow("true")])
+def test_a_cut_off_observer_closes_for_a_sync_or_write_and_keeps_the_session(local):
+    with wired(1, (4,), syncLimit=10, localSessionsEnabled=local, **STALE) as (ensemble, lines):
+        port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)
+        client = first = connect(port, timeout_ms=4000)
+        client.ask(wire.CREATE, wire.create("/a", b"old", wire.OPEN, 0))
+        for line in lines.values():
+            line.cut()
+        home.ask(wire.SET_DATA, wire.set_data("/a", b"new", -1))
+        read = wire.request(2, wire.GET_DATA, wire.watched("/a"))
+
+        def lose(op, body):
+            """Nothing is answered behind the request, and the next connection reads."""
+            client.send(wire.request(1, op, body), read)
+            with pytest.raises(ConnectionError):
+                reply_to(client, 1)
+            returned = again(first, port, timeout_ms=4000)
+            assert returned.ask(wire.GET_DATA, wire.watched("/a")).string() == "old"
+            return returned
+
+        client = lose(wire.CREATE, wire.create("/in-flight", b"", wire.OPEN, 0))
+        client = lose(wire.SYNC, wire.text("/"))
+        read_until(client, lambda: metric(ensemble.servers[3].port, "global_sessions") <= 1)
+        client = lose(wire.DELETE, wire.versioned("/a", -1))
+        client.drop()  # the cut ends between two connections
+        for line in lines.values():
+            line.heal()
+        client = returning(first, port, timeout_ms=4000)
+        assert client.ask(wire.GET_DATA, wire.watched("/a")).string() == "new"
+
+
+def returning(client, port, **options):
+    """A connection with the session of `client` on which a sync has succeeded."""
+
+    def synced():
+        returned = again(client, port, **options)
+        assert returned.session.session == client.session.session
+        returned.ask(wire.SYNC, wire.text("/"))
+        return returned
+
+    return until(synced)
 
 
 def test_a_write_whose_client_was_told_of_no_result_is_audited():
@@ -384,11 +472,12 @@ def test_a_write_whose_client_was_told_of_no_result_is_audited():
         )
         for line in lines.values():
             line.cut()
-        assert reply_to(client, xid).err == Err.CONNECTION_LOSS
+        with pytest.raises(ConnectionError):
+            reply_to(client, xid)
         for line in lines.values():
             line.heal()
         until(lambda: "/unanswered" in (server.data_dir / "zookeeper_audit.log").read_text())
-        until(lambda: client.call(wire.SYNC, wire.text("/"))[0] == 0)
+        returning(client, server.port)
 
 
 def test_an_observer_reads_on_no_longer_than_it_may():
@@ -402,6 +491,20 @@ def test_an_observer_reads_on_no_longer_than_it_may():
             line.cut()
         read_until(reader, lambda: not mode(port))
         assert "refused; clients that still read: 1\n" in four_letters(port, "srvr")
-        assert reader.call(wire.SYNC, wire.text("/"))[0] == Err.CONNECTION_LOSS
         with pytest.raises(Closed):
             read_until(reader, lambda: False)
+        with pytest.raises(ConnectionError):
+            wire.Client(port, session=reader.session.session, password=reader.session.password)
+
+
+def test_an_observer_on_a_slow_line_serves_no_data_older_than_allowed():
+    with wired(1, (4,), syncLimit=100, **{"observer.maxStaleness": "2s"}) as (ensemble, lines):
+        port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)
+        reader = connect(port)
+        lines[3].bytes_per_s = 20_000
+        home.ask(wire.CREATE, wire.create("/large", bytes(1_000_000), wire.OPEN, 0))
+        with pytest.raises(Closed):
+            read_until(reader, lambda: False)
+        lines[3].bytes_per_s = 10_000_000
+        assert connect(port).call(wire.EXISTS, wire.watched("/large"))[0] == 0
+        assert ensemble.servers[4].log.read_text().count("member.serving") == 1

@@ -7,12 +7,13 @@ interpreter and trust each other.
 Who sends what to whom:
 
     front-end -> peer      JOIN, REQUESTS, TOUCH, CONN_CLOSED
-                           in an ensemble also CONFIRM, CLAIM
+                           in an ensemble also CONFIRM, CLAIM, SPARE, RECALL
     front-end -> storage   JOIN
     peer      -> storage   OPEN, TXNS
                            in an ensemble also COMMITTED, EPOCHS, TRUNCATE, INSTALL, LEARNERS_NEED
     peer      -> front-end BEGIN, TXNS, ANSWERS, GRANT, CLOSE_CONN, REJOIN
-                           in an ensemble also COMMITTED, CONFIGURED, CONFIRMED, TERM
+                           in an ensemble also COMMITTED, CONFIGURED, CONFIRMED, TERM, FRESH,
+                           RECALLED
     storage   -> peer      OPENED, DURABLE, FAILED
                            in an ensemble also SAVED, TRUNCATED, INSTALLED
     storage   -> front-end DURABLE
@@ -147,6 +148,17 @@ REVALIDATE: Final = 2
 REVIVE: Final = 4
 """The bits of `how`. LOCAL: the session was local. REVALIDATE: the leader has to be asked. REVIVE:
 create the session again if it has expired."""
+FRESH: Final = 55
+"""(FRESH, at): at this instant of CLOCK_MONOTONIC an observer had everything that the leader had
+committed. It precedes each BEGIN and each GRANT of an observer's role."""
+SPARE: Final = 56
+"""(SPARE, session, timeout_ms): a cut has ended the connection of a session without ephemerals. If
+the client returns within the timeout, the session is created again if it has expired."""
+RECALL: Final = 57
+"""(RECALL, life, conn, session, password): a client returns to an observer that is cut off."""
+RECALLED: Final = 58
+"""(RECALLED, conn, known, local): the answer. known: the session exists, as far as this server
+knows, and the password is right."""
 
 # For the history.
 CALLERS: Final = 26

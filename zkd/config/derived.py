@@ -115,9 +115,11 @@ def election_wait_s(config: Config) -> float:
     )
 
 
-def grant_length_s(config: Config) -> float:
-    """How long a learner's front-ends may serve after it has last heard the leader."""
-    return config.sync_limit * config.tick_time / 1000 + election_wait_s(config)
+def staleness_s(config: Config) -> float:
+    """The age of an observer's data at which it stops serving; 0 without `observer.maxStaleness`.
+    Without any fault the age reaches about one tick."""
+    limit_ms = config.observer_max_staleness
+    return max(limit_ms, 2 * config.tick_time) / 1000 if limit_ms else 0.0
 
 
 def listen_backlog(config: Config) -> int:

@@ -177,7 +177,7 @@ class Learner(CatchUp):
 
     def forward(self, requests: Sequence[tuple[bytes, Authinfo]]) -> None:
         self._must_serve()
-        if self.master is not None and self.master.owners.known:
+        if self.master is not None and (self.master.links or self.master.owners.known):
             requests = self.master.without_moved(requests)
         if requests:
             self._send(*[(Kind.REQUEST, -1, data, authinfo) for data, authinfo in requests])

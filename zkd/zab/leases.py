@@ -8,6 +8,11 @@ quorum still followed the leader: a later leader gives each session its full tim
 none before `confirmed + timeout`. A confirmation vouches for the time at which it was asked for,
 however late it arrives. It does not renew a lease whose session may have expired meanwhile.
 
+The member may freeze before it closes the connection. The client then notices only by its own
+timer, 2/3 of the timeout after the last reply. So the owner of a lock gets replies until
+
+    min(heard, confirmed) + 1/3 timeout, or in a role confirmed + 1/6 timeout if that is later
+
 A client that returns with a session waits for a confirmation first: a leader that has been replaced
 would give it any session that it once knew.
 
@@ -25,6 +30,15 @@ SILENT_SHARE = 9 / 10
 """Of the timeout. The rest is for clocks of different speed and for the way to the client."""
 UNCONFIRMED_SHARE = 2 / 3
 """Of the timeout. Clients give up a server that does not answer after the same time."""
+REPLY_SHARE = 1 / 3
+"""Of the timeout. With UNCONFIRMED_SHARE it must not exceed 1."""
+PING_LATE_MS: Final = 50
+"""An idle client pings after REPLY_SHARE. A ping that is this late is still answered."""
+GRACE_MS: Final = 2 * PING_LATE_MS
+"""A leader expires a session this long after its timeout."""
+PATIENCE_SHARE = 1 / 6
+"""Of the timeout. A confirmation is overdue after this time: one interval of ASKS, and a round
+trip of a tenth."""
 ASKS: Final = 16
 """Confirmations that are asked for within the shortest timeout."""
 NEVER: Final = 1 << 61
@@ -67,6 +81,8 @@ class Leases:
         """The answer to the last `ask` is to come."""
         self._role_ms = -1
         """When the present role began."""
+        self._lost = False
+        """A role has ended, and no confirmation has come since."""
 
     def __contains__(self, key: int) -> bool:
         return key in self._leases
@@ -121,6 +137,10 @@ class Leases:
             return self._asked_ms + 1
         return self._asked_ms + max(1, self._shortest_ms // ASKS)
 
+    def role_ended(self) -> None:
+        """The member knows that no leader hears of its clients."""
+        self._lost = True
+
     def role_began(self, now_ms: int) -> None:
         """The sessions are claimed in a new role. What was reported before may have reached no
         leader, so only later confirmations count. The next one is due at once."""
@@ -139,7 +159,7 @@ class Leases:
         it. Returns the waiting clients that may ask for their sessions now."""
         if asked_ms <= self._role_ms:
             return []
-        self._confirmed_ms = max(self._confirmed_ms, asked_ms)
+        self._confirmed_ms, self._lost = max(self._confirmed_ms, asked_ms), False
         self._expected = self._expected and asked_ms < self._asked_ms
         leases, reported = self._leases, self._reported
         while reported and reported[0][0] <= asked_ms - late_ms:
@@ -151,6 +171,25 @@ class Leases:
         for key in admitted:
             self.end(key)
         return admitted
+
+    # ---- replies
+
+    def replies_until(self, key: int) -> int:
+        """The first moment at which the owner of a lock must not get a reply. KeyError without a
+        lease."""
+        lease = self._leases[key]
+        confirmed_ms, timeout_ms = max(self._confirmed_ms, lease.began_ms), lease.shortest_ms
+        safe_ms = min(lease.heard_ms, confirmed_ms) + int(timeout_ms * REPLY_SHARE) + PING_LATE_MS
+        if self._lost:
+            return safe_ms
+        return max(safe_ms, confirmed_ms + int(timeout_ms * PATIENCE_SHARE))
+
+    @property
+    def replies_due_ms(self) -> int:
+        """No connection has to wait for its replies before this time."""
+        if not self._leases:
+            return NEVER
+        return 0 if self._lost else self._confirmed_ms + int(self._shortest_ms * PATIENCE_SHARE)
 
     # ---- the end
 

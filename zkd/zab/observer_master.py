@@ -63,6 +63,11 @@ Ask = Callable[[Packet, int, bool], None]
 """Hand a packet of a connection on to the leader; True: it is a sync, to be answered in order."""
 
 
+def _is_zkd(link: LearnerLink) -> bool:
+    """Whether an observer runs zkd. Apache ZooKeeper would ignore MOVED and wait for ever."""
+    return link.relayed or link.identity is not None
+
+
 class ObserverMaster:
     """Steps for the observers of a learner that serves; writes to `state.out`."""
 
@@ -176,8 +181,7 @@ class ObserverMaster:
     def revalidates(self, session: int) -> None:
         """The answers for one session come in the order of the questions, whoever has asked."""
         self._asked.append((session, HERE))
-        if self.relay:
-            self.owners.claim(session, HERE)
+        self.owners.claim(session, HERE)
 
     def without_moved(
         self, requests: Sequence[tuple[bytes, Authinfo]]
@@ -185,11 +189,11 @@ class ObserverMaster:
         """The requests whose sessions no neighbour has claimed. The others are refused."""
         kept = []
         for request in requests:
-            session, cxid, _, _ = read_request(request[0])
-            if self.owners.has_moved(session, HERE):
-                self.state.out.append(Moved(session, cxid))
-            else:
+            session, cxid, op, _ = read_request(request[0])
+            if self.owners.admits(session, op, HERE):
                 kept.append(request)
+            else:
+                self.state.out.append(Moved(session, cxid))
         return kept
 
     # ---- observers
@@ -233,8 +237,10 @@ class ObserverMaster:
                 raise PeerFault("the observer's configuration is newer")
             link.identity = admission.admit(self.state, info.sid or 0, info.identity, named=True)
             link.relayed = info.protocol_version == RELAYED_VERSION
-            if link.relayed:
-                self._admit_neighbour(info.sid)
+            if link.relayed and not self.relay:
+                raise PeerFault("the observer expects a relay, but this server is not one")
+            if _is_zkd(link):
+                self._drop_earlier(info.sid)
             link.sid, link.observer = info.sid, True
             self._send(link, (Kind.LEADER_INFO, self.epoch << 32, _VERSION_DATA, None))
             link.enter(LinkPhase.ACK_EPOCH, self.state.now_ms, self.state.settings.init_ms)
@@ -251,11 +257,9 @@ class ObserverMaster:
         else:
             raise PeerFault(f"{name(kind)} in phase {link.phase.name}")
 
-    def _admit_neighbour(self, sid: int | None) -> None:
-        if not self.relay:
-            raise PeerFault("the observer expects a relay, but this server is not one")
+    def _drop_earlier(self, sid: int | None) -> None:
         for other in list(self.links.values()):
-            if other.relayed and other.sid is not None and other.sid == sid:
+            if other.sid is not None and other.sid == sid:
                 self._drop(other, f"server {sid} has reconnected")
 
     def _try_to_synchronise(self, link: LearnerLink) -> None:
@@ -317,15 +321,14 @@ class ObserverMaster:
         link.reply_ms = self.state.now_ms + self.state.settings.sync_ms
         if kind == Kind.REQUEST:
             session, cxid, op, _ = read_request(data)
-            if op != Op.SYNC and link.relayed and self.owners.has_moved(session, link.conn):
-                self._send(link, (Kind.MOVED, 0, moved(session, cxid), None))
-            else:
+            if self.owners.admits(session, op, link.conn) or not _is_zkd(link):
                 self._ask(packet, link.conn, op == Op.SYNC)
+            else:
+                self._send(link, (Kind.MOVED, 0, moved(session, cxid), None))
         elif kind == Kind.REVALIDATE:
             session = read_revalidate(data)[0]
             self._asked.append((session, link.conn))
-            if self.relay:
-                self.owners.claim(session, link.conn)
+            self.owners.claim(session, link.conn)
             self._ask(packet, link.conn, False)
         elif kind == Kind.PING:
             touches = read_touches(data)

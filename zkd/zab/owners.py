@@ -1,8 +1,8 @@
-"""The owners of sessions behind a relay.
+"""The owners of sessions behind a relay or an observer master.
 
-The leader takes the relay for the owner of all sessions of its region. So the relay itself refuses
-a write from a member that the client has left for a neighbour. It decides in the order in which it
-forwards, which is the order at the leader. See docs/development/regions.md.
+The leader takes that member for the owner of the sessions of all its observers. So that member
+refuses a write from an observer that the client has left for another one. It decides in the order
+in which it forwards, which is the order at the leader. See docs/development/regions.md.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _CLOSE: Final = Op.CLOSE_SESSION.to_bytes(4, "big", signed=True)
 
 
 class Owners:
-    """The member that has revalidated each session last, by its connection to this relay."""
+    """The member that has created or revalidated each session last, by its connection."""
 
     def __init__(self) -> None:
         self.known: dict[int, int] = {}
@@ -31,9 +31,11 @@ class Owners:
         """A revalidation is forwarded."""
         self.known[session] = conn
 
-    def has_moved(self, session: int, conn: int) -> bool:
-        """Whether another member of the region has claimed the session."""
-        return self.known.get(session, conn) != conn
+    def admits(self, session: int, op: int, conn: int) -> bool:
+        """Whether a request may be forwarded. A createSession claims its session."""
+        if op == Op.CREATE_SESSION:
+            self.claim(session, conn)
+        return op == Op.SYNC or self.known.get(session, conn) == conn
 
     def forget(self, session: int) -> None:
         """The session has ended."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkd.zab.leases import NEVER, Leases
+from zkd.zab.leases import GRACE_MS, NEVER, Leases
 
 
 def leased(timeout_ms: int = 3000) -> Leases:
@@ -43,6 +43,23 @@ def test_a_late_confirmation_does_not_revive_a_session_that_may_have_expired() -
     report(leases, 2600)
     leases.confirmed(2600, 0, 3100)
     assert leases.overdue(3100) == [1]
+
+
+def test_without_a_role_the_timer_of_a_client_ends_before_its_session() -> None:
+    """The timer takes 2000 ms. The last ping that the leader has heard came at 1000."""
+    leases = leased()
+    report(leases, 1000)
+    leases.ask(1900)
+    leases.confirmed(1900, 0, 1901)
+    assert leases.replies_until(1) == leases.replies_due_ms == 2400
+    leases.role_ended()
+    assert leases.replies_due_ms == 0
+    assert 2000 < leases.replies_until(1) < 1000 + 3000 + GRACE_MS - 2000
+    leases.role_began(2500)
+    leases.ask(2501)
+    assert leases.replies_until(1) < 2500
+    leases.confirmed(2501, 0, 2502)
+    assert leases.replies_until(1) > 2502
 
 
 def test_a_sign_of_life_that_a_master_may_still_hold_does_not_count() -> None:

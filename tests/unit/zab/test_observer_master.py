@@ -119,6 +119,17 @@ def test_a_sync_is_answered_between_the_commits_that_surround_it() -> None:
     assert sent(hand.disk(), 2) == [informs[0], (Kind.SYNC, 0), informs[1]]
 
 
+@pytest.mark.parametrize("first", [Op.CREATE_SESSION, None], ids=["created", "revalidated"])
+def test_a_write_is_refused_after_its_client_has_moved_to_an_observer(first: int | None) -> None:
+    hand = following()
+    observed(hand)
+    if first is None:
+        hand.packets(2, (Kind.REVALIDATE, -1, revalidate(9, 4000), None))
+    else:
+        hand.packets(2, (Kind.REQUEST, -1, request(9, 0, first, b"x"), None))
+    assert hand.feed(i.Forward([(request(9, 1, Op.CREATE, b"x"), ())])) == [o.Moved(9, 1)]
+
+
 def test_an_operator_beside_an_observer_has_another_server_lead() -> None:
     hand = following()
     observed(hand)

@@ -97,8 +97,9 @@ class OwnSettings:
         "observer.maxStaleness",
         duration("s"),
         0,
-        "How long an observer that is cut off from the leader continues to answer the reads of "
-        "connected sessions without ephemeral znodes. 0 means no longer than `election.wait`.",
+        "The greatest age of the data that an observer serves, at least two ticks. Until then an "
+        "observer that is cut off answers the reads of sessions without ephemeral znodes. With 0, "
+        "reads end after `election.wait` in a cut, and have no limit on a slow line.",
         minimum=0,
         reloadable=True,
     )

@@ -103,15 +103,13 @@ class Audit:
             self._emit_write(self._who(client), op, body, txn)
 
     def disconnected(self, client: Client) -> None:
-        """A connection has ended or is cut off: its writes in flight may still be executed."""
+        """A connection has ended: its writes in flight may still be executed."""
         waiting = deque(
             (entry[states.XID], entry[states.OP], entry[states.BODY])
             for entry in client.pending
             if len(entry) > states.BODY and entry[states.OP] in OPERATIONS
         )
         if waiting:
-            if client.number in self._left:  # from an earlier cut
-                self._forget(client.number)
             self._left[client.number] = (self._who(client), waiting)
             self._left_bytes += sum(REQUEST_COST + len(body) for _, _, body in waiting)
             while self._left_bytes > LEFT_BYTES_MAX:

@@ -25,11 +25,11 @@ class Client(asyncio.Protocol):
 
     __slots__ = (
         "address", "admitted", "answered", "backlog", "buffer", "established", "has_read_only",
-        "heard", "identities", "last_latency", "last_op", "last_xid", "last_zxid", "latency_max",
-        "latency_min", "latency_sum", "leased", "line_held", "login", "login_ends", "muted",
-        "number", "out", "password", "pending", "read_only", "received", "reported", "returned",
-        "secure", "sent", "session", "standing", "state", "timed", "timeout_ms", "transport",
-        "waited_ms", "watching",
+        "heard", "hello", "identities", "last_latency", "last_op", "last_xid", "last_zxid",
+        "latency_max", "latency_min", "latency_sum", "leased", "line_held", "login", "login_ends",
+        "muted", "number", "out", "password", "pending", "read_only", "received", "reported",
+        "returned", "secure", "sent", "session", "standing", "state", "timed", "timeout_ms",
+        "transport", "waited_ms", "watching",
     )  # fmt: skip
     trusted = False
     """It is the server's own admin process (admin_clients.py)."""
@@ -43,6 +43,8 @@ class Client(asyncio.Protocol):
         self.standing = states.LIVE
         self.leased = False
         """Its session is the ensemble's, and has had a lease on this connection."""
+        self.hello = (0, 0, 0)
+        """From its ConnectRequest: the last zxid that it has seen, timeout in ms, session."""
         self.session = 0
         self.returned = False
         """Its session has had another connection before."""
@@ -108,6 +110,17 @@ class Client(asyncio.Protocol):
         return self.login_ends > 0.0 and time.monotonic() >= self.login_ends
 
     # -- what a connection does -----------------------------------------------------------------
+
+    def attached(
+        self, session: int, timeout_ms: int, password: bytes, created_with_ms: int = 0
+    ) -> None:
+        """Answer the ConnectRequest. `created_with_ms`: the session's timeout in the tree of an
+        ensemble; 0 if it needs no lease."""
+        raise NotImplementedError
+
+    def release_replies(self) -> None:
+        """Send the replies that have waited for a confirmation of the session."""
+        raise NotImplementedError
 
     def reply(self, xid: int, err: int, body: bytes = b"") -> None:
         """Queue a reply at the present zxid; it leaves with the next `flush`."""

@@ -36,6 +36,12 @@ class Clients:
         self.connections[client.number] = client
         self.fresh.add(client)
 
+    def renumber(self, client: Client) -> None:
+        """Give a connection another number, so that no answer to its earlier requests finds it."""
+        del self.connections[client.number]
+        client.number = self.number()
+        self.connections[client.number] = client
+
     def attach(self, client: Client) -> None:
         """The client has its session."""
         self.fresh.discard(client)

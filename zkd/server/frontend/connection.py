@@ -50,7 +50,7 @@ limit of outstanding requests between them."""
 class Connection(Client):
     """The connection of one client. states.py has its states and how they may change."""
 
-    __slots__ = ("full", "kept", "needed", "resume_at", "shared", "write_paused")
+    __slots__ = ("full", "kept", "needed", "resume_at", "shared", "withheld", "write_paused")
 
     def __init__(self, shared: Shared) -> None:
         super().__init__()
@@ -61,6 +61,8 @@ class Connection(Client):
         """With `line_held`: requests are handled again when no more than this many are pending."""
         self.write_paused = False
         """The transport has enough to write."""
+        self.withheld = False
+        """Replies wait for a confirmation of the session (renewals.py)."""
         self.full = False
         """Reads wait until the client has taken more of its answers."""
 
@@ -113,8 +115,12 @@ class Connection(Client):
         return self.state == states.WORD
 
     def pause_writing(self) -> None:
+        self.write_paused = True
+        self._keep_replies()
+
+    def _keep_replies(self) -> None:
         """Its further requests wait, but are read: pings show that it lives."""
-        self.write_paused = self.full = True
+        self.full = True
         self.shared.unread.add(self)
         if self.state == states.OPEN:
             self.line_held = True
@@ -122,13 +128,25 @@ class Connection(Client):
 
     def resume_writing(self) -> None:
         self.write_paused = False
-        if self.state != states.CLOSED:
+        self._send_kept_replies()
+
+    def release_replies(self) -> None:
+        self.withheld = False
+        self.answered = monotonic()
+        self._send_kept_replies()
+
+    def _send_kept_replies(self) -> None:
+        if self.state != states.CLOSED and not self._is_blocked():
             self.shared.unread.hand_over(self)
             self.answer_more()
 
+    def _is_blocked(self) -> bool:
+        """Whether replies are kept instead of being written."""
+        return self.write_paused or self.withheld
+
     def answer_more(self) -> None:
         """Answer what waited until the client had taken more, or others were served."""
-        if self.full and not self.write_paused and self.state != states.CLOSED:
+        if self.full and not self._is_blocked() and self.state != states.CLOSED:
             self.full = False
             self.run_waiting_reads()
             self.flush()
@@ -311,7 +329,7 @@ class Connection(Client):
         if not self.pending and self.state == states.OPEN:
             self.line_held = True
             self.hold()
-        if not self.write_paused:
+        if not self._is_blocked():
             self.shared.loop.call_soon(self.answer_more)
 
     def _keep(self, data: bytes, pos: int, end: int) -> None:
@@ -349,12 +367,14 @@ class Connection(Client):
         op: int = read_i32_be(frame, 0)
         if op == Op.CREATE_SESSION:
             op = CLIENT_SESSION
-        if (
-            (op in reads.WRITES or op == CLIENT_SESSION)
-            and (shared.grant.writes != READ_ONLY or op == Op.CLOSE_SESSION)
-            and self.standing != states.CUT_OFF
+        if (op in reads.WRITES or op == CLIENT_SESSION) and (
+            shared.grant.writes != READ_ONLY or op == Op.CLOSE_SESSION
         ):
-            shared.to_peer.send_write(self, xid, op, frame[4:])
+            if self.standing == states.CUT_OFF:
+                self.flush()
+                self.close("a write or sync cannot reach the leader")
+            else:
+                shared.to_peer.send_write(self, xid, op, frame[4:])
             return
         if self.pending and not (op == Op.PING and self._is_kept_waiting()):
             login = op in (Op.AUTH, Op.SASL)  # what follows it is asked by somebody else
@@ -463,8 +483,6 @@ class Connection(Client):
     def attached(
         self, session: int, timeout_ms: int, password: bytes, created_with_ms: int = 0
     ) -> None:
-        """The peer has made this connection the owner of the session. `created_with_ms`: the
-        session's timeout in the tree of an ensemble; 0 if it needs no lease."""
         entry = self.pending.pop(0)
         self.sent += 1
         self.note(0, self.shared.replica.applied, (monotonic() - entry[states.ARRIVED]) * 1000)
@@ -493,7 +511,7 @@ class Connection(Client):
 
     def resume(self) -> None:
         self.resume_at = 0
-        if self.write_paused:  # until `answer_more`
+        if self._is_blocked():  # until `answer_more`
             self.line_held = True
             self.hold()
             return
@@ -669,11 +687,16 @@ class Connection(Client):
             data = b"".join(self.out)
             self.out.clear()
             shared.counters.bytes_sent += len(data)
-            if self.write_paused:
+            now = monotonic()
+            if now > shared.grant.replies_due and shared.renewals.withholds(self, now):
+                self.withheld = True
+                self._keep_replies()
+            if not self.withheld:
+                self.answered = now
+            if self._is_blocked():
                 shared.unread.append(self, data)
             else:
                 self.transport.write(data)
-            self.answered = monotonic()
 
     # -- the end -------------------------------------------------------------------------------
 
@@ -710,6 +733,8 @@ class Connection(Client):
     def close(self, reason: str) -> None:
         if self.state == states.CLOSED:
             return
+        if self.withheld:
+            self.shared.unread.remove(self)
         self.shared.unread.hand_over(self)
         self.transport.close()
         if self.transport.get_write_buffer_size():
@@ -739,6 +764,7 @@ class Connection(Client):
         shared.clients.remove(self)
         shared.renewals.remove(self)
         shared.resumption.remove(self)
+        shared.newcomers.remove(self)
         if self.admitted:
             shared.admission.gone(self.address[0], secure=self.secure)
         shared.request_metrics.disconnected(self)

@@ -13,8 +13,10 @@ class Grant:
     def __init__(self) -> None:
         self.deadline = 0.0
         """Until when this front-end may answer clients (CLOCK_MONOTONIC)."""
-        self.heard = 0.0
-        """On a member, when the leader was last heard of, by the last grant."""
+        self.fresh = 0.0
+        """On an observer, when it last had everything that the leader had committed."""
+        self.replies_due = float("inf")
+        """After this time the replies to some client may have to wait (renewals.py)."""
         self.leases_due = float("inf")
         """After this time the lease of some client may have ended (renewals.py)."""
         self.writes: int = REFUSE

@@ -19,6 +19,7 @@ from zkd.server.frontend.shared import Shared
 from zkd.server.frontend.states import CLOSED, SENT, STARTING, WORD
 from zkd.status import four_letter_words
 from zkd.status.four_letter_words import Gathered
+from zkd.zab.sessions import clamp_timeout
 
 _HELLO: Final = Struct(">iqiq")
 """Protocol version, last zxid seen, timeout in ms, session."""
@@ -47,7 +48,7 @@ def begin(shared: Shared, client: Client, data: bytes) -> None:
             reason = "tls.on_plain_port"
         client.refuse(reason, length=length)
         return
-    if not shared.serving:
+    if not shared.serving and not shared.resumption.waits:
         shared.metrics.not_serving.value += 1
         client.close("not serving")
         return
@@ -75,26 +76,31 @@ def _connect(shared: Shared, client: Client, frame: bytes) -> None:
     client.read_only = rest[:1] not in (b"", b"\0")
     if not _admit(shared, client, session):
         return
+    least, most = shared.config.min_session_timeout, shared.config.max_session_timeout
+    client.hello = (last_zxid, clamp_timeout(timeout_ms, least, most), session)
+    client.state = STARTING
+    client.returned = session != 0
+    client.pending.append((SENT, 0, REATTACH if session else NEW_SESSION, client.heard))
+    if shared.resumption.waits:
+        shared.newcomers.add(client)
+    else:
+        proceed(shared, client)
+
+
+def proceed(shared: Shared, client: Client) -> None:
+    """Continue a handshake while the server has a role."""
+    last_zxid, number = client.hello[0], client.number
     if shared.grant.writes == READ_ONLY and not client.read_only:
         shared.log.info("client.not_read_only", client=client.peer)
         client.close("not a read-only client")
-        return
-    if last_zxid > shared.replica.applied:
-        if shared.has_others and last_zxid <= shared.other_frontends.applied():
-            shared.other_frontends.wait_for(
-                last_zxid, lambda: _start(shared, client, session, timeout_ms)
-            )
-            client.state = STARTING
-            return
-        shared.log.info(
-            "client.ahead",
-            client=client.peer,
-            seen=hex(last_zxid),
-            ours=hex(shared.replica.applied),
-        )
+    elif last_zxid <= shared.replica.applied:
+        _start(shared, client, number)
+    elif shared.has_others and last_zxid <= shared.other_frontends.applied():
+        shared.other_frontends.wait_for(last_zxid, lambda: _start(shared, client, number))
+    else:
+        ours = hex(shared.replica.applied)
+        shared.log.info("client.ahead", client=client.peer, seen=hex(last_zxid), ours=ours)
         client.close("client has seen a later zxid")
-        return
-    _start(shared, client, session, timeout_ms)
 
 
 def _admit(shared: Shared, client: Client, session: int) -> bool:
@@ -112,28 +118,28 @@ def _admit(shared: Shared, client: Client, session: int) -> bool:
     return False
 
 
-def _start(shared: Shared, client: Client, session: int, timeout_ms: int) -> None:
-    if client.state == CLOSED:
+def _start(shared: Shared, client: Client, number: int) -> None:
+    """`number`: of the connection in the role in which the handshake has begun."""
+    if client.state == CLOSED or client.number != number:
         return
-    client.state = STARTING
-    client.returned = session != 0
-    op = NEW_SESSION if session == 0 else REATTACH
-    client.pending.append((SENT, 0, op, client.heard))
+    _, timeout_ms, session = client.hello
     if session == 0:
         shared.to_peer.ask(client, 0, NEW_SESSION, (timeout_ms, client.identities))
     elif shared.from_peer.alone or shared.grant.writes == READ_ONLY:
-        _reattach(shared, client, session, timeout_ms)
+        _reattach(shared, client)
     else:
         # Meanwhile the socket is read: a request that its client gave up long ago, while this
         # server stood still, does not take the session from a later connection.
-        shared.renewals.wait(
-            client, session, timeout_ms, lambda: _reattach(shared, client, session, timeout_ms)
-        )
+        shared.renewals.wait(client, session, timeout_ms, lambda: _reattach(shared, client))
+        shared.newcomers.add(client)
 
 
-def _reattach(shared: Shared, client: Client, session: int, timeout_ms: int) -> None:
-    claim = (session, client.password, timeout_ms, client.identities)
-    shared.to_peer.ask(client, 0, REATTACH, claim)
+def _reattach(shared: Shared, client: Client) -> None:
+    _, timeout_ms, session = client.hello
+    shared.newcomers.remove(client)
+    shared.to_peer.ask(
+        client, 0, REATTACH, (session, client.password, timeout_ms, client.identities)
+    )
 
 
 # -- four-letter commands --------------------------------------------------------------------------

@@ -33,12 +33,14 @@ from zkd.bus.messages import (
     COUNTS,
     DENIED,
     DURABLE,
+    FRESH,
     GRANT,
     HOLD,
     JOIN,
     MOVED,
     NO_GRANT,
     QUERY,
+    RECALLED,
     REFUSED,
     REJOIN,
     REPLY,
@@ -54,7 +56,6 @@ from zkd.bus.messages import (
 from zkd.bus.questions import Questions
 from zkd.bus.sockets import Outbox
 from zkd.bus.txns import BODY, CONN, EFFECTS, LIFE, ZXID
-from zkd.config.derived import grant_length_s
 from zkd.jute.protocol import Err
 from zkd.metrics.descriptors import Reserve
 from zkd.plugins.auth import AuthRegistry
@@ -62,6 +63,7 @@ from zkd.server.child import SupervisorGone, collect_cycles
 from zkd.server.frontend import (
     answering,
     audit,
+    handshake,
     login_required,
     reads,
     states,
@@ -82,6 +84,7 @@ from zkd.server.frontend.listener import Listener
 from zkd.server.frontend.login_life import Logins
 from zkd.server.frontend.memory_guard import MemoryGuard
 from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.newcomers import Newcomers
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.rate_limits import RateLimits
 from zkd.server.frontend.renewals import Renewals
@@ -176,7 +179,7 @@ class FrontEnd:
             lost=self._on_lost,
         )
         self.renewals = Renewals(
-            config, child.life, loop, log, clients, grant, to_peer, metrics, self._spare
+            child.life, loop, log, clients, grant, replica, to_peer, metrics, self._spare
         )
         self.resumption = Resumption(
             config,
@@ -189,7 +192,16 @@ class FrontEnd:
             to_peer,
             self.renewals,
             metrics,
-            self._unanswered,
+        )
+        self.newcomers = Newcomers(
+            child.life,
+            clients,
+            replica,
+            to_peer,
+            self.renewals,
+            self.resumption,
+            metrics,
+            lambda client: handshake.proceed(self.shared, client),
         )
         counter = ConnectionCounter(config)
         self.rates = RateLimits(config, counter, loop, clients.touched)
@@ -211,7 +223,7 @@ class FrontEnd:
         shared.other_frontends, shared.questions = self.other_frontends, self.questions
         shared.counters, shared.metrics, shared.audit = counters, metrics, self.audit
         shared.renewals, shared.resumption = self.renewals, self.resumption
-        shared.callers = self.callers
+        shared.callers, shared.newcomers = self.callers, self.newcomers
         shared.tenants = self.tenants
         shared.request_metrics = self.request_metrics = RequestMetrics(
             config, log, metrics.registry, counters, auth, clients, replica
@@ -280,6 +292,8 @@ class FrontEnd:
             TENANTS: lambda message: self.tenants.reported(message[1], message[2]),
             GRANT: self._on_grant,
             CONFIRMED: self.renewals.confirmed,
+            FRESH: self._on_fresh,
+            RECALLED: self.newcomers.recalled,
             CLOSE_CONN: self._on_close_conn,
             REJOIN: lambda message: from_peer.join_again(),
             QUERY: self._on_query,
@@ -312,7 +326,8 @@ class FrontEnd:
         if self._now > self.grant.leases_due:
             self.renewals.close_overdue()
         before, done, answered = replica.applied, len(counters.done_ops), 0
-        apply = self._apply_to_kept if self.resumption.kept else self._apply
+        resumption = self.resumption
+        apply = self._apply_to_kept if resumption.kept or resumption.departed else self._apply
         more = self.from_peer.each_ready(apply, self._answer, self._now + within_s)
         if more and not self._applies_more:
             self._applies_more = True
@@ -514,6 +529,7 @@ class FrontEnd:
         earlier, self._generation = self._generation, self.replica.view.reader.generation
         self.apply_ready(APPLY_S if self._generation == earlier else NO_LIMIT)
         self.shared.serving = True
+        self.newcomers.role_began()
         if not self._has_begun and not self.child.stopping:
             self._has_begun = True
             self.listener.begin()
@@ -537,25 +553,22 @@ class FrontEnd:
                 self.shared.serving = not self.grant.lapsed()
 
     def _note_grant(self) -> None:
-        if self.resumption.term is not None:
-            self.grant.heard = self.grant.deadline - grant_length_s(self.config)
+        """A grant ends when the data are too old, also while the observer has a role."""
+        self.grant.deadline = min(self.grant.deadline, self.resumption.stale_at())
+
+    def _on_fresh(self, message: tuple[Any, ...]) -> None:
+        self.grant.fresh = message[1]
 
     def _on_role_over(self, *, keep: bool) -> None:
         """This server neither leads nor follows now. `keep`: its clients may wait until it does."""
         self.shared.serving = False
         self.resumption.role_over(keep=keep and self.to_peer.resumes)
+        self.newcomers.role_over()
 
     def _on_lost(self) -> None:
         """The peer's stream has a gap, or the peer does not know this front-end."""
         if self.config.distributed:
             self._on_role_over(keep=False)
-
-    def _unanswered(self, client: Client) -> None:
-        """The client's writes in flight will get no result, and may still be executed."""
-        if self.audit is not None:
-            self.audit.disconnected(client)
-        self.callers.disconnected(client, self.replica.applied)
-        client.reported = False
 
     def _spare(self, client: Client) -> bool:
         return self.resumption.cut_off(client)
@@ -648,6 +661,7 @@ class FrontEnd:
             self.lapsed()
         if self.resumption.kept:
             self.resumption.look(now)
+        self.newcomers.look(now)
         stands_still, self._applied_at_tick = (
             self.replica.applied == self._applied_at_tick,
             self.replica.applied,

@@ -67,9 +67,6 @@ def run(shared: Shared, client: Client, xid: int, op: int, frame: bytes) -> None
         if op in NOT_READ_ONLY and shared.grant.writes == READ_ONLY:
             client.reply(xid, Err.NOT_READONLY)
             return
-        if op in WRITES:  # of a connection that is cut off
-            client.reply(xid, Err.CONNECTION_LOSS)
-            return
         client.out.append(replies.header(0, xid, -1, Err.UNIMPLEMENTED))
         client.flush()
         client.refuse("opcode.unknown", opcode=op)

@@ -17,35 +17,36 @@ from zkd.server.frontend.client import Client
 from zkd.server.frontend.clients import Clients
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.replica import Replica
 from zkd.server.frontend.to_peer import ToPeer
 from zkd.zab.leases import NEVER, Leases
-from zkd.zab.sessions import clamp_timeout
+from zkd.zab.resumption import present_until
 
 if TYPE_CHECKING:
-    from zkd.config import Config
     from zkd.logs import Log
 
 monotonic: Final = time.monotonic
 
 
 class Renewals:
-    """Asks for confirmations, and closes the connections whose leases have ended."""
+    """Asks for confirmations, withholds replies without them, and closes the connections whose
+    leases have ended."""
 
     def __init__(
         self,
-        config: Config,
         life: int,
         loop: asyncio.AbstractEventLoop,
         log: Log,
         clients: Clients,
         grant: Grant,
+        replica: Replica,
         to_peer: ToPeer,
         metrics: FrontEndMetrics,
         spare: Callable[[Client], bool],
     ) -> None:
         """`spare` is asked when a lease has ended: does the connection go on without one?"""
         self._spare = spare
-        self._config = config
+        self._replica = replica
         self._life = life
         self._loop = loop
         self._log = log
@@ -56,6 +57,9 @@ class Renewals:
         self._leases = Leases()
         self._returning: dict[int, tuple[tuple[int, bytes, int], Callable[[], None]]] = {}
         """By connection: session, password and timeout; what follows the confirmation."""
+        self._withheld: set[Client] = set()
+        self._without_locks: dict[Client, int] = {}
+        """Since the last confirmation: the zxid at which a client's session had no ephemerals."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = NEVER
 
@@ -78,9 +82,6 @@ class Renewals:
     def wait(self, client: Client, session: int, timeout_ms: int, then: Callable[[], None]) -> None:
         """A client has returned with a session: call `then` after the next confirmation, unless the
         connection has ended by then."""
-        config = self._config
-        least, most = config.min_session_timeout, config.max_session_timeout
-        timeout_ms = clamp_timeout(timeout_ms, least, most)
         self._returning[client.number] = ((session, client.password, timeout_ms), then)
         self._leases.wait(client.number, timeout_ms)
         self._arm()
@@ -105,20 +106,65 @@ class Renewals:
         """The client's connection has ended."""
         self._leases.end(client.number)
         self._returning.pop(client.number, None)
+        self._withheld.discard(client)
+        self._without_locks.pop(client, None)
+
+    def role_ended(self) -> None:
+        """The member has no role."""
+        self._leases.role_ended()
+        self._arm()
 
     def role_began(self) -> None:
         """The member has a new role."""
         self._leases.role_began(int(monotonic() * 1000))
         self._arm()
 
+    # -- replies -------------------------------------------------------------------------------
+
+    def withholds(self, client: Client, now: float) -> bool:
+        """Whether a reply would restart the timer of a client whose lock may be gone before that
+        timer ends. If so, `release_replies` is called when the session is confirmed."""
+        if self.is_withheld(client):
+            return True
+        applied = self._replica.applied
+        if self._may_reply(client, now) or self._without_locks.get(client) == applied:
+            return False
+        if not self._replica.view.ephemerals(client.session):
+            self._without_locks[client] = applied
+            return False
+        self._withheld.add(client)
+        return True
+
+    def is_withheld(self, client: Client) -> bool:
+        """Whether the client's replies wait for a confirmation."""
+        return client in self._withheld
+
+    def _may_reply(self, client: Client, now: float) -> bool:
+        leases, number = self._leases, client.number
+        return number not in leases or now * 1000 < leases.replies_until(number)
+
+    def _release_replies(self, now: float) -> None:
+        self._without_locks.clear()
+        for client in [one for one in self._withheld if self._may_reply(one, now)]:
+            self._withheld.discard(client)
+            answered_ms = int(client.answered * 1000)
+            if client.answered and now * 1000 >= present_until(
+                NEVER, answered_ms, client.timeout_ms
+            ):
+                client.close("the client may have moved to another server")
+            else:
+                client.release_replies()
+
     # -- time ----------------------------------------------------------------------------------
 
     def confirmed(self, message: tuple[Any, ...]) -> None:
         """The answer to a CONFIRM."""
         _, asked_ms, late_ms = message
-        for number in self._leases.confirmed(asked_ms, late_ms, int(monotonic() * 1000)):
+        now = monotonic()
+        for number in self._leases.confirmed(asked_ms, late_ms, int(now * 1000)):
             self._returning.pop(number)[1]()
         self._arm()
+        self._release_replies(now)
 
     def close_overdue(self) -> None:
         """Close the connections whose sessions may expire soon."""
@@ -141,6 +187,7 @@ class Renewals:
     def _arm(self) -> None:
         leases = self._leases
         self._grant.leases_due = leases.due_ms / 1000
+        self._grant.replies_due = leases.replies_due_ms / 1000
         at_ms = min(leases.ask_ms, leases.due_ms)
         if at_ms < self._timer_ms:
             if self._timer is not None:

@@ -3,6 +3,9 @@
     LIVE -> WAITING -> LIVE                 the role has ended; the next one has taken the session
     LIVE, WAITING -> CUT_OFF -> LIVE        an observer serves old data (observer.maxStaleness)
 
+No request is answered with a lost connection: the connection is closed, so that nothing succeeds
+behind that request.
+
 The rules are in `zkd/zab/resumption.py`, their reasons in docs/development/elections.md. The peer's
 part is `zkd/server/peer/member/claims.py`.
 """
@@ -23,14 +26,17 @@ from zkd.bus.messages import (
     NO_GRANT,
     REVALIDATE,
     REVIVE,
+    SPARE,
     SYNCED,
 )
-from zkd.bus.txns import BODY, ERR, ZXID
+from zkd.bus.txns import BODY, ERR, LIFE, ZXID
+from zkd.config.derived import staleness_s
 from zkd.jute.protocol import Op
 from zkd.jute.txn import HEADER
 from zkd.server.frontend import states
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.clients import Clients
+from zkd.server.frontend.from_peer import NO_LIMIT
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.renewals import Renewals
@@ -50,6 +56,9 @@ TCP_STATE: Final = 0
 TCP_RETRANSMITS: Final = 2
 """Offsets in Linux's `struct tcp_info`."""
 ESTABLISHED: Final = 1
+DEPARTED_MAX: Final = 10_000
+DEPARTED_S: Final = 5.0
+"""How long after the beginning of a role the writes of closed connections are recognized."""
 
 
 class Term:
@@ -91,13 +100,14 @@ class Resumption:
         to_peer: ToPeer,
         renewals: Renewals,
         metrics: FrontEndMetrics,
-        unanswered: Callable[[Client], None],
     ) -> None:
-        """`unanswered` is called before a client's writes in flight are failed."""
-        self._unanswered = unanswered
         self.kept: dict[Client, Kept] = {}
         self.term: Term | None = None
         """None without a role, and in read-only mode."""
+        self.wait_ends = 0.0
+        """`election.wait` after the end of the last role."""
+        self._last_term: Term | None = None
+        """The present role; the last one, as long as connections may wait for the next one."""
         self._config = config
         self._life = life
         self._loop = loop
@@ -116,22 +126,40 @@ class Resumption:
         self._claims: dict[int, tuple[float, list[tuple[Client, int]]]] = {}
         """By tag: when it was sent; its connections, with their standing at that time."""
         self._last_tag = 0
+        self.departed: dict[tuple[int, int], int] = {}
+        """By session and xid of a write that an earlier role may have executed: the number of its
+        closed connection. The audit log and the history name the caller by that number."""
+        self._departing: dict[tuple[int, int], int] = {}
+        """The same, for the next role."""
 
     @property
     def waits(self) -> bool:
-        """Whether connections are kept without a role."""
-        return self.term is None and bool(self.kept)
+        """Whether connections may be kept without a role."""
+        return self.term is None and self._last_term is not None
 
     def remove(self, client: Client) -> None:
         """The client's connection has ended."""
-        if self.kept.pop(client, None) is not None and not self.kept:
-            self._stop_timer()
+        if client.standing == states.CUT_OFF:
+            self._spare(client)
+        if self.kept.pop(client, None) is not None:
+            self._note_writes(client)
+            if not self.kept:
+                self._stop_timer()
+
+    def _note_writes(self, client: Client) -> None:
+        for entry in _sent(client)[: DEPARTED_MAX - len(self._departing)]:
+            self._departing[client.session, entry[states.XID]] = client.number
 
     # -- the end of a role ---------------------------------------------------------------------
 
     def role_over(self, *, keep: bool) -> None:
         """Nothing that was sent to the peer will be answered. `keep`: another role may follow."""
         term, self.term = self.term, None
+        if not keep:
+            self._last_term = None
+        if term is not None:
+            self.wait_ends = monotonic() + self._config.election_wait / 1000
+        self._renewals.role_ended()
         self._claims.clear()
         self._unclaimed.clear()
         self._to_peer.forget_requests()
@@ -150,35 +178,24 @@ class Resumption:
         self.look(monotonic())
 
     def _keep(self, client: Client, term: Term | None) -> bool:
-        """Let a connection wait for the next role, if it can."""
+        """Let a connection wait for the next role, if it can. A handshake waits in newcomers.py."""
+        if not client.session:
+            return self.waits
         sent = _sent(client)
         kept = self.kept.get(client)
         if any(entry[states.OP] == CLIENT_SESSION for entry in sent):
             return False
         if kept is None:
-            if term is None or not client.session:
+            if term is None:
                 return False
             if any(len(entry) <= states.BODY for entry in sent):
                 return False  # election.wait was 0 when the request came
-            kept = self._begin(client, term, states.WAITING)
+            kept = self.kept[client] = Kept(term, local=not client.trusted and not client.leased)
+            client.standing = states.WAITING
         if kept.term is term:
             kept.doubts = len([entry for entry in sent if entry[states.OP] != Op.SYNC])
-        if client.standing == states.WAITING:
-            self._to_peer.in_flight += len(sent)
-        else:
-            self._fail_requests(client, kept)
+        self._to_peer.in_flight += len(sent)
         return True
-
-    def _fail_requests(self, client: Client, kept: Kept) -> None:
-        if kept.doubts and _sent(client):
-            self._unanswered(client)
-        self._to_peer.fail_requests(client)
-
-    def _begin(self, client: Client, term: Term, standing: int) -> Kept:
-        local = not client.trusted and not client.leased
-        kept = self.kept[client] = Kept(term, local=local)
-        client.standing = standing
-        return kept
 
     def _close(self, clients: list[Client]) -> None:
         """Send clients to other servers."""
@@ -195,16 +212,17 @@ class Resumption:
         ends_at = self._since + self._config.election_wait / 1000
         if self._timer is not None and now >= ends_at:
             self._end_wait()
+        stale_at = self.stale_at()
+        if now >= stale_at:
+            self._close(list(self.kept))
         cut_off = [client for client in self.kept if client.standing == states.CUT_OFF]
-        stale_until = self._stale_until()
-        if now >= stale_until:
+        if stale_at == NO_LIMIT:  # a reload has removed the key
             self._close(cut_off)
-        else:
-            for client in cut_off:
-                if now - client.heard > client.timeout_ms / 1000:
-                    client.close("the client stopped responding")
+        for client in cut_off:
+            if now - client.heard > client.timeout_ms / 1000:
+                client.close("the client stopped responding")
         if self.term is None:
-            until = stale_until if self._timer is None else ends_at
+            until = stale_at if self._timer is None else min(stale_at, ends_at)
             self._grant.deadline = until if self.kept else NO_GRANT
 
     def reassure(self, now: float) -> None:
@@ -234,45 +252,70 @@ class Resumption:
             self._timer.cancel()
             self._timer = None
 
-    def _stale_until(self) -> float:
-        return self._grant.heard + self._config.observer_max_staleness / 1000
-
     # -- old data ------------------------------------------------------------------------------
 
+    def stale_at(self) -> float:
+        """When the data reach `observer.maxStaleness`; infinity if there is no such limit."""
+        term, limit_s = self._last_term, staleness_s(self._config)
+        return self._grant.fresh + limit_s if term and term.observes and limit_s else NO_LIMIT
+
+    def serves_old_data(self) -> bool:
+        """Whether sessions without ephemerals may read although the leader does not hear them."""
+        return monotonic() < self.stale_at() < NO_LIMIT
+
     def cut_off(self, client: Client) -> bool:
-        """Go on with a connection's reads although its session may expire, if that is allowed."""
-        kept = self.kept.get(client)
-        term = self.term if kept is None else kept.term
-        if term is None or not term.observes or not self._may_be_stale(client):
+        """Go on with a connection's reads although its session may expire. False if the caller has
+        to close the connection."""
+        if self._renewals.is_withheld(client) or not self._may_be_stale(client):
+            return False
+        if _sent(client):
+            self._spare(client)
+            self._note_writes(client)
             return False
         self._renewals.remove(client)
-        self._metrics.cut_off.value += 1
-        if kept is None:
-            self._begin(client, term, states.CUT_OFF)
-            self._claim_soon(client)
+        if client in self.kept:
+            self._metrics.cut_off.value += 1
+            client.standing = states.CUT_OFF
         else:
-            self._fail_requests(client, kept)
+            self.admit(client, local=False)
         return True
+
+    def admit(self, client: Client, *, local: bool) -> None:
+        """Let a connection without a lease read old data, until a leader takes its session."""
+        assert self._last_term is not None
+        self._metrics.cut_off.value += 1
+        self.kept[client] = Kept(self._last_term, local=local)
+        client.standing = states.CUT_OFF
+        if self.term is not None:
+            self._claim_soon(client)
+        elif self._timer is None:
+            self._grant.deadline = self.stale_at()
 
     def _may_be_stale(self, client: Client) -> bool:
         """Whether nothing is lost if the client's session expires."""
-        allowed = self._config.observer_max_staleness > 0 and monotonic() < self._stale_until()
-        if not allowed or client.trusted or client.state >= states.CLOSING:
+        if not self.serves_old_data() or client.trusted or client.state >= states.CLOSING:
             return False
         for entry in _sent(client):
             if len(entry) <= states.BODY or makes_ephemeral(entry[states.OP], entry[states.BODY]):
                 return False
         return not self._replica.view.ephemerals(client.session)
 
+    def _spare(self, client: Client) -> None:
+        """The cut may end before the client has connected again."""
+        if self._to_peer.peer is not None:
+            self._to_peer.peer.send((SPARE, client.session, client.timeout_ms))
+
     # -- the next role -------------------------------------------------------------------------
 
     def begin(self, term: Term | None) -> None:
         """A role begins, and none of its transactions is applied yet."""
-        self.term = term
+        self.term = self._last_term = term
         if term is None:
             self._close(list(self.kept))
             return
         self._renewals.role_began()
+        self.departed, self._departing = self._departing, {}
+        self._loop.call_later(DEPARTED_S, self.departed.clear)
         self._unclaimed = list(self.kept)
         self._claim()
 
@@ -281,7 +324,7 @@ class Resumption:
         for client, kept in list(self.kept.items()):
             if back:
                 self._drop(client, "the client has seen a later zxid")
-            elif kept.doubts and client.standing == states.WAITING:
+            elif kept.doubts:
                 self._drop(client, "a write may or may not have been applied")
 
     def _drop(self, client: Client, reason: str) -> None:
@@ -330,10 +373,9 @@ class Resumption:
         client = self._clients.sessions.get(session)
         kept = None if client is None else self.kept.get(client)
         if client is None or kept is None or kept.term is self.term or not kept.doubts:
-            return txn
+            number = 0 if txn[LIFE] else self.departed.pop((session, cxid), 0)
+            return (txn[ZXID], self._life, number, cxid, *txn[ERR:]) if number else txn
         addressed = (txn[ZXID], self._life, client.number, cxid, *txn[ERR:])
-        if client.standing == states.CUT_OFF:
-            return addressed  # only for the audit log and the history
         oldest = [(entry[states.XID], entry[states.OP]) for entry in client.pending[:1]]
         position = rules.NO_REQUEST
         if oldest and client.pending[0][states.STATE] == states.SENT:

@@ -16,6 +16,7 @@ from zkd.server.frontend.from_peer import FromPeer
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.login_life import Logins
 from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.newcomers import Newcomers
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.rate_limits import RateLimits
 from zkd.server.frontend.renewals import Renewals
@@ -56,6 +57,7 @@ class Shared:
     grant: Grant
     renewals: Renewals
     resumption: Resumption
+    newcomers: Newcomers
     replica: Replica
     to_peer: ToPeer
     from_peer: FromPeer

@@ -36,7 +36,7 @@ LIVE: Final = 0
 WAITING: Final = 1
 """Its writes are kept until the next role has taken the session."""
 CUT_OFF: Final = 2
-"""It has no lease: its reads are answered, its writes are not executed."""
+"""It has no lease: its reads are answered, and a write or a sync closes it."""
 
 # The places in the tuple of a request in `Client.pending`.
 STATE: Final = 0

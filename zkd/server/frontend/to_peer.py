@@ -237,17 +237,6 @@ class ToPeer:
         if requests:
             self._pause(client)
 
-    def fail_requests(self, client: Client) -> None:
-        """Cut a connection off: its requests in flight get CONNECTIONLOSS, each in its turn."""
-        self._release(client)
-        client.standing = states.CUT_OFF
-        pending = client.pending
-        for place, entry in enumerate(pending):
-            if entry[states.STATE] == states.SENT:
-                pending[place] = (states.DEFERRED, entry[states.XID], entry[states.OP], b"")
-        client.run_waiting_reads()
-        client.flush()
-
     def _release(self, client: Client) -> None:
         """Give back what the client's unanswered requests have taken."""
         for entry in client.pending:

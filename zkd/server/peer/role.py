@@ -56,6 +56,9 @@ class Role:
     def begin(self) -> None:
         """Begin to serve: the tree is loaded."""
 
+    def end(self) -> None:
+        """The role is over."""
+
     def resume(self) -> None:
         """Do what had to wait until all outputs of the core's last step were carried out."""
 

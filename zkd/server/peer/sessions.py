@@ -12,7 +12,7 @@ import hmac
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from zkd.server.peer import session_passwords
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
@@ -43,6 +43,10 @@ class LearnerOwner:
     """The number of its connection to this leader."""
 
 
+VACATED: Final = LearnerOwner(-1)
+"""The owner of a session whose connection to this server has ended. A learner takes such a session
+only by a revalidation: its writes without one are from a connection that the client has left."""
+
 Waiting = tuple[FrontEndLink, Conn, "tuple[int, int, bytes] | None"]
 
 
@@ -53,7 +57,9 @@ class Sessions:
         self.config = config
         self.tracker = SessionTracker(config.tick_time)
         self.owners: dict[int, Conn | LearnerOwner | None] = {}
-        """Every session that is not closing; None while it has no connection."""
+        """Every session that is not closing; None until its first connection in this role."""
+        self.grace_ms = 0
+        """A session expires this long after its timeout."""
         self.key = session_passwords.session_key(config)
         self._next = 0
         self._touch_ms = max(50.0, min(250.0, config.tick_time / 8))
@@ -108,9 +114,8 @@ class Sessions:
         self, conn: Conn, session: int, password: bytes, timeout_ms: int, now_s: float
     ) -> tuple[int, int, bytes] | None:
         """conn wants the session: its id, timeout and password, or None if it does not get it."""
-        old = self.owners.get(session)
-        if old is not None:
-            self.owners[session] = None
+        if isinstance(self.owners.get(session), Conn):
+            self.owners[session] = VACATED
         if session not in self.owners or not self.password_fits(session, password):
             conn.session = 0
             return None
@@ -133,7 +138,7 @@ class Sessions:
     def gone(self, conn: Conn) -> None:
         """The connection has ended; the session waits for its client."""
         if self.owners.get(conn.session) is conn:
-            self.owners[conn.session] = None
+            self.owners[conn.session] = VACATED
 
     def close(self, session: int) -> None:
         """The session ends: its transaction is on the way."""
@@ -182,7 +187,7 @@ class Sessions:
                 stalled.add(link.life)
             else:
                 limit_ms = min(limit_ms, link.heard_ms)
-        for session in self.tracker.expire(int(limit_ms)):
+        for session in self.tracker.expire(int(limit_ms) - self.grace_ms):
             conn = self.owners.get(session)
             if isinstance(conn, Conn) and conn.link.life in stalled:
                 self.tracker.create(session, self.tracker.timeout_of(session), int(now_ms))
@@ -194,7 +199,7 @@ class Sessions:
         """Its sessions lose their connections, and get their full time to find another."""
         for conn in link.conns.values():
             if self.owners.get(conn.session) is conn:
-                self.owners[conn.session] = None
+                self.owners[conn.session] = VACATED
                 self.tracker.touch(conn.session, int(now_s * 1000))
 
     # -- handing over from one front-end to another --------------------------------------------

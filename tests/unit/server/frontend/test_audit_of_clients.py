@@ -68,22 +68,6 @@ def test_a_write_is_audited_once_also_if_its_client_has_gone(begin: Begin, sink:
     ]
 
 
-def test_writes_that_were_lost_in_cuts_do_not_displace_later_ones(
-    begin: Begin, sink: Memory
-) -> None:
-    """A connection of an observer outlasts many cuts, each with a write in flight."""
-    front = begin(**{"audit.enable": "true"})
-    client = front.client()
-    client.request(wire.CREATE, wire.create("/a", bytes(500_000), wire.OPEN, 0))
-    requests = front.peer.requests()
-    (served,) = front.shared.clients.connections.values()
-    for _ in range(audit.LEFT_BYTES_MAX // 500_000 + 1):
-        front.shared.audit.disconnected(served)
-    client.connection.connection_lost(None)
-    front.peer.work(requests)
-    assert events(front, sink)[1:] == [("create", "success", "/a")]
-
-
 def test_reads_are_audited_on_demand(begin: Begin, sink: Memory) -> None:
     front = begin(**{"audit.enable": "true", "audit.reads": "true"})
     client = front.client()

@@ -12,9 +12,10 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.bus.messages import CLAIMED, LOCAL, REVALIDATE, REVIVE
+from zkd.bus.messages import CLAIMED, LOCAL, RECALLED, REVALIDATE, REVIVE
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member.learner import Learner
+from zkd.server.peer.sessions import VACATED
 
 if TYPE_CHECKING:
     from zkd.server.peer.frontends import FrontEnds
@@ -37,12 +38,26 @@ class Claim:
 
 
 class Claims:
-    """Answers CLAIM in the present role."""
+    """Answers CLAIM in the present role, and RECALL also without one."""
 
     def __init__(self, service: Service, frontends: FrontEnds, sessions: MemberSessions) -> None:
         self._service = service
         self._frontends = frontends
         self._sessions = sessions
+
+    def on_spare(self, message: tuple[Any, ...]) -> None:
+        """A cut has ended a connection."""
+        self._sessions.spare(message[1], message[2], monotonic())
+
+    def on_recall(self, message: tuple[Any, ...]) -> None:
+        """A client wants to read old data with a session that it has had before."""
+        _, life, number, session, password = message
+        service, sessions, link = self._service, self._sessions, self._frontends.links.get(life)
+        local = session in sessions.local
+        known = local or session in sessions.known() or sessions.is_spared(session, monotonic())
+        admitted = (service.begun or service.awaited) and sessions.password_fits(session, password)
+        if link is not None:
+            link.outbox.send((RECALLED, number, known and admitted, local))
 
     def on_claim(self, message: tuple[Any, ...]) -> None:
         """A claim for an earlier role is dropped: the front-end repeats it."""
@@ -77,6 +92,8 @@ class Claims:
             conn = link.conns[number] = Conn(link, number, session, tuple(map(tuple, identities)))
         claim = Claim(conn, timeout_ms, how)
         now_ms = int(monotonic() * 1000)
+        if how & REVIVE and sessions.fence(session, monotonic()):
+            how &= ~LOCAL
         if not self._is_free(conn):
             claim.valid = False
         elif how & LOCAL and session not in sessions.known():
@@ -95,7 +112,8 @@ class Claims:
     def _is_free(self, conn: Conn) -> bool:
         """Whether the connection exists, and no other one has taken its session."""
         owner = self._sessions.owners.get(conn.session)
-        return conn.link.conns.get(conn.number) is conn and (owner is None or owner is conn)
+        free = owner is None or owner is conn or (owner is VACATED and not self._sessions.leading)
+        return conn.link.conns.get(conn.number) is conn and free
 
     def _passed(self, role: Learner, life: int, tag: int, claims: list[Claim], zxid: int) -> None:
         """The barrier is passed: all up to `zxid` is committed."""

@@ -119,6 +119,12 @@ class Learner(Role):
     def begin(self) -> None:
         self._sessions.rest()
 
+    def end(self) -> None:
+        sessions = self._sessions
+        for session, line in self._forwarded.items():
+            if session in sessions.local and any(request.state == TXN for request in line):
+                sessions.unfenced.add(session)
+
     # -- requests ------------------------------------------------------------------------------
 
     def handle(self, link: FrontEndLink, items: list[Any]) -> None:
@@ -329,6 +335,10 @@ class Learner(Role):
     def _attach(self, conn: Conn, timeout_ms: int, old: Conn | None, *, valid: bool) -> None:
         sessions, link, session = self._sessions, conn.link, conn.session
         if link.conns.get(conn.number) is not conn:
+            return
+        if session not in sessions.known() and sessions.is_spared(session, monotonic()):
+            self.create_session(conn, timeout_ms)
+            self.barrier(lambda _: self._attach(conn, timeout_ms, old, valid=True))
             return
         if not valid or session not in sessions.known():
             conn.session = 0

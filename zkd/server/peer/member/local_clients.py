@@ -51,7 +51,7 @@ class LocalClients:
             if op == NEW_SESSION:
                 self.new(link, number, *payload)
                 continue
-            if op == REATTACH and payload[0] in local:
+            if op == REATTACH and payload[0] in local and not self._fences(payload):
                 self.reattach(link, number, payload, settle)
                 continue
             conn = conns.get(number)
@@ -69,6 +69,11 @@ class LocalClients:
                 else:
                     left.append(item)
         return left
+
+    def _fences(self, claim: tuple[int, bytes, int, Any]) -> bool:
+        """Whether a local session that returns has to become a session of the ensemble."""
+        sessions = self._sessions
+        return sessions.password_fits(claim[0], claim[1]) and sessions.fence(claim[0], monotonic())
 
     def new(self, link: FrontEndLink, number: int, timeout_ms: int, identities: Any) -> None:
         """A client comes without a session."""

@@ -25,9 +25,11 @@ from zkd.bus.messages import (
     LEARNERS_NEED,
     OPENED,
     QUERY,
+    RECALL,
     REPLY,
     REQUESTS,
     SAVED,
+    SPARE,
     TOUCH,
     TRUNCATED,
     decode,
@@ -190,6 +192,7 @@ class MemberProcess:
         self._next_expiry = 0.0
         self._ask_oracle_at = 0.0
         self._led_since = 0.0
+        claims = Claims(self.service, parts.frontends, sessions)
         self.handlers: dict[int, Callable[[tuple[Any, ...]], None]] = {
             OPENED: self._on_opened,
             FAILED: self._on_failed,
@@ -200,7 +203,9 @@ class MemberProcess:
             JOIN: self._on_join,
             TOUCH: self.frontends.on_touch,
             CONFIRM: self.confirmations.on_confirm,
-            CLAIM: Claims(self.service, parts.frontends, sessions).on_claim,
+            CLAIM: claims.on_claim,
+            SPARE: claims.on_spare,
+            RECALL: claims.on_recall,
             CONN_CLOSED: self.frontends.on_conn_closed,
             QUERY: self._on_query,
             REPLY: self.questions.on_reply,
@@ -577,6 +582,7 @@ class MemberProcess:
         self._trusted = True
         self.disk.put_aside = ""
         self.refusal.over()
+        self.sessions.serves(output.epoch)
         self.divergence.serves(self.service.committed)
         took_ms = self.member_metrics.serving(output.role)
         if not self.network.remote.agreed:  # between regions, progress extends initLimit

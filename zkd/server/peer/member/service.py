@@ -21,6 +21,7 @@ from zkd.base import failpoints
 from zkd.bus.messages import (
     COMMITTED,
     CONFIGURED,
+    FRESH,
     HOLD,
     NO_GRANT,
     READ_ONLY,
@@ -30,7 +31,7 @@ from zkd.bus.messages import (
     encode,
 )
 from zkd.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
-from zkd.config.derived import election_wait_s
+from zkd.config.derived import election_wait_s, staleness_s
 from zkd.config.servers import OBSERVER
 from zkd.server.peer.frontend_link import FrontEndLink
 from zkd.server.peer.held import Held
@@ -88,6 +89,8 @@ class Service:
         self._serving: Serving | None = None
         """What the core has said of the present role; None in read-only mode."""
         self._awaited_until = 0.0
+        self._taken_at = 0.0
+        """When the present role began."""
         self.configuration: tuple[bytes, int, int] | None = None
         """What the ensemble has agreed on without a transaction: text, version, time in ms."""
         self.announced = 0
@@ -121,7 +124,7 @@ class Service:
 
     def take(self, role: Role, serving: Serving | None = None) -> None:
         """Serve in this role, as soon as the tree is there."""
-        self.role, self._serving = role, serving
+        self.role, self._serving, self._taken_at = role, serving, monotonic()
         self.serial += 1
         self._pacing = Pacing()
         if self._validator.tree is not None:
@@ -148,6 +151,8 @@ class Service:
     def end(self, *, keep: bool) -> None:
         """Serve nobody. `keep`: clients may wait for the next role."""
         begun, self.begun = self.begun, False
+        if self.role is not None:
+            self.role.end()
         self.role = None
         self._queue.clear()
         if begun:
@@ -164,8 +169,8 @@ class Service:
         config = self._config
         line = config.servers.get(config.my_id or 0)
         observes = line is not None and line.role == OBSERVER
-        wait_ms = max(config.election_wait, config.observer_max_staleness if observes else 0)
-        self._awaited_until = monotonic() + wait_ms / 1000
+        wait_s = max(config.election_wait / 1000, staleness_s(config) if observes else 0.0)
+        self._awaited_until = monotonic() + wait_s
 
     @property
     def awaited(self) -> bool:
@@ -196,6 +201,7 @@ class Service:
         pending = [txn for txn in self.held.txns() if txn[ZXID] <= self._queued_after]
         pending = [] if serving is None else without_bodies(pending)
         until, writes = self._until(), self._writes()
+        self._send_freshness()
         for link in links:
             if self.configuration is not None:
                 link.outbox.send((CONFIGURED, *self.configuration))
@@ -211,7 +217,18 @@ class Service:
     def grant(self) -> None:
         """Let front-ends serve on."""
         if self.begun:
+            self._send_freshness()
             self._frontends.grant(self._until(), self._writes())
+
+    def _send_freshness(self) -> None:
+        """An observer's front-ends enforce `observer.maxStaleness` by their own clock."""
+        serving, core = self._serving, self._driver.core
+        if serving is None or core is None or serving.role is not ServerState.OBSERVING:
+            return
+        fresh_ms = core.state.freshness.fresh_ms(core.state.positions.delivered)
+        message = (FRESH, self._taken_at if fresh_ms is None else fresh_ms / 1000)
+        for link in self._frontends.links.values():
+            link.outbox.send(message)
 
     def grant_if_changed(self) -> None:
         """Tell front-ends at once when writes are to be held, and when not any longer."""

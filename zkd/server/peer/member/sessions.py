@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any
 
 from zkd.jute.protocol import Err
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.server.peer.sessions import STALL_MS, LearnerOwner, Sessions, shown
+from zkd.server.peer.sessions import STALL_MS, VACATED, LearnerOwner, Sessions, shown
+from zkd.zab.leases import GRACE_MS
 from zkd.zab.local_sessions import LocalSessions
 
 if TYPE_CHECKING:
@@ -35,6 +36,12 @@ class MemberSessions(Sessions):
         """Those that only this server knows."""
         self._before_read_only: set[int] | None = None
         """In read-only mode, the local sessions that are older than it."""
+        self.grace_ms = GRACE_MS
+        self._spared: dict[int, float] = {}
+        """Sessions that are created again if their clients return before these times."""
+        self.unfenced: set[int] = set()
+        """Local sessions whose writes from an earlier role may still reach the present leader."""
+        self._epoch = 0
         self.rest()
 
     def __len__(self) -> int:
@@ -144,13 +151,14 @@ class MemberSessions(Sessions):
 
     def own(self, session: int, timeout_ms: int, conn: Conn) -> None:
         """A client here has the session."""
+        self._spared.pop(session, None)
         self.owners[session] = conn
         self.timeouts[session] = self.table[session] = timeout_ms
 
     def gone(self, conn: Conn) -> None:
         super().gone(conn)
         mine = not self.leading and conn.session not in self.local
-        if mine and self.owners.get(conn.session, conn) is None:
+        if mine and self.owners.get(conn.session) is VACATED:
             self.ended(conn.session)
 
     def frontend_died(self, link: FrontEndLink, now_s: float) -> None:
@@ -175,6 +183,35 @@ class MemberSessions(Sessions):
         """Whom this learner has heard of since the last time."""
         table, self.table = self.table, {}
         return table
+
+    # -- sessions that are created again -------------------------------------------------------
+
+    def spare(self, session: int, timeout_ms: int, now_s: float) -> None:
+        """Let a session without ephemerals outlive its expiry, for one timeout."""
+        spared = self._spared
+        spared.pop(session, None)
+        spared[session] = now_s + timeout_ms / 1000
+        while spared[oldest := next(iter(spared))] < now_s:
+            del spared[oldest]
+
+    def is_spared(self, session: int, now_s: float) -> bool:
+        """Whether the session is to be created again if it has expired."""
+        return now_s < self._spared.get(session, 0.0)
+
+    def serves(self, epoch: int) -> None:
+        """A role begins. A later leader executes no request of an earlier epoch."""
+        if epoch != self._epoch:
+            self._epoch = epoch
+            self.unfenced.clear()
+
+    def fence(self, session: int, now_s: float) -> bool:
+        """Give up an unfenced local session, so that the ensemble creates it: the leader then
+        checks its owner. False if the session needs no fence."""
+        if session not in self.unfenced or session not in self.local:
+            return False
+        self.unfenced.remove(session)
+        self.spare(session, self.local.upgrade(session), now_s)
+        return True
 
     # -- the time of local sessions ------------------------------------------------------------
 
