@@ -2,6 +2,8 @@
 
     kept   in a plain election, handover, break of a link or restart of a peer, the clients of the
            surviving servers keep their connections and get all replies
+    spared a client of an observer keeps its session through a cut, although it writes
+    age    an observer on a slow line answers no read with data older than `observer.maxStaleness`
 
 The exceptions are the rules' own: a snapshot, and a write in flight without a fence. The other
 trials demand nothing themselves: they lead to rare moments at which `ledger.py` is checked.
@@ -20,6 +22,7 @@ from tests.zab.ledger import ZNODES
 from tests.zab.node import Node
 from zkd.jute.protocol import Op
 from zkd.zab import inputs as i
+from zkd.zab.votes import ServerState
 
 TRIAL_TIMEOUT_MS = 8000
 TRIAL_WAIT_MS = 5000
@@ -211,7 +214,80 @@ def old_snapshot(group: Group) -> None:
         group.run(300)
 
 
-TRIALS = {trial.__name__: trial for trial in (plain_election, late_member, old_snapshot)}
+@contextlib.contextmanager
+def _client_of(group: Group, role: ServerState, *, owns_lock: bool) -> Iterator[LastingClient]:
+    """A client of a member in this role; it is not attached if there is no such member."""
+    nodes = [node for node in group.nodes.values() if node.role is role and node.serving]
+    client = LastingClient(group, 200, 2000)
+    if nodes:
+        client.steady, client.node, client.owns_lock = True, group.random.choice(nodes), owns_lock
+        client.begin()
+        group.run(2000, lambda: client.attached)
+    yield client
+    client.active = False
+    client.restart()
+    group.heal()
+
+
+def cut_observer(group: Group) -> None:
+    group.staleness_ms, group.election_wait_ms = 60_000, 300
+    with _client_of(group, ServerState.OBSERVING, owns_lock=False) as client:
+        if not client.attached:
+            return
+        session = client.session
+        group.count("trials:cut observer")
+        group.partition(client.node.sid)
+        group.run(group.random.randint(3000, 4000))
+        group.heal()
+        answers = group.counts["answers"]
+        group.run(20_000, lambda: group.counts["answers"] > answers)
+        what = f"the client of observer {client.node.sid} loses its session"
+        group.checks.demand(client.session == session, "spared", what)
+
+
+def slow_observer(group: Group) -> None:
+    group.staleness_ms = 1000
+    with _client_of(group, ServerState.OBSERVING, owns_lock=False) as client:
+        if not client.attached or (link := client.node.front.link()) is None:
+            return
+        group.count("trials:slow observer")
+        client.quiet_until_ms = group.now + 60_000
+        group.run(500, lambda: client.attached and not client.line.unanswered)
+        group.network.saturated[link.ends[1], link.ends[0]] = (200, group.now + 3000)
+        group.write(*[b"slow"] * 16)
+        group.run(300)
+        committed = group.history[-1][0]
+        group.run(group.staleness_ms + 300)
+        if client.attached and not client.line.unanswered:
+            client.line.send(Op.GET_DATA)
+            group.run(1)
+            answered = client.attached and not client.line.unanswered
+            what = f"observer {client.node.sid} answers a read without {committed:#x}"
+            group.checks.demand(not answered or client.seen >= committed, "age", what)
+
+
+def unheard_owner(group: Group) -> None:
+    """A follower loses its role and stays cut off, while the owner of a lock reads."""
+    group.election_wait_ms = TRIAL_WAIT_MS
+    with _client_of(group, ServerState.FOLLOWING, owns_lock=True) as client:
+        if client.attached:
+            client.quiet_until_ms = group.now + 60_000
+            group.run(300)
+            group.cut(client.node.front.link())
+            group.partition(client.node.sid)
+            for _ in range(30):
+                if client.attached:
+                    client.line.send(Op.GET_DATA)
+                group.run(100)
+
+
+TRIALS = {
+    trial.__name__: trial
+    for trial in (
+        *(plain_election, late_member, old_snapshot),
+        *(cut_observer, slow_observer, unheard_owner),
+    )
+}
 
 
 def _interrupt(group: Group, what: str, leader: Node, node: Node) -> None:

@@ -34,6 +34,7 @@ class Line:
         self.client, self.node, self.group = client, node, client.group
         self.number = self.group.ledger.open(client.session)
         self.connection = Connection(self.number, client.session, client.timeout_ms, self, returns)
+        self.connection.owns_lock = client.owns_lock
         self.account = self.group.ledger.accounts[self.number]
         self.sent_ms = self.received_ms = self.group.now
         self.dead = self.has_session = False
@@ -136,6 +137,8 @@ class LastingClient:
         self.number = number
         self.timeout_ms = timeout_ms
         self.local = local
+        self.owns_lock = bool(group.staleness_ms) and not local and number % 3 == 1
+        self.mostly_reads = bool(group.staleness_ms) and number % 3 == 0
         self.active = True
         self.steady = False
         """It keeps its connection and its session, and its line does not die."""
@@ -183,13 +186,12 @@ class LastingClient:
     def _connect(self, but: Node | None = None) -> None:
         group = self.group
         nodes = group.nodes.values() if self.node is None else (self.node,)
-        able = [
-            node for node in nodes if node is not but and node.front.front_end.accepts(self.seen)
-        ]
+        returns = self.has_session and not self.local
+        hello = (self.seen, self.session if returns and not self.owns_lock else 0)
+        able = [node for node in nodes if node is not but and node.front.front_end.accepts(*hello)]
         if not able:
             return
         node = group.random.choice(able)
-        returns = self.has_session and not self.local
         if not returns:
             self._sessions += 1
             self.has_session = False
@@ -250,7 +252,9 @@ class LastingClient:
             self.quiet_until_ms = self.group.now + 300
 
     def _request(self, line: Line, what: float) -> None:
-        if what < 0.6:
+        if self.mostly_reads and what > 0.02:
+            line.send(Op.GET_DATA)
+        elif what < 0.6:
             line.send(Op.SET_DATA)
         elif what < 0.7:
             line.send(Op.SYNC)

@@ -41,6 +41,9 @@ BEATING = 60_000
 """From this seed on some servers or all use heartbeats and short elections."""
 RELAYED = 90_000
 """From this seed on there are more observers, and the servers have regions."""
+STALE = 100_000
+"""From this seed on the connections of those lives outlast a role, observers serve old data, and
+some clients own locks. These lives are the shortest."""
 
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
 """Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
@@ -116,6 +119,7 @@ class Plan:
     trial: str = ""  # what the healed ensemble has to bear at the end (`trials.py`)
     regions: tuple[tuple[int, ...], ...] = ()
     election_wait_ms: int | None = None  # None: the clients of `clients.py`
+    staleness_ms: int = 0  # observer.maxStaleness
     local_clients: int = 0  # so many of the clients have local sessions
     delay_link: int = 0
     strand: int = 0
@@ -134,6 +138,7 @@ class Plan:
             spares=self.spares if self.reconfigure or self.edit else 0,
             leases=self.leases,
             election_wait_ms=self.election_wait_ms,
+            staleness_ms=self.staleness_ms,
         )
         group.regions = tuple(frozenset(one) & frozenset(group.nodes) for one in self.regions)
         network = group.network
@@ -186,6 +191,8 @@ def plan(seed: int) -> Plan:
     the_plan = _with_operations(seed)
     if seed < RESUMED:
         return the_plan
+    if seed >= STALE:
+        return _with_old_data(_with_lasting_clients(_with_heartbeats(the_plan, seed), seed))
     if seed >= BEATING:
         the_plan = _with_heartbeats(the_plan, seed)
         splits = seed >= RELAYED and seed % 3 == 0 and the_plan.trial
@@ -227,6 +234,18 @@ def _with_lasting_clients(the_plan: Plan, seed: int) -> Plan:
         **dict.fromkeys(_STORMS, 0),
         trial=the_plan.trial and ("plain_election" if plain else rare),
         calm=min(the_plan.calm, 4),
+    )
+
+
+def _with_old_data(the_plan: Plan) -> Plan:
+    dice = random.Random(f"old data {the_plan.seed}")
+    trial = dice.choice(("", "", "cut_observer", "slow_observer", "unheard_owner"))
+    return dataclasses.replace(
+        the_plan,
+        election_wait_ms=the_plan.election_wait_ms or 300,
+        staleness_ms=dice.choice((1500, 4000, 60_000)),
+        rounds=the_plan.rounds // 2,
+        trial=the_plan.trial and trial,
     )
 
 

@@ -6,7 +6,11 @@ from typing import Any
 
 from tests.zab.bodies import Body
 from tests.zab.front_end import Connection, FrontEnd, Request
-from zkd.zab import resumption
+from tests.zab.stale_front_end import StaleFrontEnd
+from zkd.jute.protocol import Op
+from zkd.zab import leases, resumption
+from zkd.zab.freshness import Freshness
+from zkd.zab.owners import Owners
 
 Patch = tuple[Any, str, Any]
 
@@ -85,7 +89,43 @@ def _read_from_an_older_snapshot() -> list[Patch]:
     return [(FrontEnd, name, lambda self: False) for name in ("_holds_reads", "_has_gone_back")]
 
 
+def _go_on_behind_a_lost_request() -> list[Patch]:
+    """The request is answered with CONNECTIONLOSS, and the connection stays."""
+
+    def answering(self: StaleFrontEnd, connection: Connection) -> None:
+        while connection.requests:
+            request = connection.requests.popleft()
+            if request.op == Op.GET_DATA:
+                self._reply(connection, request)
+            elif connection.socket.unanswered:
+                connection.socket.unanswered.popleft()
+
+    return [(StaleFrontEnd, "_refuse", answering)]
+
+
+def _spare_no_session() -> list[Patch]:
+    return [(StaleFrontEnd, "_spare", lambda self, connection: None)]
+
+
+def _take_any_mark_for_delivered() -> list[Patch]:
+    """The age counts from the last packet of the leader."""
+    return [(Freshness, "fresh_ms", lambda self, delivered: self.latest and self.latest[1])]
+
+
+def _reply_for_the_whole_lease() -> list[Patch]:
+    return [(leases, "REPLY_SHARE", 1)]
+
+
+def _forward_for_every_observer() -> list[Patch]:
+    return [(Owners, "admits", lambda self, session, op, conn: True)]
+
+
 BREAKS = (
+    _go_on_behind_a_lost_request,
+    _spare_no_session,
+    _take_any_mark_for_delivered,
+    _reply_for_the_whole_lease,
+    _forward_for_every_observer,
     _resume_without_a_barrier,
     _resume_without_a_revalidation,
     _resend_without_a_fence,

@@ -167,7 +167,7 @@ class Life:
             getattr(self, f"_{deed}")()
             self._grow()
         self._end()
-        if the_plan.regions:
+        if the_plan.regions and not the_plan.staleness_ms:
             regions.one_stream(group)
         if the_plan.trial:
             self._trial()

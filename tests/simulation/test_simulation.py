@@ -19,6 +19,7 @@ from tests.simulation.plan import (
     RECONFIGURED,
     RELAYED,
     RESUMED,
+    STALE,
     plan,
 )
 from tests.simulation.run import run
@@ -133,6 +134,20 @@ def test_connections_outlast_roles() -> None:
         *("closed:the client may have left", "closed:election.wait is over"),
         *("late requests of an old link", "clients that have moved unnoticed"),
         *("restarts of a peer with connections", "reads without a role", "watch events"),
+    )
+    assert [what for what in met if not counts[what]] == []
+
+
+def test_observers_serve_old_data() -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(STALE + 24, STALE + 40):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    met = (
+        *("connections cut off", "sessions attached without a leader", "sessions created again"),
+        *("closed:a write or sync cannot reach the leader", "closed:the data are too old"),
+        *("withheld replies sent", "relays joined"),
     )
     assert [what for what in met if not counts[what]] == []
 

@@ -177,6 +177,8 @@ class Checks:
             return
         where = f"{raw!r} at {text(zxid)}"
         closes_again = body.kind is Body.CLOSE and body.connection  # no owner is checked
+        if body.kind is Body.CREATE and body.session in self.group.ledger.revived:
+            self._ended.discard(body.session)
         if body.kind not in (Body.ERROR, Body.MOVED) and not closes_again:
             self.demand(body.session not in self._ended, "sessions", f"{where}, after its end")
         if body.kind is Body.CLOSE:

@@ -52,6 +52,7 @@ class Front:
         self.clients: dict[int, Client] = {}
         self.known: dict[int, int] = {}
         """Sessions of the tree, with their timeouts."""
+        self.grace_ms = 0
         self._tracker: SessionTracker | None = None
         self._batch: list[Txn] = []
         self._next: list[i.Input] = []
@@ -179,7 +180,7 @@ class Front:
 
     def expire(self) -> None:
         if self._tracker is not None and not self.node.stalled:
-            for session in self._tracker.expire(self.node.clock_ms):
+            for session in self._tracker.expire(self.node.clock_ms - self.grace_ms):
                 self.node.group.count("expired")
                 self._propose(Body(Kind.CLOSE, session, 0, 0))
             self.node.feed(*self.flush())

@@ -84,6 +84,7 @@ class Connection:
     answered_ms: int = 0
     granted: bool = False
     resuming: bool = False
+    owns_lock: bool = False
 
     @property
     def local(self) -> bool:
@@ -119,7 +120,8 @@ class FrontEnd:
 
     # ---- clients
 
-    def accepts(self, seen: int) -> bool:
+    def accepts(self, seen: int, session: int = 0) -> bool:
+        """`session`: of a client that returns, and owns no lock."""
         return self.phase is Phase.SERVING and self.zxid >= seen and self.peer.may_serve()
 
     def connect(self, connection: Connection) -> None:
@@ -128,7 +130,7 @@ class FrontEnd:
             self._close(self.connections[session], "the client has connected again")
         self.connections[session] = connection
         connection.asked_ms = connection.heard_ms = self.node.clock_ms
-        if self._relayed:
+        if self._relayed and self.node.sid not in self.group.identifying:
             self.group.ledger.relayed.add(session)
         if connection.returns:
             self._leases.wait(connection.number, connection.timeout_ms)
@@ -174,8 +176,14 @@ class FrontEnd:
         self, connection: Connection, request: Request | None, body: Body | None = None
     ) -> None:
         """Without a request it is a ping reply."""
-        connection.answered_ms = self.node.clock_ms
-        connection.socket.replied(request, self.zxid, body)
+        send = partial(connection.socket.replied, request, self.zxid, body)
+        if not self._withholds(connection, send):
+            connection.answered_ms = self.node.clock_ms
+            send()
+
+    def _withholds(self, connection: Connection, send: Callable[[], None]) -> bool:
+        """Whether `send` is called later. No session of this front-end owns a lock."""
+        return False
 
     # ---- roles
 
@@ -223,7 +231,7 @@ class FrontEnd:
         if self._has_gone_back():
             self.close_all("the zxid has gone back")
         self._before_snapshot = None
-        if relayed:
+        if relayed and self.node.sid not in self.group.identifying:
             self.group.ledger.relayed.update(self.connections)
         self._close_if(lambda one: one.writes_in_flight and not self._is_fenced(one), "no fence")
         if self.connections:
@@ -321,9 +329,9 @@ class FrontEnd:
     def _work(self, now_ms: int) -> None:
         leases = self._leases
         if now_ms >= self._gives_up_ms:
-            self.close_all("election.wait is over")
+            self._give_up(lambda _: True, "election.wait is over")
         if over := leases.overdue(now_ms):
-            self._close_if(lambda one: one.number in over, "lease")
+            self._give_up(lambda one: one.number in over, "lease")
         if self.phase is Phase.CLAIMING:
             self._fence()
         admitted, self._admitted = self._admitted, []
@@ -334,6 +342,10 @@ class FrontEnd:
         if self.phase is not Phase.WAITING and now_ms >= leases.ask_ms:
             leases.ask(now_ms)
             self.peer.report(TAGS + now_ms)
+
+    def _give_up(self, condition: Callable[[Connection], bool], reason: str) -> None:
+        """These connections cannot wait for the leader any longer."""
+        self._close_if(condition, reason)
 
     def _admit(self, connection: Connection) -> None:
         if connection.local:
@@ -508,4 +520,6 @@ class FrontEnd:
         for connection in self.connections.values():
             if znode in connection.watches:
                 connection.watches.remove(znode)
-                connection.socket.notified(znode, self.zxid)
+                send = partial(connection.socket.notified, znode, self.zxid)
+                if not self._withholds(connection, send):
+                    send()

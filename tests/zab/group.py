@@ -75,12 +75,15 @@ class Group:
         spares: int = 0,
         leases: bool = False,
         election_wait_ms: int | None = None,
+        staleness_ms: int = 0,
     ) -> None:
         """`spares`: so many servers more, which the first configuration does not name.
         `leases`: each session is served only under its own lease.
-        `election_wait_ms`: with `leases`, each server also has a `FrontEnd` that waits so long."""
+        `election_wait_ms`: with `leases`, each server also has a `FrontEnd` that waits so long.
+        `staleness_ms`: it is a `StaleFrontEnd` with this `observer.maxStaleness`."""
         self.leases = leases
         self.election_wait_ms = election_wait_ms
+        self.staleness_ms = staleness_ms
         self.random = random.Random(seed)
         self.settings = settings
         self.membership = members or membership(voters, observers)

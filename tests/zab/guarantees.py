@@ -156,6 +156,7 @@ class Guarantees:
         if body is None or not expiry or not self.clocks_agree:
             return
         self.group.count("expiries checked")
+        self.group.ledger.expired(body.session)
         for other in self.group.nodes.values():
             self._demand(
                 other is node or not other.front.answers(body.session),

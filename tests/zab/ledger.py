@@ -8,10 +8,13 @@
     abandoned  a write that the leader orders after the client has continued its session on another
                connection is not committed
     locks      no lease lasts longer than its session at the leader
+    timers     a reply from a member without a role does not keep the owner of a lock connected
+               beyond the expiry of its session
 
-A member and the observers behind it are one owner for the leader, with or without an election. So a
-write of an abandoned connection can be committed if the session has used such an observer, and the
-run counts it. It is still a violation if a member releases the write after its client has left.
+A member and the observers behind it are one owner for the leader. An observer master cannot refuse
+the write of an observer that states no identity, so it can be committed after its client has moved,
+and the run counts it. It is still a violation if a member releases the write after its client has
+left.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ if TYPE_CHECKING:
     from tests.zab.group import Group
 
 ZNODES = 16
-RULES = frozenset({"once", "order", "results", "reads", "watches", "abandoned"})
+RULES = frozenset({"once", "order", "results", "reads", "watches", "abandoned", "timers"})
 
 
 def znode_of(zxid: int) -> int:
@@ -58,7 +61,11 @@ class Ledger:
         self.latest: dict[int, int] = {}
         """The last connection that each session was granted on."""
         self.relayed: set[int] = set()
-        """The sessions that have had a connection behind an observer master."""
+        """The sessions that have had a connection on such an observer."""
+        self.revived: set[int] = set()
+        """The sessions that an observer has created again."""
+        self.timers: dict[int, int] = {}
+        """By session: when its client gives up a member that has answered without a role."""
         self._overtaken: set[int] = set()
         """Of these, the sessions in which a write of an abandoned connection was committed."""
         self._ordered_late: set[int] = set()
@@ -108,6 +115,12 @@ class Ledger:
         else:
             account.refused.add(xid)
             self._demand(xid not in account.committed, "results", write, "is committed and refused")
+
+    def expired(self, session: int) -> None:
+        """The first server delivers the expiry of a session."""
+        left_ms = self.timers.pop(session, 0) - self.group.now
+        what = f"session {session:x} expires {left_ms} ms before its client gives up"
+        self.group.checks.demand(left_ms <= 0, "timers", what)
 
     # ---- watches
 

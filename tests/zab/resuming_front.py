@@ -15,12 +15,14 @@ from tests.zab.front import HERE
 from tests.zab.front_end import LOCAL, TAGS, FrontEnd
 from tests.zab.leased_front import LeasedFront
 from tests.zab.network import Conn
+from tests.zab.stale_front_end import StaleFrontEnd
 from zkd.jute.protocol import Err, Op
 from zkd.jute.quorum import read_request, request
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.inputs import Txn
 from zkd.zab.learner import Learner
+from zkd.zab.leases import GRACE_MS
 
 if TYPE_CHECKING:
     from tests.zab.node import Node
@@ -29,7 +31,8 @@ if TYPE_CHECKING:
 class ResumingFront(LeasedFront):
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        self.front_end = FrontEnd(node, self)
+        self.front_end = (StaleFrontEnd if node.group.staleness_ms else FrontEnd)(node, self)
+        self.grace_ms = GRACE_MS if node.group.staleness_ms else 0
         self.roles = 0
         """It changes whenever a role ends."""
         self.detour: list[i.Input] | None = None
