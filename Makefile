@@ -152,7 +152,7 @@ repetitions: $(VENV)/.dev $(VENV)/.compiled system
 
 # Random faults on random ensembles, one seed after the other: docs/development/chaos.md. Needs root.
 MINUTES ?= 10
-SEED ?= 1
+SEED ?= 100
 chaos: $(VENV)/.dev $(VENV)/.compiled system
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins  # as installed; restarts are faster
 	$(BIN)/python -m tests.nemesis --minutes $(MINUTES) --seed $(SEED) $(NEMESIS_ARGS)

@@ -13,18 +13,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import ssl
 import struct
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from math import inf
 from typing import Any
 
-from tests.chaos.history import Event, History, Kind, Mark, Note, Op, State
+from tests.chaos.history import Event, History, Kind, Loss, Mark, Note, Op, State
 from tests.harness import wire
 
 RETRY_S = 0.02
+_MOST_PROBES = 127
+"""Linux allows no more keepalive probes."""
 CREATOR: tuple[wire.Acl, ...] = ((31, "auth", ""),)
 """All permissions for the logins of the client that creates the znode, and none for others."""
 Filler = Callable[[Op, wire.Reply], Op]
@@ -46,6 +50,7 @@ class _Connection(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.heard = time.monotonic()
+        self.loss = Loss.CLOSED
         self._unsent: list[bytes] = []
 
     def send(self, payload: bytes) -> None:
@@ -62,6 +67,12 @@ class _Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
         self.transport = transport
+        # A machine that has vanished and returned answers the next probe with a reset.
+        own = transport.get_extra_info("socket")
+        own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
+        own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
+        own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _MOST_PROBES)
 
     def data_received(self, data: bytes) -> None:
         self.heard = time.monotonic()
@@ -111,6 +122,8 @@ class Client:
         self.gate.set()
         self.silent = False
         """While it is True, this client alone does not connect."""
+        self.retry_s = RETRY_S
+        """The pause between two attempts to connect."""
         self._tries = number
         self.history = history
         self.timeout_ms = timeout_ms
@@ -164,6 +177,7 @@ class Client:
     def drop(self) -> None:
         """Cut the connection, as a network would; the client comes back by itself."""
         if self._connection is not None and self._connection.transport is not None:
+            self._connection.loss = Loss.DROPPED
             self._connection.transport.abort()
 
     async def _run(self) -> None:
@@ -176,7 +190,7 @@ class Client:
                 pass
             finally:
                 self._forget()
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(self.retry_s)
 
     @property
     def _patience_s(self) -> float:
@@ -210,6 +224,7 @@ class Client:
         while not connection.lost.done():
             now = time.monotonic()
             if now - connection.heard > self._patience_s:
+                connection.loss = Loss.SILENCE
                 return
             if now - pinged > self.timeout_ms / 3000:
                 pinged = now
@@ -242,8 +257,9 @@ class Client:
 
     def _forget(self) -> None:
         """The connection is gone: what was outstanding stays unanswered."""
-        if self.attached.is_set() and not self._closing:
-            self._mark(Note.LOST)
+        if self._connection is not None and self.attached.is_set() and not self._closing:
+            given_up_s = self._connection.heard + self._patience_s
+            self._mark(Note.LOST, self._connection.loss, latest_s=given_up_s)
         self.attached.clear()
         if self._connection is not None and self._connection.transport is not None:
             self._connection.transport.abort()
@@ -258,9 +274,10 @@ class Client:
         self._mark(Note.BROKEN, text)
         self.drop()
 
-    def _mark(self, note: Note, text: str = "") -> None:
-        tick, now = self.history.tick(), time.monotonic()
-        mark = Mark(note, tick, now, self.number, self.session, text, self.timeout_ms / 1000)
+    def _mark(self, note: Note, text: str = "", *, latest_s: float = inf) -> None:
+        tick, now = self.history.tick(), min(time.monotonic(), latest_s)
+        timeout_s = self.timeout_ms / 1000
+        mark = Mark(note, tick, now, self.number, self.session, text, timeout_s, self.at[0])
         self.history.marks.append(mark)
 
     def watches(self, folder: str) -> bool:

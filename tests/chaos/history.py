@@ -75,7 +75,7 @@ class Op:
     guard: str = ""
     """The lock znode whose existence a MULTI checks."""
     synced: int = 0
-    """For a GET that follows the answer to a sync: the tick at which that sync was called."""
+    """For a GET behind a sync, answered or on the same connection: the tick of that sync's call."""
 
     @property
     def answered(self) -> bool:
@@ -102,6 +102,8 @@ class Note(StrEnum):
 
     ATTACHED = "attached"
     LOST = "lost"
+    """The `text` is a `Loss`. `seconds` is when the client's library reports it: after a silence,
+    two thirds of the timeout after the last message."""
     EXPIRED = "expired"
     CLOSED = "closed"
     BROKEN = "broken"
@@ -111,6 +113,14 @@ class Note(StrEnum):
     """The load is over, and the sessions that have ended have had the time to expire."""
     FAULT = "fault"
     HEALED = "healed"
+
+
+class Loss(StrEnum):
+    """Why a client has lost its connection."""
+
+    CLOSED = "closed by the server"
+    SILENCE = "silent"
+    DROPPED = "dropped by the client"
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +136,8 @@ class Mark:
     text: str = ""
     timeout_s: float = 0.0
     """The timeout of the client's session."""
+    host: str = ""
+    """The address of the client's server."""
 
 
 @dataclass

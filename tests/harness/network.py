@@ -34,6 +34,7 @@ from tests.harness.process_tree import die_with_parent
 _CLONE_NEWNET = 0x40000000
 _READY_WITHIN_S = 10.0
 _NOBODY = "02:00:00:00:00:00"
+_INTERFACES = ("peer0", "client0")
 _libc = ctypes.CDLL(None, use_errno=True)
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -78,7 +79,7 @@ class Loopback:
 
 def missing() -> str | None:
     """Why there can be no such network here, or None."""
-    for tool in ("ip", "tc", "nsenter", "unshare"):
+    for tool in ("ip", "tc", "ss", "nsenter", "unshare"):
         if shutil.which(tool) is None:
             return f"no {tool} on this machine"
     done = subprocess.run(["unshare", "--net", "true"], capture_output=True, text=True, check=False)
@@ -133,6 +134,11 @@ class Namespace:
 
     def drop_nothing(self, interface: str) -> None:
         self._run(f"tc qdisc del dev {interface} root")
+
+    def reset(self, network: str) -> None:
+        """Abort this namespace's TCP connections to the addresses of a network. The kernel sends
+        each peer a reset. It needs CONFIG_INET_DIAG_DESTROY."""
+        self._run(f"ss --kill --tcp --numeric state connected dst {network}")
 
     def _run(self, command: str, lines: str = "") -> None:
         arguments = [*self.prefix, *command.split()]
@@ -289,6 +295,26 @@ class Network:
         for sid, member in self.members.items():
             if hosts := [self.peer_host(receiver) for sender, receiver in links if sender == sid]:
                 member.ip_batch([f"neigh {command.format(host)}" for host in hosts])
+
+    def reset(self, sid: int) -> None:
+        """Reset a member's connections to the other members. No link is cut."""
+        self.members[sid].reset("198.18.0.0/24")
+
+    def reset_clients(self, sid: int) -> None:
+        """Reset a member's connections to its clients."""
+        self.members[sid].reset(f"198.18.{sid}.1/32")
+
+    def vanish(self, sid: int) -> None:
+        """No packet leaves a member's machine, until `reappear`."""
+        for interface in _INTERFACES:
+            self.members[sid].drop_all(interface)
+
+    def reappear(self, sid: int) -> None:
+        """The reverse of `vanish`. As after a boot, the machine knows no earlier connection."""
+        self.reset(sid)
+        self.reset_clients(sid)
+        for interface in _INTERFACES:
+            self.members[sid].drop_nothing(interface)
 
     def delay(self, sid: int, ms: float, loss: float = 0.0) -> None:
         """From now on all frames between a member and the others come this much later, each way.

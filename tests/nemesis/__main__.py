@@ -16,9 +16,8 @@ import click
 
 from tests.harness import clocks, disks, network
 from tests.harness.servers import ROOT
-from tests.nemesis import results
+from tests.nemesis import results, safeguards
 from tests.nemesis.kinds import KINDS, ON_DISKS
-from tests.nemesis.load import SHAPE
 from tests.nemesis.plan import Plan, plan
 from tests.nemesis.run import HEALS_WITHIN_S, Options, run
 
@@ -48,14 +47,19 @@ _REPEATED = ("server", "episode", "without", "heals_within", "pace")
 @click.option(
     "--pace",
     type=click.FloatRange(0, min_open=True),
-    default=SHAPE.pace_s,
-    help="Mean pause of the load's workers, in seconds.",
+    help="Mean pause of the load's workers, in seconds. The default depends on the seed.",
 )
 @click.option(
     "--out",
     type=click.Path(path_type=Path, file_okay=False),
     default=ROOT / "build" / "nemesis",
     help=f"The directory of {RESULTS} and of failed runs.",
+)
+@click.option(
+    "--switch-off",
+    type=click.Choice([*safeguards.SAFEGUARDS, "each"]),
+    multiple=True,
+    help="Only show that the nemesis fails without this safeguard of zkd.",
 )
 @click.option("--verbose", is_flag=True, help="Print each episode as it begins.")
 @click.option("--plan", "shows_plan", is_flag=True, help="Only print the seed's plan.")
@@ -67,8 +71,9 @@ def main(
     episode: tuple[int, ...],
     without: tuple[str, ...],
     heals_within: float,
-    pace: float,
+    pace: float | None,
     out: Path,
+    switch_off: tuple[str, ...],
     verbose: bool,
     shows_plan: bool,
     shows_table: bool,
@@ -100,6 +105,13 @@ def main(
     signal.signal(signal.SIGINT, signal.default_int_handler)  # background jobs ignore it
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     options = Options(out, server, heals_within, pace, click.echo if verbose else lambda _: None)
+    if switch_off:
+        names = safeguards.SAFEGUARDS if "each" in switch_off else switch_off
+        try:
+            noticed = [safeguards.is_noticed(name, options, click.echo) for name in names]
+        except safeguards.Outdated as error:
+            raise click.ClickException(str(error)) from None
+        sys.exit(not all(noticed))
     end, failed = time.monotonic() + 60 * minutes, []
     for number in itertools.count(seed):
         result = run(planned(number), options)

@@ -20,11 +20,13 @@ _EXPLAINED = {
     "freeze-process": _STALLED,
     "freeze": _STALLED,
     "freeze-all": _STALLED,
+    "strand": _STALLED,
+    "bypass": _STALLED,
 }
 """Patterns for the log of the member that is struck. A disk that is gone explains every error."""
 _EXPLAINED_ANYWHERE = {"foreign": r"member\.other_ensemble"}
 
-_MENDED = r'client\.failed error="AssertionError: reply \d+ to request \d+"'
+_MENDED = r'client\.failed error="IndexError: list index out of range"'
 """Faults of the last release that this checkout has mended: see CHANGELOG.md."""
 
 
@@ -34,7 +36,10 @@ def is_mended(line: str) -> bool:
 
 
 def is_explained(line: str, sid: int, faults: Iterable[Fault]) -> bool:
-    """Whether one of these faults explains an error in the log of a member."""
+    """Whether one of these faults explains an error in the log of a member. No fault explains
+    `client.failed`, which is always a defect."""
+    if " client.failed " in line:
+        return False
     for fault in faults:
         own = _EXPLAINED.get(fault.kind) if sid in fault.members else None
         pattern = _EXPLAINED_ANYWHERE.get(fault.kind, own)

@@ -6,8 +6,10 @@ A function may wait for as long as it likes: the run limits the whole episode.
 from __future__ import annotations
 
 import asyncio
+import math
 import shutil
 import signal
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -20,10 +22,17 @@ from tests.nemesis.plan import Fault
 from tests.nemesis.site import Site, last_release
 
 FOREVER = float("inf")
+_RESETS_EVERY_S = 0.7
+_FILLS_WITHIN_S = 0.4
+"""The clients of a member have writes in flight after this time."""
 
 
 class NotDone(Exception):
     """The fault has no target at the moment. It is not counted."""
+
+
+class Wrong(Exception):
+    """A member or an operation has done what it must not do."""
 
 
 # -- processes ---------------------------------------------------------------------------------
@@ -71,6 +80,43 @@ async def freeze(site: Site, fault: Fault) -> None:
         site.thaw(sid)
 
 
+async def vanish(site: Site, fault: Fault) -> None:
+    """The machine stops, and no peer or client gets a reset until it has started again."""
+    (sid,) = fault.members
+    async with site.held(sid):
+        await asyncio.to_thread(site.network.vanish, sid)
+        await site.crash(sid)
+        await asyncio.sleep(fault.lasts_s)
+        await asyncio.to_thread(site.network.reappear, sid)
+
+
+async def strand(site: Site, fault: Fault) -> None:
+    """The member loses its role at once, and freezes while it waits for a leader."""
+    (sid,) = fault.members
+    waits_s = fault.lasts_s / 6
+    await asyncio.to_thread(site.network.cut, fault.cuts)
+    await asyncio.to_thread(site.network.reset, sid)
+    await asyncio.sleep(waits_s)
+    await freeze(site, replace(fault, lasts_s=fault.lasts_s - waits_s))
+    await asyncio.to_thread(site.network.mend, fault.cuts)
+
+
+async def bypass(site: Site, fault: Fault) -> None:
+    """A relay or an observer master is frozen with an observer's writes in its socket. The observer
+    finds another way to the leader, and then the old writes arrive too."""
+    for sid in site.places.keys() - site.voters:
+        feeder = await site.feeder(sid)
+        if feeder and await site.mode(feeder) in ("follower", "observer"):
+            break
+    else:
+        raise NotDone
+    await asyncio.to_thread(site.freeze, feeder)
+    await asyncio.sleep(_FILLS_WITHIN_S)
+    await asyncio.to_thread(site.network.reset, sid)
+    await asyncio.sleep(fault.lasts_s - _FILLS_WITHIN_S)
+    site.thaw(feeder)
+
+
 async def rolling_restart(site: Site, fault: Fault) -> None:
     for sid in fault.members:
         async with site.held(sid):
@@ -108,6 +154,14 @@ async def _cut_for(site: Site, fault: Fault, seconds: float) -> None:
     await asyncio.to_thread(site.network.cut, fault.cuts)
     await asyncio.sleep(seconds)
     await asyncio.to_thread(site.network.mend, fault.cuts)
+
+
+async def reset(site: Site, fault: Fault) -> None:
+    """The member's connections are reset again and again, so also while it rejoins."""
+    once = site.network.reset if fault.kind == "reset" else site.network.reset_clients
+    for _ in range(math.ceil(fault.lasts_s / _RESETS_EVERY_S)):
+        await asyncio.to_thread(once, *fault.members)
+        await asyncio.sleep(_RESETS_EVERY_S)
 
 
 async def cut_clients(site: Site, fault: Fault) -> None:
@@ -189,6 +243,8 @@ async def foreign(site: Site, fault: Fault) -> None:
         (data / "myid").unlink()
     await until_async(lambda: four_letters_async(site.address(sid), "srvr"), FOREVER)
     await asyncio.sleep(fault.lasts_s)
+    if mode := await site.mode(sid):
+        raise Wrong(f"member {sid} serves as {mode} with the data of another ensemble")
     async with site.held(sid):
         await site.crash(sid)
         await asyncio.to_thread(site.drop_data, sid)

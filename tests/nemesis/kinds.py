@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from tests.nemesis.topology import APACHE, PREVIOUS, Topology
+from tests.nemesis.topology import APACHE, PREVIOUS, Layout, Topology
 
 
 class Aim(Enum):
@@ -13,6 +13,7 @@ class Aim(Enum):
 
     ONE = auto()
     FOLLOWER = auto()
+    OBSERVERS = auto()
     SOME = auto()
     """At least two members, but not all."""
     ALL = auto()
@@ -27,6 +28,10 @@ class Needs(Enum):
     """The member that is struck runs zkd."""
     ONLY_ZKD = auto()
     TWO_RELEASES = auto()
+    NO_GROUPS = auto()
+    """An incremental reconfiguration is refused where there are groups."""
+    MODES = auto()
+    RELAYED = auto()
 
     def met_by(self, topology: Topology) -> bool:
         return {
@@ -35,6 +40,9 @@ class Needs(Enum):
             Needs.ZKD: set(topology.releases) != {APACHE},
             Needs.ONLY_ZKD: APACHE not in topology.releases,
             Needs.TWO_RELEASES: PREVIOUS in topology.releases,
+            Needs.NO_GROUPS: topology.modes.layout is not Layout.GROUPS,
+            Needs.MODES: topology.has_modes,
+            Needs.RELAYED: topology.modes.is_relayed,
         }[self]
 
 
@@ -58,10 +66,21 @@ class Kind:
     needs: Needs = Needs.NOTHING
     amounts: tuple[int, ...] = (0,)
     weight: int = 1
+    lasts_s: tuple[float, float] = (0.2, 3.2)
 
 
 _VOLUME = (PROCESSES, DISK, FILES)
 _JUMPS_S = (-172_800, -3600, -20, 20, 3600, 172_800)
+_LONG_S = (4.0, 11.0)
+"""Longer than the short sessions, and often longer than `election.wait` after `syncLimit`."""
+
+
+def _of_modes(
+    name: str, title: str, aim: Aim, *claims: str, lasts_s: tuple[float, float] = (0.2, 3.2)
+) -> Kind:
+    return Kind(name, title, aim, claims, Needs.MODES, weight=5, lasts_s=lasts_s)
+
+
 _ALL = (
     Kind("kill-process", "One process is killed", Aim.ONE, (PROCESSES,), Needs.ZKD, weight=4),
     Kind("kill", "A member is killed", Aim.ONE, (PROCESSES,), weight=2),
@@ -88,17 +107,42 @@ _ALL = (
     Kind("clock", "A wall clock jumps", Aim.ONE, (CLOCK,), Needs.CLOCKS, _JUMPS_S, weight=2),
     Kind("wipe", "A volume is wiped", Aim.ONE, (*_VOLUME, MEMBERSHIP)),
     Kind("foreign", "A foreign volume is mounted", Aim.ONE, (*_VOLUME, MEMBERSHIP), Needs.ONLY_ZKD),
-    Kind("change-role", "Reconfiguration: a role changes", Aim.ONE, (MEMBERSHIP,)),
-    Kind("remove", "Reconfiguration: a member leaves and returns", Aim.ONE, (MEMBERSHIP,)),
+    Kind("change-role", "Reconfiguration: a role changes", Aim.ONE, (MEMBERSHIP,), Needs.NO_GROUPS),
+    Kind(
+        "remove",
+        "Reconfiguration: a member leaves and returns",
+        Aim.ONE,
+        (MEMBERSHIP,),
+        Needs.NO_GROUPS,
+    ),
     Kind("move-leader", "The leader is moved", Aim.FOLLOWER, (MEMBERSHIP,), Needs.ONLY_ZKD),
     Kind("rolling-restart", "Rolling restart", Aim.ALL, (PROCESSES,)),
     Kind("change-release", "Upgrade or downgrade", Aim.ONE, (PROCESSES,), Needs.TWO_RELEASES),
     Kind("backup", "Backup, restored elsewhere", Aim.ONE, (FILES, BACKUP), Needs.ZKD),
     Kind("restore", "Restore of a subtree", Aim.ONE, (FILES, SUBTREE), Needs.ONLY_ZKD),
+    _of_modes("long-cut", "Long partition: a member", Aim.ONE, LINKS, lasts_s=_LONG_S),
+    _of_modes(
+        "cut-observers", "Long partition: all observers", Aim.OBSERVERS, LINKS, lasts_s=_LONG_S
+    ),
+    _of_modes(
+        "strand", "A member is cut off, then frozen", Aim.ONE, LINKS, PROCESSES, lasts_s=_LONG_S
+    ),
+    _of_modes("vanish", "A machine vanishes", Aim.ONE, PROCESSES, lasts_s=(0.2, 6.0)),
+    _of_modes("reset", "Connections between members are reset", Aim.ONE),
+    _of_modes("reset-clients", "Connections of clients are reset", Aim.ONE),
+    Kind(
+        "bypass",
+        "An observer leaves a frozen relay or master",
+        Aim.ALL,
+        (PROCESSES,),
+        Needs.RELAYED,
+        weight=8,
+        lasts_s=(1.2, 2.2),
+    ),
 )
 KINDS = {kind.name: kind for kind in _ALL}
 ON_DISKS = frozenset({"disk-full", "disk-slow", "disk-fails", "power", "power-all"})
 """The kinds that need tests/harness/disks.py."""
 NOT_FOR_APACHE = frozenset(
-    kind.name for kind in _ALL if kind.needs not in (Needs.NOTHING, Needs.CLOCKS)
+    kind.name for kind in _ALL if kind.needs not in (Needs.NOTHING, Needs.CLOCKS, Needs.NO_GROUPS)
 )

@@ -7,8 +7,12 @@ No client is told when its session expires, but answers prove until when it has 
   called a third of the session timeout after the answer to a write, and was acknowledged too, the
   leader has heard of the first. The session then lives for two thirds of the timeout from the call
   of the first, which is as long as clients rely on a silent server.
-- With `leases` every answer proves that the session lived when its request was called. Members of
-  zkd promise that, and members of Apache ZooKeeper do not.
+- With `Promises.leases` every answer proves that the session lived when its request was called.
+  Members of zkd promise that, and members of Apache ZooKeeper do not.
+- With `Promises.connected` a session with an ephemeral znode lives while its client's library says
+  that it is connected.
+
+A local session ends when its client moves. It becomes global with its first ephemeral znode.
 
 sessions (`sessions`)
     No client is told that its session has expired while it provably lives. A client that is not
@@ -33,6 +37,17 @@ REPORTED_AFTER, RELIED_ON = 1 / 3, 2 / 3
 """Parts of the session timeout."""
 
 
+@dataclass(frozen=True, slots=True)
+class Promises:
+    """What an ensemble promises about sessions, beyond Apache ZooKeeper's defaults."""
+
+    leases: bool = False
+    """No member answers a session that has expired."""
+    connected: bool = False
+    """A client loses its connection before it can lose an ephemeral znode."""
+    local_sessions: bool = False
+
+
 @dataclass
 class Lifetime:
     """What answers prove of one session."""
@@ -50,16 +65,21 @@ class Lifetime:
     """The tick at which its close was called."""
     ended: float = inf
     """The tick at which its client gave it up."""
+    connected: list[tuple[int, float]] = field(default_factory=list)
+    """For each connection that proves its life: the first tick, and the time of the end."""
+    is_local: bool = False
 
     def lives_at(self, tick: int, seconds: float) -> bool:
         """Whether it provably lives at a moment."""
-        return tick < self.tick or (tick < self.closing and seconds < self.until_s)
+        is_connected = any(since < tick and seconds < end_s for since, end_s in self.connected)
+        is_relied_on = is_connected or seconds < self.until_s
+        return tick < self.tick or (tick < self.closing and is_relied_on)
 
 
 Lifetimes = dict[int, Lifetime]
 
 
-def lifetimes(history: History, *, leases: bool) -> Lifetimes:
+def lifetimes(history: History, promises: Promises) -> Lifetimes:
     """The lifetime of each session."""
     found: Lifetimes = defaultdict(Lifetime)
     for mark in history.marks:
@@ -68,11 +88,20 @@ def lifetimes(history: History, *, leases: bool) -> Lifetimes:
             life.client, life.timeout_s = mark.client, mark.timeout_s
             life.attachments += 1
             life.tick = life.tick or mark.tick
-        elif mark.note in (Note.EXPIRED, Note.CLOSED):
-            found[mark.session].ended = min(found[mark.session].ended, mark.tick)
+            life.is_local = promises.local_sessions
+            if promises.connected:
+                life.connected.append((mark.tick, inf))
+        elif mark.note in (Note.LOST, Note.EXPIRED, Note.CLOSED):
+            life = found[mark.session]
+            if life.connected:
+                since, end_s = life.connected.pop()
+                life.connected.append((since, min(end_s, mark.seconds)))
+            if mark.note is not Note.LOST:
+                life.ended = min(life.ended, mark.tick)
     last_write_s: dict[int, float] = {}
     for op in reversed(history.ops):  # a session's answers are recorded in the order of its calls
         life = found[op.session]
+        life.is_local &= not (op.ephemeral and op.answered)
         if op.kind is Kind.CLOSE:
             life.closing = min(life.closing, op.called)
         elif op.answered and op.writes:
@@ -80,7 +109,7 @@ def lifetimes(history: History, *, leases: bool) -> Lifetimes:
             last_s = last_write_s.setdefault(op.session, op.called_s)
             if op.returned_s + life.timeout_s * REPORTED_AFTER <= last_s:
                 life.until_s = max(life.until_s, op.called_s + life.timeout_s * RELIED_ON)
-        elif op.answered and leases:
+        elif op.answered and promises.leases:
             life.tick = max(life.tick, op.called)
     return found
 
@@ -102,7 +131,9 @@ def sessions(history: History, lives: Lifetimes) -> Iterator[Violation]:
                 yield Violation("sessions", text, mark.tick)
         elif mark.note in (Note.CLOSED, Note.EXPIRED):
             own.pop(mark.client, None)
-            if mark.note is Note.EXPIRED and lives[mark.session].lives_at(mark.tick, mark.seconds):
+            life = lives[mark.session]
+            is_early = not life.is_local and life.lives_at(mark.tick, mark.seconds)
+            if mark.note is Note.EXPIRED and is_early:
                 text = f"client {mark.client}'s session 0x{mark.session:x} expired too early"
                 yield Violation("sessions", text, mark.tick)
 

@@ -1,7 +1,8 @@
 """Judges a lock that is made of sequential ephemeral znodes. The suffix is the fencing token.
 
 A holder believes in its lock until it calls the delete of its znode, and as long as its session
-provably lives (tests.nemesis.lifetimes).
+provably lives (tests.nemesis.lifetimes). Where the ensemble promises it, that includes all the
+time in which the holder's library says that it is connected.
 
 locks (`locks`)
     No two holders believe in the lock at the same moment. Each has a greater token than the last.

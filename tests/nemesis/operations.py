@@ -18,7 +18,7 @@ from tests.chaos.history import History
 from tests.harness import wire
 from tests.harness.old_releases import stored_tree
 from tests.harness.trees import CONFIG, Tree
-from tests.nemesis.faults import NotDone
+from tests.nemesis.faults import NotDone, Wrong
 from tests.nemesis.plan import Fault
 from tests.nemesis.site import SUPERUSER, Site
 
@@ -30,10 +30,6 @@ _AGAIN_AFTER_S = 0.3
 _MZXID = 1
 """Its place in a Stat."""
 Found = TypeVar("Found")
-
-
-class Wrong(Exception):
-    """An operation has reported success, but its result is wrong."""
 
 
 class Operator:

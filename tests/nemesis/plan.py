@@ -12,12 +12,13 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from tests.nemesis.kinds import KINDS, NOT_FOR_APACHE, SHARED, Aim, Kind
-from tests.nemesis.topology import APACHE, Topology, choose
+from tests.nemesis.topology import APACHE, Topology, choose, choose_with_modes
 
+MODES_FROM = 100
+"""Lower seeds mix releases. From this seed on, ensembles have modes such as relays."""
 EPISODES = 15
 FAULTS_AT_ONCE = (1, 1, 1, 2, 3, 4, 4, 5)
 BEGINS_S = (0.0, 1.5)
-LASTS_S = (0.2, 3.2)
 Link = tuple[int, int]
 """A sender and a receiver."""
 
@@ -99,7 +100,7 @@ class Plan:
 def plan(seed: int) -> Plan:
     """The run of a seed."""
     rng = random.Random(seed)
-    topology = choose(rng)
+    topology = choose(rng) if seed < MODES_FROM else choose_with_modes(rng, seed)
     episodes = (Episode(number, _faults(rng, topology)) for number in range(1, EPISODES + 1))
     return Plan(seed, topology, tuple(episodes))
 
@@ -131,7 +132,7 @@ def _fault(rng: random.Random, topology: Topology, kind: Kind) -> Fault:
         kind.name,
         members,
         begins_s=round(rng.uniform(*BEGINS_S), 2),
-        lasts_s=round(rng.uniform(*LASTS_S), 2),
+        lasts_s=round(rng.uniform(*kind.lasts_s), 2),
         amount=rng.choice(kind.amounts),
         process=rng.choice(processes) if kind.name.endswith("-process") else "",
         cuts=tuple(sorted(_cuts(rng, kind.name, members, topology.size))),
@@ -145,6 +146,8 @@ def _members(rng: random.Random, topology: Topology, aim: Aim) -> tuple[int, ...
         return (0 if rng.random() < 0.45 else rng.randrange(1, size),)
     if aim is Aim.FOLLOWER:
         return (rng.randrange(1, voters),)
+    if aim is Aim.OBSERVERS:
+        return tuple(range(voters, size))
     if aim is Aim.SOME:
         return tuple(rng.sample(range(size), rng.randrange(2, size)))
     return (*rng.sample(range(voters), voters), *range(voters, size))
@@ -153,8 +156,8 @@ def _members(rng: random.Random, topology: Topology, aim: Aim) -> tuple[int, ...
 def _cuts(rng: random.Random, kind: str, members: Sequence[int], size: int) -> set[Link]:
     first = members[0]
     rest = [member for member in range(size) if member != first]
-    if kind in ("isolate", "flapping"):
-        return _between([first], rest)
+    if kind in ("isolate", "flapping", "long-cut", "strand", "cut-observers"):
+        return _between(members, set(range(size)) - set(members))
     if kind == "halves":
         return _between(members[0::2], members[1::2])
     if kind == "bridge":

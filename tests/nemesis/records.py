@@ -64,6 +64,22 @@ def differences(
     yield from _skipped(changes, spans)
 
 
+def overtaken(history: History, changes: Iterable[Change]) -> Iterator[Finding]:
+    """The writes that were executed after a later write of their session."""
+    writers = _writers(history)
+    latest: dict[int, Op] = {}
+    for change in sorted(changes, key=lambda one: one.zxid):
+        if change.op == "setData" and (op := writers.get((change.path, change.value))):
+            last = latest.setdefault(op.session, op)
+            if op.called < last.called:
+                yield (
+                    f"out of order: {change}, of {describe(op)}, follows {describe(last)}",
+                    op.called,
+                )
+            else:
+                latest[op.session] = op
+
+
 def _covers(spans: Iterable[Span], after: int, upto: int) -> bool:
     return any(first <= after and upto <= last for first, last in spans)
 

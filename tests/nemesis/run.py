@@ -9,6 +9,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from tests.chaos.checker import Violation
@@ -16,11 +17,12 @@ from tests.chaos.harness import Outcome
 from tests.chaos.history import History, Note
 from tests.ensembles.scenes import below, same_trees
 from tests.harness.network import Network
-from tests.harness.servers import folder_for
-from tests.nemesis import errors, faults, verdict
+from tests.harness.servers import ROOT, folder_for
+from tests.nemesis import connections, errors, faults, verdict
 from tests.nemesis.kinds import ON_DISKS
-from tests.nemesis.load import SHAPE, NemesisLoad
-from tests.nemesis.operations import Operator, Wrong, differences_of_copy, wrong_in_copy
+from tests.nemesis.lifetimes import Promises
+from tests.nemesis.load import RESIDENT_SHAPE, SHAPE, NemesisLoad, ResidentLoad
+from tests.nemesis.operations import Operator, differences_of_copy, wrong_in_copy
 from tests.nemesis.plan import Episode, Fault, Plan
 from tests.nemesis.results import EpisodeResult, Result
 from tests.nemesis.site import Site
@@ -29,6 +31,8 @@ TOP = "/load"
 HEALS_WITHIN_S = 60.0
 CALM_S = 0.3
 """Of load between two episodes."""
+_ON_THE_WAY_S = 1.5
+"""The age of an observer's data does not include the time that a packet spends on a slow line."""
 _THREADS = 64
 """A fault must never wait for a thread."""
 _NOT_KEPT = shutil.ignore_patterns("run")
@@ -37,14 +41,16 @@ Strike = Callable[[Site, Fault], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """`out` gets what a failed run leaves. `pace_s` is the mean pause of the load's workers."""
+    """`out` gets what a failed run leaves. `pace_s` is the mean pause of the load's workers;
+    without it, the load chooses. `sources` has the zkd that runs in place of this checkout."""
 
     out: Path
     server: str = "zkd"
     heals_within_s: float = HEALS_WITHIN_S
-    pace_s: float = SHAPE.pace_s
+    pace_s: float | None = None
     say: Callable[[str], object] = lambda _: None
     """Is told each step."""
+    sources: Path = ROOT
 
     def kept(self, seed: int) -> Path:
         return self.out / f"{self.server}-{seed}"
@@ -56,13 +62,18 @@ class Stopped(Exception):
 
 def strikes(operator: Operator) -> dict[str, Strike]:
     """How each kind of fault is done."""
-    partitions = ("isolate", "halves", "bridge", "hub", "one-way", "random-links")
+    partitions: tuple[str, ...] = ("isolate", "halves", "bridge", "hub", "one-way", "random-links")
+    partitions += ("long-cut", "cut-observers")
     return {
         "kill-process": faults.kill_process,
         **dict.fromkeys(("kill", "kill-some", "kill-all"), faults.kill),
         "freeze-process": faults.freeze_process,
         **dict.fromkeys(("freeze", "freeze-all"), faults.freeze),
         **dict.fromkeys(partitions, faults.partition),
+        "strand": faults.strand,
+        "vanish": faults.vanish,
+        "bypass": faults.bypass,
+        **dict.fromkeys(("reset", "reset-clients"), faults.reset),
         "flapping": faults.flapping,
         "cut-clients": faults.cut_clients,
         **dict.fromkeys(("delay", "loss"), faults.bad_line),
@@ -87,7 +98,8 @@ def run(plan: Plan, options: Options) -> Result:
     """Play a plan. If it fails, the directories, the logs and the history go to `options.kept`."""
     began = time.monotonic()
     with folder_for("nemesis") as folder, Network(plan.topology.size) as network, network.inside():
-        site = Site(folder, plan.topology, network, own_disks=bool(plan.kinds & ON_DISKS))
+        own_disks = bool(plan.kinds & ON_DISKS)
+        site = Site(folder, plan.topology, network, own_disks=own_disks, checkout=options.sources)
         with site.equipped():
             one = _Run(plan, options, site)
             asyncio.run(one.play())
@@ -125,16 +137,21 @@ class _Run:
         self._errors_seen = dict.fromkeys(site.places, 0)
         self._old = set(site.sources)
         """The members that ran the last release when the logs were last read."""
+        self._periods: list[connections.Period] = []
+        self._log_ends = dict.fromkeys(site.places, 0)
+        self.load = self._load()
+
+    def _load(self) -> NemesisLoad:
+        site, topology, options = self.site, self.plan.topology, self.options
+        shape = RESIDENT_SHAPE if topology.has_modes else SHAPE
         # The sessions of the working clients outlive the longest outage that is allowed.
-        shape = replace(SHAPE, timeout_ms=int(options.heals_within_s * 1000), pace_s=options.pace_s)
-        self.load = NemesisLoad(
-            site.load_addresses(),
-            self.history,
-            plan.seed,
-            shape,
-            top=TOP,
-            tls=site.tls,
-            login=site.login,
+        timeout_ms = int(options.heals_within_s * 1000)
+        shape = replace(shape, timeout_ms=timeout_ms, pace_s=options.pace_s or shape.pace_s)
+        addresses = site.load_addresses()
+        observers = addresses[topology.voters :]
+        kind = partial(ResidentLoad, observers=observers) if topology.has_modes else NemesisLoad
+        return kind(
+            addresses, self.history, self.plan.seed, shape, TOP, tls=site.tls, login=site.login
         )
 
     async def play(self) -> None:
@@ -184,6 +201,7 @@ class _Run:
             if self.zkd:
                 await self.operator.prepare(self.zkd[0])
             await self.load.start()
+        self._read_logs()
 
     async def _episode(self, episode: Episode) -> None:
         await asyncio.sleep(CALM_S)
@@ -226,12 +244,13 @@ class _Run:
         async with self._limited("all trees are equal", self.options.heals_within_s):
             tree = below(await same_trees(self.site), TOP)
             while self.zkd:
-                copy = await self.operator.copy(self.zkd[-1])
+                # Only the member of the first backup adds all transactions since then.
+                copy = await self.operator.copy(self.zkd[0])
                 if not (different := differences_of_copy(tree, copy, TOP)):
                     break
                 before, tree = tree, below(await same_trees(self.site), TOP)
                 if tree == before:  # otherwise a session that nobody could close has expired
-                    raise Wrong(f"the restored backup differs at {different[:5]}")
+                    raise faults.Wrong(f"the restored backup differs at {different[:5]}")
 
     def _read_logs(self) -> None:
         """A fault also explains errors during the next episode: some work is retried late."""
@@ -250,6 +269,15 @@ class _Run:
             if is_on_trial and not errors.may_exit(sid, recent):
                 self._violation("log", f"member {sid} has exited with status {status}")
         self.site.exits.clear()
+        self._end_period()
+
+    def _end_period(self) -> None:
+        site, ends = self.site, self._log_ends
+        self._log_ends = {sid: site.log_end(sid) for sid in site.places}
+        logs = {sid: site.log_from(sid, ends[sid]) for sid in site.places}
+        begin_s = self._periods[-1].end_s if self._periods else 0.0
+        struck = [fault for one in self.played if one.begin_s > begin_s for fault in one.faults]
+        self._periods.append(connections.Period(begin_s, time.monotonic(), struck, logs))
 
     def _note(self, text: str) -> None:
         line = f"{time.strftime('%H:%M:%S', time.gmtime())} {text}"
@@ -263,19 +291,30 @@ class _Run:
     def judge(self) -> Result:
         """The result, when all members have ended."""
         history, found = self.history, self.outcome.violations
-        for one in verdict.judge(history, leases=len(self.zkd) == len(self.site.places)):
+        topology = self.plan.topology
+        leases = len(self.zkd) == topology.size
+        promises = Promises(leases, topology.is_current, topology.modes.local_sessions)
+        for one in verdict.judge(history, promises):
             during = self._played_at(one.tick)
             if not (
                 during and one.check == "answers" and errors.may_refuse(one.text, during.faults)
             ):
                 found.append(one)
+        sids = {self.site.address(sid)[0]: sid for sid in self.site.places}
+        if topology.is_current:
+            found += connections.ruled_out(history, topology, sids, self._periods)
+        if staleness_s := topology.modes.max_staleness_s:
+            observers = [host for host, sid in sids.items() if sid > topology.voters]
+            found += verdict.too_old(history, observers, staleness_s + _ON_THE_WAY_S)
         for zxid, tree in self.operator.copies:
             found += [Violation("backup", text, 0) for text in wrong_in_copy(history, zxid, tree)]
         if self.is_complete and self.zkd:
             last = max(op.zxid for op in history.ops if op.answered and op.writes)
             found += verdict.backed_up(history, TOP, self.operator.backup_directory, upto=last)
             for sid in self.zkd:
-                recorded = verdict.recorded(history, TOP, self.site.data(sid), upto=last)
+                recorded = verdict.recorded(
+                    history, TOP, self.site.data(sid), upto=last, ordered=topology.is_current
+                )
                 found += [replace(one, text=f"member {sid}: {one.text}") for one in recorded]
         for played in self.played:
             gap_s = verdict.longest_without_writes(history, played.begin_s, played.end_s)

@@ -27,13 +27,14 @@ from tests.harness.mixed_ensemble import FLAGS, MixedEnsemble
 from tests.harness.network import Network
 from tests.harness.reference import Reference
 from tests.harness.release_sources import unpacked
-from tests.harness.servers import ROOT, Server, Zkd
+from tests.harness.servers import Server, Zkd
 from tests.harness.trees import READER
 from tests.harness.waiting import until_async
 from tests.harness.words import four_letters_async
-from tests.nemesis.topology import APACHE, PREVIOUS, ZKD, Topology
+from tests.nemesis.topology import APACHE, PREVIOUS, ZKD, Layout, Topology
 
 SECURE_PORT = 2281
+OBSERVER_MASTER_PORT = 2191
 SUPERUSER = b"super:test"
 SETTINGS = {
     "tickTime": "250",
@@ -72,17 +73,39 @@ def last_release() -> Path:
     return cached("release", f"{commit} {sys.version}".encode(), build) / "sources"
 
 
+def _mode_settings(topology: Topology) -> dict[str, str]:
+    modes = topology.modes
+    settings = {
+        Layout.PLAIN: {},
+        Layout.RELAY: {"region.home": "1,2,3", "region.east": "4,5"},
+        Layout.MASTERS: {"observerMasterPort": str(OBSERVER_MASTER_PORT)},
+        Layout.FOLLOWER_RELAY: {"region.home": "2,3", "region.east": "1,4"},
+        Layout.GROUPS: {"group.1": "1:2", "group.2": "3", "group.3": "4"},
+    }[modes.layout]
+    if modes.max_staleness_s:
+        settings["observer.maxStaleness"] = f"{modes.max_staleness_s}s"
+    if modes.local_sessions:
+        settings |= {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
+    if modes.preferred_leader:
+        settings |= {"leader.preferred": "2,1", "leader.preferred.after": "5s"}
+    if modes.zeromq:
+        settings["bus.transport"] = "zeromq"
+    return settings
+
+
 class Site(MixedEnsemble):
-    """Use it inside `equipped`. Without `own_disks`, data directories are on the machine's disk."""
+    """Use it inside `equipped`. Without `own_disks`, data directories are on the machine's disk.
+    `checkout` has the sources of the members that do not run a release."""
 
     def __init__(
-        self, folder: Path, topology: Topology, network: Network, *, own_disks: bool
+        self, folder: Path, topology: Topology, network: Network, *, own_disks: bool, checkout: Path
     ) -> None:
         observers = range(topology.voters + 1, topology.size + 1)
         kinds = topology.releases.replace(PREVIOUS, ZKD)
         super().__init__(folder, kinds, observers=observers, settings=SETTINGS, hosts=network)
         self.topology = topology
         self.network = network
+        self.checkout = checkout
         self.disks = {sid: Disk(self.volume(sid)) for sid in self.places if own_disks}
         self.clocks: clocks.Clocks | None = None
         self.tls: ssl.SSLContext | None = None
@@ -98,6 +121,8 @@ class Site(MixedEnsemble):
     def equipped(self) -> Iterator[None]:
         """The members can be started meanwhile. All are killed at the end."""
         self._secure()
+        self.settings |= _mode_settings(self.topology)
+        (self.folder / "log.yaml").write_text("level: debug\n")  # says why a connection was closed
         if self.topology.clocks:
             (self.folder / "clocks").mkdir()
             self.clocks = clocks.Clocks(self.folder / "clocks", self.places)
@@ -168,13 +193,14 @@ class Site(MixedEnsemble):
 
     def _environment(self, sid: int) -> dict[str, str]:
         sources = self.sources.get(sid)
-        return {"PYTHONPATH": f"{sources}:{sources}/plugins" if sources else str(ROOT)}
+        return {"PYTHONPATH": f"{sources}:{sources}/plugins" if sources else str(self.checkout)}
 
     def _server(self, sid: int) -> Server:
         folder, address, prefix = self.member_folder(sid), self.address(sid), self._prefix(sid)
         lines = self.settings | self.membership() | {"dataDir": str(self.data(sid))}
         if self.runs_zkd(sid):
             lines["frontends"] = str(self.topology.frontends)
+            lines["log.config"] = str(self.folder / "log.yaml")
             return Zkd(folder, lines, address=address, prefix=prefix)
         if self.tls:
             lines["serverCnxnFactory"] = "org.apache.zookeeper.server.NettyServerCnxnFactory"
@@ -278,6 +304,12 @@ class Site(MixedEnsemble):
         """Wait until each of these members (by default, of all) has been seen healthy."""
         for sid in sids or self.places:
             await until_async(partial(self.is_healthy, sid), float("inf"))
+
+    async def feeder(self, sid: int) -> int:
+        """The member from which a member gets its transactions, or 0."""
+        answer = await four_letters_async(self.address(sid), "mntr")
+        found = re.search(r"zkd_fed_by\t(\d+)", answer)
+        return int(found[1]) if found else 0
 
     async def ranks(self) -> list[int]:
         """The server IDs in the order of the ranks of a plan."""

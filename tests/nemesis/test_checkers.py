@@ -12,6 +12,7 @@ from tests.chaos import model
 from tests.chaos.history import History, Kind, Op, State
 from tests.harness.wire import BAD_VERSION
 from tests.nemesis import linearizability, verdict
+from tests.nemesis.lifetimes import Promises
 from tests.nemesis.model import FAULTS, LockModel, with_synced_reads
 
 OWN_CHECK = model.FAULTS | {"ephemeral lost": "ephemerals"} | FAULTS
@@ -37,7 +38,7 @@ RUNS = 3
 def test_nothing_is_found_in_a_correct_history(seed: int) -> None:
     history = with_synced_reads(LockModel(seed).run())
     assert any(op.guard and op.answered for op in history.ops)
-    assert verdict.judge(history, leases=True) == []
+    assert verdict.judge(history, Promises(leases=True)) == []
 
 
 @pytest.mark.parametrize("fault", OWN_CHECK)
@@ -46,9 +47,9 @@ def test_planted_fault_is_found(fault: str) -> None:
     runs = ((server, server.run()) for server in (kind(seed, fault) for seed in range(40)))
     histories = list(islice((history for server, history in runs if server.planted), RUNS))
     assert len(histories) == RUNS
-    leases = kind is model.Model or fault == "expired session reads"
+    promises = Promises(leases=kind is model.Model or fault == "expired session reads")
     for history in histories:
-        found = {one.check for one in verdict.judge(with_synced_reads(history), leases=leases)}
+        found = {one.check for one in verdict.judge(with_synced_reads(history), promises)}
         assert OWN_CHECK[fault] in found
         if fault not in AT_TIMES_BY_PORCUPINE:
             assert ("porcupine" in found) == (fault in ALSO_BY_PORCUPINE)

@@ -12,9 +12,11 @@ from tests.harness.variants import slow
 from tests.nemesis.plan import plan
 from tests.nemesis.run import Options, run
 
-SEEDS = (22, 2, slow(18), slow(19))
+SEEDS = (22, 100, slow(2), slow(18), slow(19))
 """The first two have only this checkout, so faults of other releases cannot fail `make test`.
 Seed 19 restarts a member of Apache ZooKeeper that a reconfiguration has removed."""
+EPISODES = {100: (3, 8, 13, 15)}
+"""Of the seed that is played in part: resets, a frozen relay, a long cut, a vanished machine."""
 HEALS_WITHIN_S = 300.0
 """More than a busy machine needs. This test judges safety, not speed."""
 PACE_S = 0.3
@@ -26,10 +28,12 @@ def test_random_faults_break_no_promise(seed: int, tmp_path: Path) -> None:
         pytest.skip(reason)
     out = Path(os.environ.get("ZKD_KEEP", tmp_path))
     options = Options(out, heals_within_s=HEALS_WITHIN_S, pace_s=PACE_S, say=print)
-    result = run(plan(seed), options)
+    episodes = EPISODES.get(seed, ())
+    result = run(plan(seed).only(episodes) if episodes else plan(seed), options)
     assert not result.violations, (
         f"kept in {options.kept(seed)}; to repeat it: python -m tests.nemesis --seed {seed} "
         f"--heals-within {HEALS_WITHIN_S:g} --pace {PACE_S:g}"
+        + "".join(f" --episode {number}" for number in episodes)
     )
     assert result.faults
     assert result.writes

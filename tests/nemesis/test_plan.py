@@ -13,10 +13,12 @@ from tests.harness.servers import ROOT
 from tests.nemesis import errors
 from tests.nemesis.__main__ import main
 from tests.nemesis.kinds import KINDS, NOT_FOR_APACHE
-from tests.nemesis.plan import Fault, plan
-from tests.nemesis.topology import APACHE, PREVIOUS, ZKD
+from tests.nemesis.plan import MODES_FROM, Fault, plan
+from tests.nemesis.topology import APACHE, PREVIOUS, ZKD, Layout, Modes
 
-PLANS = [plan(seed) for seed in range(1, 61)]
+MIXED = [plan(seed) for seed in range(1, 61)]
+WITH_MODES = [plan(seed) for seed in range(MODES_FROM, MODES_FROM + 12)]
+PLANS = MIXED + WITH_MODES
 EPISODES = [(one.topology, episode) for one in PLANS for episode in one.episodes]
 
 
@@ -38,13 +40,23 @@ def test_another_process_makes_the_same_plan() -> None:
 
 
 def test_the_seeds_have_every_kind_of_ensemble() -> None:
-    topologies = [one.topology for one in PLANS]
+    topologies = [one.topology for one in MIXED]
     assert {(t.voters, t.size > t.voters) for t in topologies} == set(
         itertools.product((3, 5), (False, True))
     )
     assert len({(t.quorum_tls, t.client_tls, t.logins) for t in topologies}) == 8
     assert len({(APACHE in t.releases, PREVIOUS in t.releases) for t in topologies}) == 4
     assert all(ZKD in t.releases[: t.voters] for t in topologies)
+
+
+def test_later_seeds_have_every_mode_and_only_this_checkout() -> None:
+    modes = [one.topology.modes for one in WITH_MODES]
+    assert {one.layout for one in modes} == set(Layout) - {Layout.PLAIN}
+    assert len({(one.layout, one.max_staleness_s) for one in modes}) == len(modes)
+    for name in ("local_sessions", "preferred_leader", "zeromq"):
+        assert {getattr(one, name) for one in modes} == {False, True}
+    assert all(one.topology.is_current for one in WITH_MODES)
+    assert all(one.topology.modes == Modes() for one in MIXED)
 
 
 def test_every_kind_of_fault_comes_alone_and_with_others() -> None:
@@ -79,8 +91,9 @@ def test_no_volume_is_lost_beyond_what_the_protocol_survives() -> None:
 
 
 def test_partitions_have_their_shapes() -> None:
-    for size, fault in of_kind("isolate"):
-        assert sides(fault, size)[fault.members[0]] == set(fault.members)
+    for kind in ("isolate", "long-cut", "strand", "cut-observers"):
+        for size, fault in of_kind(kind):
+            assert sides(fault, size)[fault.members[0]] == set(fault.members)
     for size, fault in of_kind("halves"):
         one, other = {frozenset(side) for side in sides(fault, size)}
         assert abs(len(one) - len(other)) <= 1
@@ -116,6 +129,7 @@ def test_a_fault_explains_only_its_own_errors_on_its_own_member() -> None:
     assert not errors.is_explained("ERROR storage log.full", 1, full)
     assert not errors.is_explained("ERROR peer member.diverged", 2, full)
     assert not errors.is_explained("ERROR storage log.full", 2, [Fault("kill", (2,))])
+    assert not errors.is_explained("ERROR frontend-1 client.failed ", 2, [Fault("power", (2,))])
     assert errors.may_refuse("client 1's list: error -3", [Fault("disk-fails", (2,))])
     assert not errors.may_refuse("client 1's list: error -3", [Fault("power", (2,))])
 

@@ -20,6 +20,7 @@ from tests.harness import process_tree
 from tests.harness.mixed_ensemble import QUICK, MixedEnsemble
 from tests.harness.waiting import WITHIN_S, until_async
 from tests.nemesis import records, verdict
+from tests.nemesis.lifetimes import Promises
 from tests.nemesis.load import SHAPE, NemesisLoad
 from tests.nemesis.records import Change
 from zkd.archive.store import FolderStore
@@ -103,8 +104,8 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Run:
 
 
 def test_nothing_is_found_without_a_fault(run: Run) -> None:
-    assert verdict.judge(run.history, leases=True) == []
-    assert verdict.recorded(run.history, TOP, run.data, upto=run.last_zxid) == []
+    assert verdict.judge(run.history, Promises(leases=True, connected=True)) == []
+    assert verdict.recorded(run.history, TOP, run.data, upto=run.last_zxid, ordered=True) == []
     assert verdict.backed_up(run.history, TOP, run.backup, upto=run.last_zxid) == []
 
 

@@ -2,47 +2,53 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from pathlib import Path
 
 from tests.chaos import checker
 from tests.chaos.checker import Violation
-from tests.chaos.history import History, Op
+from tests.chaos.history import History, Kind, Op
 from tests.ensembles import judge as ensembles
 from tests.harness.wire import SESSION_EXPIRED, SESSION_MOVED
-from tests.nemesis import lifetimes, linearizability, locks, records
+from tests.nemesis import connections, lifetimes, linearizability, locks, records
+from tests.nemesis.lifetimes import Promises
 from zkd import config as configuration
 from zkd.archive.history import History as Archive
 from zkd.archive.store import FolderStore
 from zkd.base.errors import OperatorError
 from zkd.local.histories import backup_history, server_history
 
+NO_PROMISES = Promises()
+
 
 def judge(
-    history: History, *, allow: Collection[str] = (), leases: bool = False
+    history: History, promises: Promises = NO_PROMISES, *, allow: Collection[str] = ()
 ) -> list[Violation]:
     """What the project's checker and Porcupine find, in the order of the ticks, except the
-    violations of the checks in `allow`. `leases`: no member is Apache ZooKeeper, so no member may
-    answer a session that has expired."""
-    found = [*by_own_checker(history, leases=leases), *linearizability.violations(history)]
+    violations of the checks in `allow`."""
+    found = [*by_own_checker(history, promises), *linearizability.violations(history)]
     return sorted((one for one in found if one.check not in allow), key=lambda one: one.tick)
 
 
-def by_own_checker(history: History, *, leases: bool = False) -> list[Violation]:
+def by_own_checker(history: History, promises: Promises) -> list[Violation]:
     """The rules for ensembles, where sessions may expire, and the rules for locks."""
-    lives = lifetimes.lifetimes(history, leases=leases)
+    lives = lifetimes.lifetimes(history, promises)
     nodes = lifetimes.Ephemerals(history)
 
     def is_explained(op: Op) -> bool:
         """A connection attempt that a client has given up can take its session to that member."""
         has_moved = op.err == SESSION_MOVED and lives[op.session].attachments > 1
-        return has_moved or op.err == SESSION_EXPIRED or nodes.missed_by(op) is not None
+        has_expired = op.err == SESSION_EXPIRED and not promises.connected
+        return has_moved or has_expired or nodes.missed_by(op) is not None
 
     refused = [op for op in history.ops if op.err and not is_explained(op)]
-    ended = replace(history, ops=[*history.ops, *lifetimes.possible_ends(lives)])
+    # The close of a local session is no transaction.
+    ops = [op for op in history.ops if op.kind is not Kind.CLOSE or not lives[op.session].is_local]
+    ended = replace(history, ops=[*ops, *lifetimes.possible_ends(lives)])
     return [
         *ensembles.judge(ended, without=("sessions", "answers")),
         *checker.answers(replace(history, ops=refused)),
@@ -53,12 +59,28 @@ def by_own_checker(history: History, *, leases: bool = False) -> list[Violation]
     ]
 
 
-def recorded(history: History, top: str, directory: Path, *, upto: int = 0) -> list[Violation]:
+def too_old(history: History, hosts: Collection[str], limit_s: float) -> Iterator[Violation]:
+    """The reads at these servers that lack a write which was acknowledged `limit_s` before."""
+    writes = [op for op in checker.in_order(history) if op.answered and op.writes]
+    times = [op.returned_s for op in writes]
+    zxids = [0, *accumulate((op.zxid for op in writes), max)]
+    for connection in connections.of(history):
+        for op in connection.ops if connection.began.host in hosts else ():
+            due = zxids[bisect_left(times, op.called_s - limit_s)]
+            if op.answered and not op.writes and op.zxid < due:
+                text = f"0x{op.zxid:x} lacks 0x{due:x}, which is more than {limit_s:g} s old"
+                yield Violation("staleness", f"{checker.describe(op)}: {text}", checker.told_at(op))
+
+
+def recorded(
+    history: History, top: str, directory: Path, *, upto: int = 0, ordered: bool = False
+) -> list[Violation]:
     """Where the history in the data directory of a stopped or running member differs from what
     clients saw below `top`. The load must have stopped. `upto` is a zxid that the member must have
-    reached; without it the member may lag."""
+    reached; without it the member may lag. `ordered`: the writes of each session must be in the
+    order of their calls, also those of abandoned connections."""
     config = configuration.load(None, {"dataDir": str(directory)})
-    return _compared("history", history, top, server_history(config), upto)
+    return _compared("history", history, top, server_history(config), upto, ordered=ordered)
 
 
 def backed_up(
@@ -74,7 +96,13 @@ def _backup(directory: Path) -> Iterator[Archive]:
 
 
 def _compared(
-    check: str, history: History, top: str, opening: AbstractContextManager[Archive], upto: int
+    check: str,
+    history: History,
+    top: str,
+    opening: AbstractContextManager[Archive],
+    upto: int,
+    *,
+    ordered: bool = False,
 ) -> list[Violation]:
     try:
         with opening as archive:
@@ -82,6 +110,8 @@ def _compared(
     except OperatorError as error:
         return [Violation(check, f"it cannot be read: {error}", 0)]
     found = list(records.differences(history, changes, spans))
+    if ordered:
+        found += records.overtaken(history, changes)
     if (end := max((last for _, last in spans), default=0)) < upto:
         found.append((f"it ends at 0x{end:x}, before 0x{upto:x}", 0))
     return [Violation(check, text, tick) for text, tick in found]
