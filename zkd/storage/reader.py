@@ -236,10 +236,13 @@ class TreeReader:
     def _count(
         self, after: tuple[str, str], end: str, limit: int
     ) -> tuple[int, tuple[str, str] | None]:
-        row: Any = self._execute(SKIP, (*after, end, limit - 1)).fetchone()
-        if row is not None:
-            return limit, row
-        row = self._execute(COUNT, (*after, end)).fetchone()
+        try:
+            row: Any = self._execute(SKIP, (*after, end, limit - 1)).fetchone()
+            if row is not None:
+                return limit, row
+            row = self._execute(COUNT, (*after, end)).fetchone()
+        except (apsw.CorruptError, UnicodeDecodeError) as e:
+            raise self._damaged("some znodes", e) from e
         return int(row[0]), None
 
     def scan(self, after: tuple[str, str] = ("", "\0"), limit: int = 1000) -> list[Row]:
@@ -266,6 +269,14 @@ class TreeReader:
         sql = "SELECT path FROM ephemeral WHERE owner = ? ORDER BY path"
         rows: Any = self._execute(sql, (owner,))
         return [path for (path,) in rows]
+
+    def ephemerals_for_client(self, owner: int) -> list[str]:
+        """As `ephemerals`, but raises RowDamaged, which refuses one request. The end of a session
+        must not be refused."""
+        try:
+            return self.ephemerals(owner)
+        except (apsw.CorruptError, UnicodeDecodeError) as e:
+            raise self._damaged("some ephemeral znodes", e) from e
 
     def ephemeral_owners(self) -> list[tuple[int, int]]:
         """(session, number of ephemerals) of every session that has any."""

@@ -115,7 +115,9 @@ class Newcomers:
         last_zxid, _, session = client.hello
         if not session or client.trusted or not self._resumption.serves_old_data():
             return False
-        return last_zxid <= self._replica.applied and not self._replica.view.ephemerals(session)
+        return last_zxid <= self._replica.applied and not self._replica.view.may_own_ephemerals(
+            session
+        )
 
     def _refuse(self, client: Client) -> None:
         """In a role the client waits on: the confirmation may only be slow."""

@@ -129,7 +129,7 @@ class Renewals:
         applied = self._replica.applied
         if self._may_reply(client, now) or self._without_locks.get(client) == applied:
             return False
-        if not self._replica.view.ephemerals(client.session):
+        if not self._replica.view.may_own_ephemerals(client.session):
             self._without_locks[client] = applied
             return False
         self._withheld.add(client)

@@ -298,7 +298,7 @@ class Resumption:
         for entry in _sent(client):
             if len(entry) <= states.BODY or makes_ephemeral(entry[states.OP], entry[states.BODY]):
                 return False
-        return not self._replica.view.ephemerals(client.session)
+        return not self._replica.view.may_own_ephemerals(client.session)
 
     def _spare(self, client: Client) -> None:
         """The cut may end before the client has connected again."""

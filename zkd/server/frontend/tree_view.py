@@ -30,6 +30,7 @@ from zkd.server.frontend.cache import (
 )
 from zkd.server.frontend.packed import REPLY_MAX
 from zkd.server.frontend.replies import NULL, data_reply
+from zkd.storage.errors import RowDamaged
 from zkd.storage.treewriter import configuration_stat
 from zkd.tree.effects import ACL, CHANGED, CREATED, QUOTA, SESSION, STAT
 from zkd.tree.paths import CONFIG
@@ -71,7 +72,7 @@ class Reader(Protocol):
 
     def node(self, path: str) -> tuple[bytes | None, bytes, bytes | None] | None: ...
     def children(self, path: str, after: str = "", limit: int = 0) -> tuple[list[str], bool]: ...
-    def ephemerals(self, owner: int) -> list[str]: ...
+    def ephemerals_for_client(self, owner: int) -> list[str]: ...
     def count_below(
         self, path: str, after: tuple[str, str] | None = None, limit: int = 0
     ) -> tuple[int, tuple[str, str] | None]: ...
@@ -323,13 +324,20 @@ class TreeView:
 
     def ephemerals(self, owner: int) -> set[str]:
         """All paths of a session's ephemerals."""
-        paths = set(self.reader.ephemerals(owner))
+        paths = set(self.reader.ephemerals_for_client(owner))
         for path, zxid in self._owned.get(owner, {}).items():
             if zxid > 0:
                 paths.add(path)
             else:
                 paths.discard(path)
         return paths
+
+    def may_own_ephemerals(self, owner: int) -> bool:
+        """Whether a session has ephemerals, or the disk cannot tell."""
+        try:
+            return bool(self.ephemerals(owner))
+        except RowDamaged:
+            return True
 
     # -- changing ------------------------------------------------------------------------------
 

@@ -69,7 +69,7 @@ class DiskReader:
         some = below[:limit]
         return len(some), (some[-1], "") if len(below) > limit else None
 
-    def ephemerals(self, owner: int) -> list[str]:
+    def ephemerals_for_client(self, owner: int) -> list[str]:
         raw = owner.to_bytes(8, "big")
         return [p for p, row in self.nodes.items() if row[1][44:52] == raw]
 
@@ -153,7 +153,9 @@ def test_the_view_is_the_tree_at_t_plus_what_came_since(seed: int) -> None:
             below = [p for p in nodes if p.startswith(parent.rstrip("/") + "/")]
             assert sum(view.descendants(parent, 2)) == len(below)
         if rng.random() < 0.05:
-            assert view.ephemerals(OWNER) == set(DiskReader(zxid, nodes).ephemerals(OWNER))
+            assert view.ephemerals(OWNER) == set(
+                DiskReader(zxid, nodes).ephemerals_for_client(OWNER)
+            )
     disk.zxid, disk.nodes = 1499, history[1499]
     assert view.advance()
     while view.unpin(100):
