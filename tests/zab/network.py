@@ -63,6 +63,10 @@ class Network:
         self.group = group
         self.conn_ids = itertools.count(1)
         self.cut_links: set[tuple[int, int]] = set()
+        self.dropping: set[int] = set()
+        """The servers whose quorum port answers no attempt to connect, not even by a refusal."""
+        self.connect_tries = 10
+        """How often a learner dials a port that refuses, 20 ms apart."""
         self.delay_ms = (1, 20)
         self.late_chance, self.late_ms = 0.0, 0
         """So many messages take up to so much longer."""
@@ -171,6 +175,8 @@ class Network:
                 group.after(self.delay(), partial(answered, Status.read(status.encode())))
 
         def arrive() -> None:
+            if to.sid in self.dropping:
+                return
             if to.peer is None:
                 answered(None)
             elif self.reachable(from_sid, to.sid) and not self._lost():

@@ -262,7 +262,7 @@ class Node:
             group.count("suspicions")
         elif isinstance(output, o.Connect):
             if self.finds(output.sid) or output.line is not None:
-                self._connect(output, (self.life, self._roles), tries=10)
+                self._connect(output, (self.life, self._roles), tries=group.network.connect_tries)
             else:
                 self._events.append(i.ConnectFailed("its address is not known"))
         elif isinstance(output, o.AskNeighbour):
@@ -449,6 +449,8 @@ class Node:
         if role != (self.life, self._roles) or self.peer is None:
             return
         group = self.group
+        if to.sid in group.network.dropping:
+            return
         other = self._relay(to.sid) if to.relay else self._whom(to.sid)
         if other is not None and group.network.reachable(self.sid, other.sid):
             group.network.connect(self, other)

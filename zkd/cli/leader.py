@@ -30,9 +30,9 @@ def move(to: int, target: Target, wait: float, as_json: bool) -> None:
     """Transfer leadership to server N without an election.
 
     Run this on the host of any zkd member, as the server's user. Server N must be a follower that
-    runs zkd, and a majority of the servers must run zkd. Clients stay connected, and their
-    writes wait briefly. If the transfer is not possible, the current leader stays and the command
-    prints the reason. If server N is too slow, another server can be elected.
+    runs zkd, and a majority of the servers must run zkd and reach its quorum port. Clients stay
+    connected, and their writes wait briefly. If the transfer is not possible, the current leader
+    stays and the command prints the reason. If server N is too slow, another server can be elected.
 
     A leader that is stopped with `systemctl stop` transfers leadership in the same way.
 

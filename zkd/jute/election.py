@@ -41,6 +41,9 @@ OBSERVING: Final = 3
 QUESTION: Final = 1
 SILENT: Final = 2
 OVER: Final = 3
+CALL: Final = 4
+PRESENT: Final = 5
+ABSENT: Final = 6
 """The kinds of a `Doubt`."""
 
 _DOUBT = Struct(">4sBqiq")
@@ -151,12 +154,13 @@ class Notification(NamedTuple):
 
 
 class Doubt(NamedTuple):
-    """zkd's message about a silent leader (`zkd/zab/suspicion.py`). It is shorter than any
-    notification, so servers that do not know it drop it."""
+    """zkd's message about a silent leader (`zkd/zab/suspicion.py`, `roll_call.py`). It is
+    shorter than any notification, so servers that do not know it drop it."""
 
     kind: int
     leader: int
     epoch: int
+    """In CALL and its answers: 1 if the caller is connected to the leader's quorum port."""
     asked_ms: int
     """The time of the question by the asker's clock. The answer repeats it."""
 

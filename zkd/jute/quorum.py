@@ -52,6 +52,7 @@ class Kind:
     INFORM_AND_ACTIVATE: Final = 19
     DIFFERS: Final = 0x7A01
     HAND_OVER: Final = 0x7A02
+    REACH: Final = 0x7A03
     SIDE: Final = 0x7A10
     QUESTION: Final = 0x7A11
     IDENTITY: Final = 0x7A12

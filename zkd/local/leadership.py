@@ -53,7 +53,7 @@ def _wait(server: Config, to: int, until: float) -> None:
         answer = _peer(server, Statistics())
         if answer.get("leader_id") == to and answer["serving"]:
             return
-        if answer["serving"] and time.monotonic() > ask_at:
+        if answer["serving"] and not answer.get("move_refused") and time.monotonic() > ask_at:
             ask_at = time.monotonic() + again_s
             answer = _peer(server, MoveLeader(to))
         if answer.get("move_refused"):
@@ -62,6 +62,12 @@ def _wait(server: Config, to: int, until: float) -> None:
             )
         if time.monotonic() > until:
             leads = answer.get("leader_id")
+            if leads == to:
+                raise OperatorError(
+                    f"server {to} is the new leader, but this member does not serve yet",
+                    str(server.data_dir),
+                    f"run `zkd status` on server {to}, and check that its quorum port is reachable",
+                )
             raise OperatorError(
                 f"the leader is server {leads}, not {to}"
                 if leads is not None

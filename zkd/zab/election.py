@@ -49,8 +49,8 @@ AWAITED_POLLS: Final = 3
 """After this many polls of one search a server says for whom it waits."""
 
 CUT_OFF_POLL: Final = 4
-"""The polls of a voter that reaches no quorum stay at this many times the first interval: it hears
-of a leader only in an answer."""
+"""The polls of an observer, and of a voter that reaches no quorum, stay at this many times the
+first interval: they hear of a leader only in an answer."""
 
 YIELD_POLLS: Final = 2
 RETURN_POLLS: Final = 4
@@ -376,8 +376,18 @@ class Election:
         whole poll. A server that has just started has not had the time to hear it."""
         said = self._settled_votes.get(leader)
         leads = said is not None and said.state is ServerState.LEADING
-        votes = not self._empty and self._held[0] != MUST_NOT_VOTE
-        return self.searching and votes and self._polls > 0 and not leads
+        return self.can_vote and self._polls > 0 and not leads
+
+    @property
+    def can_vote(self) -> bool:
+        """Whether this server searches, and its vote could help to elect a leader."""
+        awaits_others = self._empty and self.claims.has_data(self.voters)
+        return self.searching and not awaits_others and self._held[0] != MUST_NOT_VOTE
+
+    @property
+    def favorite(self) -> int | None:
+        """The server on which a quorum agrees, while this server waits for a better vote."""
+        return self._proposal.leader if self._finalizing else None
 
     # ---- polls
 
@@ -407,7 +417,10 @@ class Election:
         self._ensemble_exists = False
         self._polls += 1
         factor = 1 if self._cut_off else 2
-        self._begin_poll(now_ms, min(self._interval_ms * factor, self.settings.max_interval_ms))
+        longest_ms = self.settings.max_interval_ms
+        if self.observer and self.settings.brief_ms is not None:
+            longest_ms = min(longest_ms, CUT_OFF_POLL * self.settings.min_interval_ms)
+        self._begin_poll(now_ms, min(self._interval_ms * factor, longest_ms))
         supporters = self.electorate.supporters(self._votes, self._proposal)
         if isinstance(self.electorate.verifier, OracleMajority) and supporters.has_all_quorums():
             # The oracle has changed its mind since the votes came in: nothing more to wait for.

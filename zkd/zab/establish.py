@@ -85,6 +85,8 @@ class Establishing:
         self.phase = Phase.DISCOVERY
         self.over: str | None = None
         self.links: dict[int, LearnerLink] = {}
+        self.departed: set[int] = set()
+        """The voters whose connection has ended, and that have not connected again."""
         self.epoch = state.highest_epoch + 1
         self.history_end = state.positions.logged
         """The end of what was logged before this epoch."""
@@ -173,6 +175,10 @@ class Establishing:
     def _has_quorum(self) -> bool:
         acked, verifiers = self._track.acked, self._oracled(self._track.verifiers)
         return all(v.contains_quorum(acked) for v in verifiers) and not self.awaited()
+
+    def is_quorum(self, sids: set[int]) -> bool:
+        """Whether these servers are a quorum of every configuration."""
+        return all(one.contains_quorum(sids) for one in self._oracled(self.state.verifiers))
 
     def awaited(self) -> frozenset[int]:
         """The voters without which the empty voters do not count (`empty_voters.py`)."""
@@ -461,6 +467,7 @@ class Establishing:
         for other in list(self.links.values()):
             if other.sid == sid:
                 self._drop(other, f"server {sid} has reconnected", dead=True)
+        self.departed.discard(sid)
         link.sid = sid
         link.observer = kind == Kind.OBSERVER_INFO
         link.empty = epoch_of(zxid) == 0
@@ -510,6 +517,8 @@ class Establishing:
 
     def _forget(self, link: LearnerLink) -> None:
         del self.links[link.conn]
+        if link.sid is not None and link.sid in self.state.committed_verifier.voters:
+            self.departed.add(link.sid)
         if link.phase is LinkPhase.LIVE and link.sid is not None and not link.observer:
             self._acks.pop(link.sid, None)
 

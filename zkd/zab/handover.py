@@ -6,14 +6,57 @@ nobody held, behind all that it has proposed, and leaves its role. So whoever ta
 that any of them has, and discovery and synchronisation go on as after an election: what makes a
 leader legitimate is the same. An Apache ZooKeeper server does not understand the vote; it looks
 for a leader when its connection ends, and finds the new one by the others' answers.
+
+Before the vote, a quorum proves that it reaches the successor. The leader sends REACH, with the
+successor's ID as zxid, to the successor, which opens its quorum port and repeats the packet. Then
+the other followers get REACH, and repeat it when that port has answered them. A follower that does
+not know REACH counts without a proof, and such a successor needs none.
 """
 
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
+from typing import Final
 
+from zkd.jute.neighbours import Status
+from zkd.zab.outputs import AskNeighbour
 from zkd.zab.quorum import Verifier
+from zkd.zab.state import State
+
+PROBES: Final = 1
+"""The zxid in a follower's answer to HAND_OVER: it knows REACH."""
+PROBE_MS: Final = 2000
+"""A quorum has a tickTime to reach the successor, and at least this long."""
+
+
+def probe_ms(state: State) -> int:
+    """The time for the probes of one handover."""
+    return max(state.settings.tick_ms, PROBE_MS)
+
+
+class Probe:
+    """One server's attempts to get an answer from a successor's quorum port."""
+
+    def __init__(self, state: State, sid: int) -> None:
+        self._state = state
+        self._sid = sid
+        self._until_ms = state.now_ms + probe_ms(state)
+        self._asking = False
+        self.tick()
+
+    def tick(self) -> None:
+        """Ask again after a failure: the port may have been about to open."""
+        state = self._state
+        if not self._asking and state.now_ms < self._until_ms:
+            self._asking = True
+            state.out.append(AskNeighbour(self._sid, Status(state.sid)))
+
+    def succeeds(self, sid: int, status: Status | None) -> bool:
+        """Take the outcome of a question. True if the successor has answered."""
+        if sid == self._sid and status is None:
+            self._asking = False
+        return sid == self._sid and status is not None
 
 
 @dataclass(slots=True)
@@ -34,6 +77,23 @@ class HandOver:
     """Nobody but the heirs will do."""
     willing: dict[int, int] = field(default_factory=dict)
     """Who has answered, and up to where it had acknowledged."""
+    probing: set[int] = field(default_factory=set)
+    """The willing followers that know REACH."""
+    candidate: int | None = None
+    """The successor whose quorum port is being probed."""
+    asked: set[int] = field(default_factory=set)
+    """The servers that were told to probe it, or to open it."""
+    reached: set[int] = field(default_factory=set)
+    """The servers that have done so."""
+    probe: Probe | None = None
+    """The leader's own."""
+
+    def is_proven(self, sid: int, verifiers: tuple[Verifier, ...]) -> bool:
+        """Whether a quorum reaches the candidate. `sid`: the leader."""
+        able = {one for one in self.willing if one in self.reached or one not in self.probing}
+        if sid in self.reached:
+            able.add(sid)
+        return self.candidate in able and all(one.contains_quorum(able) for one in verifiers)
 
     def enough(self, willing: AbstractSet[int], sid: int, verifiers: tuple[Verifier, ...]) -> bool:
         """Would these, and this server if it stays, be a quorum?"""
@@ -47,6 +107,7 @@ class HandOver:
             able = [sid for sid in self.willing if sid in self.heirs]
             if not able and not self.strict:
                 able = list(self.willing)
+            able = [sid for sid in able if sid != self.candidate] or able  # its probes have failed
             successor = max(able, key=lambda one: self.willing[one], default=None)
         enough = self.enough(self.willing.keys(), sid, verifiers)
         return successor if enough and successor in self.willing else None
@@ -55,4 +116,9 @@ class HandOver:
         """Why it has come to nothing."""
         if self.to is not None and self.to not in self.willing:
             return f"server {self.to} does not respond; check that it runs zkd and is up to date"
+        if self.candidate is not None:
+            return (
+                f"no majority can connect to the quorum port of server {self.candidate}; check "
+                "the firewalls and the address in the server list"
+            )
         return "too few zkd servers respond to form a majority"

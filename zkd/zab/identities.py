@@ -10,6 +10,7 @@ such a leader the other servers agree on a provisional ID by their notifications
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
@@ -20,6 +21,7 @@ from zkd.zab.votes import Notification, ServerState
 from zkd.zab.zxid import LOWEST
 
 _MARK: Final = "#ensemble "
+_ROLL_CALL: Final = "roll_call"
 _NONE: Final = EnsembleIdentity()
 
 
@@ -54,6 +56,11 @@ class Claims:
         """The identity of a server; None if it has stated none."""
         said = self._said.get(sid)
         return None if said is None else said.identity
+
+    def takes_calls(self, sid: int) -> bool:
+        """Whether a server has announced that it answers the roll call."""
+        said = self._said.get(sid)
+        return said is not None and said.roll_call
 
     def strangers(self, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
         """The servers of other ensembles."""
@@ -107,10 +114,19 @@ class Claims:
 # ---- on the wire
 
 
-def before(config: str, identity: EnsembleIdentity | None) -> str:
+def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = False) -> str:
     """The configuration of a notification with the sender's identity as a comment in its first
-    line. Servers that know no identities skip it."""
-    return config if identity is None else f"{_MARK}{identity.text()}\n{config}"
+    line. Servers that know no identities skip it, and release 1.0.0 skips `roll_call`."""
+    if identity is None:
+        return config
+    fields = identity.fields() | ({_ROLL_CALL: True} if roll_call else {})
+    return f"{_MARK}{json.dumps(fields, separators=(',', ':'))}\n{config}"
+
+
+def announces_roll_call(text: str) -> bool:
+    """Whether the configuration of a notification that `split` accepts announces the roll call."""
+    line = text.partition("\n")[0]
+    return is_stated(line) and json.loads(line.removeprefix(_MARK)).get(_ROLL_CALL) is True
 
 
 def is_stated(text: str) -> bool:

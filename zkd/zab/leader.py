@@ -21,6 +21,7 @@ from collections.abc import Sequence
 
 from zkd.config.servers import Membership
 from zkd.jute.codec import Malformed
+from zkd.jute.neighbours import Status
 from zkd.jute.protocol import Op
 from zkd.jute.quorum import (
     Kind,
@@ -36,7 +37,7 @@ from zkd.jute.quorum import (
 )
 from zkd.zab.establish import Establishing, Phase
 from zkd.zab.faults import DriverFault, PeerFault
-from zkd.zab.handover import HandOver
+from zkd.zab.handover import PROBES, HandOver, Probe, probe_ms
 from zkd.zab.inputs import Txn
 from zkd.zab.learner_link import FORWARDING, LearnerLink, LinkPhase
 from zkd.zab.outputs import (
@@ -393,7 +394,9 @@ class Leader(Establishing):
             if self._syncs or self._reports:
                 self._ask()
         elif kind == Kind.HAND_OVER:
-            self._about_handing_over(link, data)
+            self._about_handing_over(link, zxid, data)
+        elif kind == Kind.REACH:
+            self._reached(link.sid, zxid)
         elif kind == Kind.DIFFERS:
             self._differs(link, zxid, read_differs(data))
         elif kind == Kind.REVALIDATE:
@@ -436,6 +439,8 @@ class Leader(Establishing):
             why = "is already the leader" if to == state.sid else "is not a voter that can lead"
             state.out.append(HandOverRefused(f"server {to} {why}"))
             return
+        if to is not None and self._handing is not None and self._handing.to == to:
+            return  # it is under way
         tick_ms = state.settings.tick_ms
         within_ms = max(tick_ms, MOVE_WITHIN_MS) if stays else min(tick_ms, STOP_WITHIN_MS)
         handing = HandOver(to, stays, round_, state.now_ms + within_ms, heirs, strict)
@@ -483,7 +488,7 @@ class Leader(Establishing):
         verifier = self.state.committed_verifier
         return sid is not None and sid in verifier.voters and verifier.weight(sid) > 0
 
-    def _about_handing_over(self, link: LearnerLink, data: bytes | None) -> None:
+    def _about_handing_over(self, link: LearnerLink, zxid: int, data: bytes | None) -> None:
         """An answer, or (with data) an operator's wish from another server."""
         if data is not None:
             self.state.out.append(HandOverAsked(read_long(data, "HANDOVER") or None))
@@ -492,12 +497,73 @@ class Leader(Establishing):
         if handing is None or link.sid is None or not self._electable(link.sid):
             return
         handing.willing[link.sid] = link.acked
+        if zxid == PROBES:
+            handing.probing.add(link.sid)
+        self._continue_handing_over(handing)
+
+    def probed(self, sid: int, status: Status | None) -> None:
+        """The outcome of this server's own probe."""
+        probe = None if self._handing is None else self._handing.probe
+        if probe is not None and probe.succeeds(sid, status):
+            self._reached(self.state.sid, sid)
+
+    def _reached(self, sid: int | None, candidate: int) -> None:
+        handing = self._handing
+        if handing is not None and sid in handing.asked and candidate == handing.candidate:
+            assert sid is not None
+            handing.reached.add(sid)
+            self._continue_handing_over(handing)
+
+    def _successor(self, handing: HandOver) -> int | None:
         for sid in list(handing.willing):
             if sid not in self._acks or not self._electable(sid):
                 del handing.willing[sid]  # it has left, or has lost its vote, since its answer
-        leader = handing.decided(self.state.sid, self.state.verifiers)
-        if leader is None:
+        return handing.decided(self.state.sid, self.state.verifiers)
+
+    def _continue_handing_over(self, handing: HandOver) -> None:
+        state, successor = self.state, self._successor(handing)
+        if successor is None:
             return
+        if handing.candidate is None and successor in handing.probing:
+            handing.candidate = successor
+            if handing.stays:
+                handing.deadline_ms = state.now_ms + probe_ms(state)
+        candidate = handing.candidate
+        if candidate is None:
+            self._appoint(handing, successor)
+        elif handing.is_proven(state.sid, state.verifiers):
+            self._appoint(handing, candidate)
+        else:
+            self._ask_to_reach(handing, candidate)
+
+    def _ask_to_reach(self, handing: HandOver, candidate: int) -> None:
+        """The candidate is asked first, and the others when its port is open."""
+        state, listens = self.state, candidate in handing.reached
+        wanted = (handing.probing if listens else {candidate}) - handing.asked
+        for link in self._in_phase(LinkPhase.LIVE):
+            if link.sid in wanted:
+                state.out.append(SendPackets(link.conn, ((Kind.REACH, candidate, None, None),)))
+        handing.asked |= wanted
+        if listens and handing.stays and handing.probe is None:
+            handing.asked.add(state.sid)
+            handing.probe = Probe(state, candidate)
+
+    def _give_up_handing_over(self, handing: HandOver) -> None:
+        """The time is over. A leader that has to leave names a successor without a proof: the
+        probes may only be slow, and an election proves nothing either."""
+        must_leave = handing.to is None and (self.retires or not handing.stays)
+        unproven = must_leave and handing.candidate is not None
+        successor = self._successor(handing) if unproven else None
+        if successor is not None:
+            self._appoint(handing, successor)
+        elif self._steps_back is not None:
+            self._end(self._steps_back)
+        else:
+            if not self.retires:
+                self.state.out.append(HandOverRefused(handing.missing()))
+            self._handing = None
+
+    def _appoint(self, handing: HandOver, leader: int) -> None:
         vote = Vote(leader, self.proposed, handing.round, self.epoch)
         vote_data = appoint(vote.leader, vote.zxid, vote.round, vote.peer_epoch)
         for one in self._in_phase(LinkPhase.LIVE):
@@ -538,6 +604,10 @@ class Leader(Establishing):
         self._busy = False
         self._beat()
 
+    def has_long_work(self) -> bool:
+        """Whether the followers may be silent because of a transaction that was announced."""
+        return self.committed < self._long_zxid
+
     def is_cut_off(self) -> bool:
         """Whether the followers whose heartbeats have stopped could elect another leader."""
         state = self.state
@@ -549,7 +619,7 @@ class Leader(Establishing):
             and link.heartbeats is not None
             and link.heartbeats.overdue(state.now_ms, CUT_OFF_TIMEOUTS)
         }
-        if not silent or self.committed < self._long_zxid:
+        if not silent or self.has_long_work():
             return False
         return all(verifier.contains_quorum(silent) for verifier in state.verifiers)
 
@@ -571,7 +641,7 @@ class Leader(Establishing):
         return joint_point(self._oracled(state.verifiers), heard) + state.settings.sync_ms
 
     def tick(self) -> None:
-        state, now = self.state, self.state.now_ms
+        now = self.state.now_ms
         self._end_if_overdue()
         if self.over is not None:
             return
@@ -581,13 +651,18 @@ class Leader(Establishing):
         if self.phase is not Phase.BROADCAST:
             return
         self._tick_heartbeats()
-        if self._handing is not None and now > self._handing.deadline_ms:
-            if self._steps_back is not None:
-                self._end(self._steps_back)
-                return
-            if not self.retires:
-                self.state.out.append(HandOverRefused(self._handing.missing()))
-            self._handing = None
+        handing = self._handing
+        if handing is not None and now > handing.deadline_ms:
+            self._give_up_handing_over(handing)
+        elif handing is not None and handing.probe is not None:
+            handing.probe.tick()
+        self._watch_quorum()
+
+    def _watch_quorum(self) -> None:
+        """Check the quorum once a tick, and send PING twice a tick."""
+        state, now = self.state, self.state.now_ms
+        if self.over is not None:
+            return
         if now >= self._next_check_ms:
             self._next_check_ms = now + state.settings.tick_ms
             synced = {state.sid}

@@ -31,10 +31,13 @@ from zkd.jute.quorum import (
 )
 from zkd.zab.catch_up import CatchUp, Phase
 from zkd.zab.faults import DriverFault, PeerFault
+from zkd.zab.handover import PROBES, Probe, probe_ms
 from zkd.zab.heartbeats import OPENING, Heartbeats
+from zkd.zab.neighbours import Neighbours
 from zkd.zab.observer_master import ObserverMaster
 from zkd.zab.outputs import (
     Moved,
+    OpenQuorumPort,
     ReconfigCommitted,
     Revalidated,
     SendAcks,
@@ -54,6 +57,8 @@ _OF_REPORTS: Final = -1
 """In place of a connection: the sync confirms a report."""
 RELAY_TIMEOUTS: Final = 2
 """An observer leaves its relay after this many heartbeat timeouts, without asking anyone."""
+SIDE_TIMEOUTS: Final = 2
+"""A learner leaves if its side connection alone is silent for this many heartbeat timeouts."""
 
 
 class Learner(CatchUp):
@@ -73,6 +78,10 @@ class Learner(CatchUp):
         """From the leader's first heartbeat."""
         self._beat_ms = 0
         """When a heartbeat is sent even if no tick has come."""
+        self._side_left_ms = state.settings.sync_ms
+        """How much longer the side connection may be silent while the leader is heard."""
+        self._ticked_ms = state.now_ms
+        self._probe: Probe | None = None
 
     def _serve(self, offer: bytes | None) -> None:
         """The proposals under way are not delivered yet, and go to the observers then."""
@@ -111,6 +120,8 @@ class Learner(CatchUp):
             self._sync_answered()
         elif kind == Kind.HAND_OVER:
             self._handed_over(data)
+        elif kind == Kind.REACH:
+            self._reach(zxid)
         else:
             self.state.out.append(Warned(f"leader {self.leader}: {name(kind)} is ignored"))
 
@@ -122,7 +133,24 @@ class Learner(CatchUp):
             self.conn = None  # which the leader closes
             self._lose(f"server {self.leader} has handed over to {leader}")
         elif not self.observer:
-            self._send((Kind.HAND_OVER, 0, None, None))
+            probes = self.state.settings.election.brief_ms is not None
+            self._send((Kind.HAND_OVER, PROBES if probes else 0, None, None))
+
+    def _reach(self, successor: int) -> None:
+        """Probe the successor's quorum port, or open it. An unknown address is not probed."""
+        state = self.state
+        if successor == state.sid:
+            state.out.append(OpenQuorumPort(2 * probe_ms(state)))
+        elif successor in state.committed.servers:
+            self._probe = Probe(state, successor)
+            return
+        self._send((Kind.REACH, successor, None, None))
+
+    def probed(self, sid: int, status: Status | None) -> None:
+        """The outcome of a question to a quorum port."""
+        if self._probe is not None and self._probe.succeeds(sid, status):
+            self._probe = None
+            self._send((Kind.REACH, sid, None, None))
 
     def hand_over(self, to: int | None) -> None:
         """Tell the leader that its operator wants another one."""
@@ -257,6 +285,7 @@ class Learner(CatchUp):
         if self.reports is not None and conn == self.reports.side:
             self.reports.received(conn, packets)
             self._take_beats(packets)
+            self._side_left_ms = self._side_limit_ms()
             self._pass_on_mark()
             return
         if conn == self.conn:
@@ -281,8 +310,11 @@ class Learner(CatchUp):
         if self.neighbours is not None and self.over is None:
             self.neighbours.tick(() if self.master is None else self.master.relayed())
             self._choose()
+            self._watch_relay(self.neighbours)
         if self.phase is not Phase.BROADCAST:
             return
+        if self._probe is not None:
+            self._probe.tick()
         reports, now, settings = self._reports(), self.state.now_ms, self.state.settings
         if reports.side_lost_ms is not None and now - reports.side_lost_ms > settings.tick_ms:
             self.abandon("the side connection has ended")  # the main one had time for last words
@@ -294,6 +326,9 @@ class Learner(CatchUp):
             if self.relay is not None and self.heartbeats.overdue(now, RELAY_TIMEOUTS):
                 self.abandon("no heartbeats")
                 return
+        if reports.side is not None and self._side_is_silent():
+            self.abandon("the side connection is silent, so no session can be renewed")
+            return
         if self.heard_ms - self._answered_ms >= min(settings.tick_ms, settings.sync_ms // 2):
             # Data arrive, and the PINGs wait behind them. Every leader ignores this ACK.
             self._answered_ms = now
@@ -329,6 +364,23 @@ class Learner(CatchUp):
         self._beat_ms = state.now_ms + state.settings.period_ms
         state.out.append(SendPackets(self.reports.side, (heartbeats.packet(state.now_ms),)))
 
+    def _side_limit_ms(self) -> int:
+        heartbeats, sync_ms = self.heartbeats, self.state.settings.sync_ms
+        if heartbeats is None or heartbeats.busy:
+            return sync_ms
+        return SIDE_TIMEOUTS * heartbeats.timeout_ms
+
+    def _side_is_silent(self) -> bool:
+        """Call this with each tick. The time counts only while the main connection is alive: the
+        voters decide on a leader that is silent on both."""
+        state, heartbeats = self.state, self.heartbeats
+        passed_ms = min(state.now_ms - self._ticked_ms, state.settings.period_ms)
+        self._ticked_ms = state.now_ms
+        recent_ms = state.settings.tick_ms if heartbeats is None else heartbeats.timeout_ms
+        if state.settings.heartbeat_timeout_ms and state.now_ms - self.heard_ms < recent_ms:
+            self._side_left_ms -= passed_ms
+        return self._side_left_ms < 0
+
     def suspects(self) -> bool:
         """Whether the leader's heartbeats are overdue. A relay's say nothing about the leader."""
         heartbeats = self.heartbeats if self.relay is None else None
@@ -342,6 +394,13 @@ class Learner(CatchUp):
         if self.neighbours is not None:
             self.neighbours.heard(sid, status, answered=answered)
             self._choose()
+
+    def _watch_relay(self, neighbours: Neighbours) -> None:
+        """Until the relay's heartbeats begin, its answers to questions take their place."""
+        if self.over is None and self.heartbeats is None:
+            silence = neighbours.call_relay(self.heard_ms)
+            if silence is not None and silence.overdue(self.state.now_ms, RELAY_TIMEOUTS):
+                self.abandon("no answer")
 
     def _pass_on_mark(self) -> None:
         if self.master is not None:

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from typing import Final
 
 from zkd.jute.neighbours import ANY_LEADER, Stage, Status
-from zkd.zab.heartbeats import MARGIN
+from zkd.zab.heartbeats import MARGIN, Heartbeats
 from zkd.zab.outputs import AskNeighbour
 from zkd.zab.state import State
 
@@ -56,6 +56,10 @@ class Neighbours:
         self._reached: set[int] = set()
         """The neighbours that have answered the last question. Others may only be able to ask."""
         self._stage_ms = self._ran_ms = self._asked_ms = self._waits_since_ms = state.now_ms
+        self._relay_silence: Heartbeats | None = None
+        self._relay_heard_ms = 0
+        self._relay_asked = False
+        """A question to the relay is unanswered."""
         if not voter:
             self._silent = set(self._ask(()))
 
@@ -118,8 +122,30 @@ class Neighbours:
         if self.relay is None and not self._own.voter and self.state.now_ms >= due_ms:
             self._ask(fed)
 
+    def call_relay(self, heard_ms: int) -> Heartbeats | None:
+        """Ask the relay again, and return the measurement of its silence; None without a relay or
+        heartbeats. Call this with each tick. `heard_ms`: when the relay has last sent data."""
+        state, relay, silence = self.state, self.relay, self._relay_silence
+        timeout_ms = state.settings.heartbeat_timeout_ms
+        if relay is None or not timeout_ms:
+            return None
+        if silence is None:
+            silence = self._relay_silence = Heartbeats(state.settings, state.now_ms)
+        silence.tick(state.now_ms)
+        if heard_ms > self._relay_heard_ms:
+            self._relay_heard_ms = heard_ms
+            silence.heard(state.now_ms)
+        if not self._relay_asked and silence.silent_ms(state.now_ms) >= timeout_ms // MARGIN:
+            self._relay_asked = True
+            state.out.append(AskNeighbour(relay.sid, self.status()))
+        return silence
+
     def heard(self, sid: int, status: Status | None, *, answered: bool) -> None:
         """A neighbour has asked or answered. None: it could not be asked."""
+        if answered and self.relay is not None and sid == self.relay.sid:
+            self._relay_asked = False
+            if status is not None and self._relay_silence is not None:
+                self._relay_silence.heard(self.state.now_ms)
         if status is None:
             self._reached.discard(sid)
         elif answered:

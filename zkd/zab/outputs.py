@@ -141,8 +141,17 @@ class Connect:
 
 
 @dataclass(frozen=True, slots=True)
+class OpenQuorumPort:
+    """Listen on the quorum port in every role, so that `AskNeighbour` of others is answered."""
+
+    for_ms: int
+    """At least this long."""
+
+
+@dataclass(frozen=True, slots=True)
 class AskNeighbour:
-    """Send this server's status to a member of its region: one `NeighbourAnswered`."""
+    """Send this server's status to the quorum port of a member of its region, or of the successor
+    in a handover: one `NeighbourAnswered`."""
 
     sid: int
     status: Status
@@ -464,6 +473,7 @@ Output = (
     | ConnectAll
     | Connect
     | ConnectSide
+    | OpenQuorumPort
     | AskNeighbour
     | AnswerNeighbour
     | Moved

@@ -15,6 +15,7 @@ import dataclasses
 from collections.abc import Sequence
 
 from zkd.config.servers import Membership
+from zkd.jute.election import ABSENT, CALL, PRESENT
 from zkd.jute.neighbours import Status
 from zkd.zab import catch_up as learning
 from zkd.zab import election as electing
@@ -41,6 +42,7 @@ from zkd.zab.outputs import (
     Stranger,
     Warned,
 )
+from zkd.zab.roll_call import RollCall
 from zkd.zab.settings import Settings, Standing
 from zkd.zab.state import State
 from zkd.zab.suspicion import Suspicion
@@ -75,9 +77,10 @@ class Peer:
         )
         self.role: Leader | Learner | None = None
         self.disk = DiskWatch()
-        self._suspicion = Suspicion(state, self.election, self._notify)
+        self._roll_call = RollCall(state, self.election)
+        self._suspicion = Suspicion(state, self.election, self._roll_call, self._notify)
         self._lost: int | None = None
-        """The leader of the last role, if this server has served in that role."""
+        """The leader of the last role, if this server has served under it or found it silent."""
         self._asked_ms: dict[int, int] = {}
         """When each observer has last asked for the leader."""
         self.halted: str | None = None
@@ -165,6 +168,7 @@ class Peer:
         elif isinstance(event, i.Tick):
             if role is not None:
                 role.tick()
+                self._roll_call.tick(role)
             self._suspicion.tick(role)
             self._watch_disk()
             if isinstance(role, Leader) and role.retires and state.now_ms >= self._retires_at_ms:
@@ -175,7 +179,7 @@ class Peer:
                 return  # an answer would name the role that this server has left
             self._notified(event.from_sid, event.notification)
         elif isinstance(event, i.Doubted):
-            self._suspicion.received(event.from_sid, event.doubt, role, self.serving)
+            self._doubted(event)
         elif isinstance(event, i.Oracle):
             self._heard_oracle(event.said)
         elif isinstance(event, i.Configured):
@@ -238,6 +242,8 @@ class Peer:
                 role.busy(event.zxid)
             elif isinstance(event, i.RevalidateAnswer):
                 role.revalidate_answer(event.conn, event.session, event.valid)
+            elif isinstance(event, i.NeighbourAnswered):
+                role.probed(event.sid, event.status)
         elif isinstance(role, Learner):
             if isinstance(event, i.Connected):
                 role.connected(event.conn)
@@ -248,6 +254,7 @@ class Peer:
             elif isinstance(event, i.Revalidate):
                 role.revalidate(event.session, event.timeout_ms)
             elif isinstance(event, i.NeighbourAnswered):
+                role.probed(event.sid, event.status)
                 role.neighbour_said(event.sid, event.status, answered=True)
             elif role.master is not None:
                 self._dispatch_master(role.master, event)
@@ -262,6 +269,13 @@ class Peer:
             master.snapshot_started(event.conn, event.zxid)
         elif isinstance(event, i.Sent):
             master.sent(event.conn)
+
+    def _doubted(self, event: i.Doubted) -> None:
+        if event.doubt.kind in (CALL, PRESENT, ABSENT):
+            appointed = None if self._appointed is None else self._appointed.leader
+            self._roll_call.received(event.from_sid, event.doubt, self.role, appointed)
+        else:
+            self._suspicion.received(event.from_sid, event.doubt, self.role, self.serving)
 
     def _neighbour_asks(self, event: i.NeighbourAsks) -> None:
         role, own = self.role, Status(self.state.sid)
@@ -391,6 +405,8 @@ class Peer:
             # Operators grep for "no more": docs/runbooks/leader-flapping.md.
             state.out.append(Warned(f"{self.server_state.name} no more: {role.over}", role.over))
             self.role = None
+            silent = isinstance(role, Learner) and self._roll_call.silence() is not None
+            self._roll_call.role_over(silent=silent)
             if isinstance(role, Learner):
                 role.reports = role.master = None  # they refer to the role
             if isinstance(role, Leader) and role.halt is not None:
@@ -400,7 +416,7 @@ class Peer:
                 return
             self._appointed = role.appointed
             leader = role.leader if isinstance(role, Learner) else state.sid
-            self._lost = leader if self._established else None
+            self._lost = leader if self._established or silent else None
             if isinstance(role, Leader) and role.retires and role.appointed is not None:
                 self._retires_at_ms = state.now_ms + RETIRES_EVERY_MS
             state.out.append(RoleChanged(ServerState.LOOKING))
@@ -474,7 +490,9 @@ class Peer:
         out, state = self.state.out, self.state
         for output in outputs:
             if isinstance(output, electing.SendNotification):
-                said = dataclasses.replace(output.notification, identity=state.identity)
+                identity = state.identity
+                calls = identity is not None and state.settings.heartbeat_timeout_ms > 0
+                said = dataclasses.replace(output.notification, identity=identity, roll_call=calls)
                 out.append(Notify(output.to_sid, said))
             elif isinstance(output, electing.ConnectAll):
                 out.append(ConnectAll())

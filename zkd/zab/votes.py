@@ -64,6 +64,7 @@ class Notification:
     config: str = ""  # empty: a notification from before version 2, or one with an empty text
     version: int = VERSION
     identity: EnsembleIdentity | None = None  # None: the sender knows no identities
+    roll_call: bool = False  # the sender answers CALL (`roll_call.py`); stated with the identity
 
     def vote(self) -> Vote:
         return Vote(self.leader, self.zxid, self.round, self.peer_epoch, self.state, self.version)

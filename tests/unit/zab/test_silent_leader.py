@@ -166,12 +166,10 @@ def test_a_candidate_notices_that_its_supporter_has_given_up(later_ms):
 def test_a_leader_that_its_supporter_could_not_reach_does_not_wait_for_init_limit():
     group = started()
     group.nodes[3].crash()
-    assert group.run(1000, lambda: group.nodes[1].role is ServerState.LOOKING)
-    assert group.run(1000, lambda: group.nodes[1].role is ServerState.FOLLOWING)
-    group.run(1000, lambda: group.nodes[2].role is ServerState.LEADING)
-    assert not group.nodes[1].conns
+    assert group.run(1000, lambda: all(group.nodes[n].peer.election.favorite for n in (1, 2)))
     sever(group, (1, 2))
     group.run(500)
+    assert (group.nodes[1].role, group.nodes[2].role) == (ServerState.LOOKING, ServerState.LEADING)
     group.heal()
     assert until_next_epoch(group, 1, 2) < SETTINGS.init_ms / 4
 

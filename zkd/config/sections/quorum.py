@@ -201,7 +201,8 @@ class QuorumSettings:
         "fastleader.maxNotificationInterval",
         MS,
         60_000,
-        "Maximum time to wait for votes in an election.",
+        "Maximum time to wait for votes in an election. An observer waits at most four times the "
+        "minimum.",
         minimum=1,
         below=1,
         java=Java.INT,
@@ -211,7 +212,7 @@ class QuorumSettings:
         MS,
         -1,
         "How long a new leader waits for followers to agree on the epoch. By default it gives up "
-        "after one tick if a zkd voter has begun another election.",
+        "after at most one tick if a zkd voter has begun another election.",
         default_text="-1 (initLimit ticks)",
         minimum=0,
         special=-1,

@@ -4,7 +4,8 @@
 
 A number is never given twice. After a SNAP nothing of its connection is handed in before the
 snapshot has been received. The quorum port is open while this server leads, the observer master
-port while it follows and has one. In a region `relay_port.py` keeps the quorum port open.
+port while it follows and has one. In a region, and for the successor in a handover,
+`relay_port.py` keeps the quorum port open.
 """
 
 from __future__ import annotations
@@ -196,7 +197,8 @@ class Network:
             )
             return
         vote = (said.leader, said.zxid, said.round, said.peer_epoch, config, said.version)
-        self._driver.feed(i.Notified(sid, Notification(state, *vote, identity)))
+        roll_call = identities.announces_roll_call(said.config)
+        self._driver.feed(i.Notified(sid, Notification(state, *vote, identity, roll_call)))
 
     def on_unreachable(self, sid: int, reason: str) -> None:
         """The election repeats itself."""
@@ -204,7 +206,7 @@ class Network:
     def notify(self, output: o.Notify) -> None:
         said = output.notification
         vote = (said.state, said.leader, said.zxid, said.round, said.peer_epoch)
-        config = identities.before(said.config, said.identity)
+        config = identities.before(said.config, said.identity, roll_call=said.roll_call)
         message = votes.Notification(*vote, said.version, config).encode()
         self.election.send(output.to_sid, message)
 
@@ -469,6 +471,17 @@ class Network:
         role = self._driver.core.role if self._driver.core is not None else None
         if isinstance(role, Learner) and role.neighbours is not None:
             self.relay_port.open(self._listening)
+
+    def open_quorum_port(self, output: o.OpenQuorumPort) -> None:
+        """Answer the probes of a handover."""
+        self.relay_port.open(self._listening, monotonic() + output.for_ms / 1000)
+
+    def free_quorum_port(self, now: float) -> None:
+        """Close the port of a handover when this server serves as a learner, and its time is over.
+        `zkd ensemble add` takes an open quorum port for a mistake."""
+        core, port = self._driver.core, self.relay_port
+        if port.is_expired(now) and core is not None and core.serving and core.next_zxid is None:
+            self._listening = self.spawn(port.free(self._listening))
 
     async def _listen(
         self,

@@ -398,6 +398,7 @@ class MemberProcess:
             o.ConnectAll: lambda _: network.election.connect_all(),
             o.Connect: network.connect,
             o.ConnectSide: network.connect_side,
+            o.OpenQuorumPort: network.open_quorum_port,
             o.AskNeighbour: network.relay_port.ask,
             o.AnswerNeighbour: network.relay_port.answer,
             o.Moved: self._moved,
@@ -656,6 +657,7 @@ class MemberProcess:
             self.service.grant()
         self.network.notice_long_packets()
         self.network.watch_learners(now)
+        self.network.free_quorum_port(now)
         role = self.service.role
         loaded = self.validator.tree is not None
         if isinstance(role, Leader) and loaded and now >= self._next_expiry:

@@ -2,13 +2,15 @@
 
 The port opens with the first role that has neighbours, and stays open between roles. It answers
 the neighbours' questions at any time. Other connections go on to `Network` if the present role
-takes them. See docs/development/regions.md.
+takes them. See docs/development/regions.md. The successor in a handover (`zkd/zab/handover.py`)
+opens the port in the same way, for a limited time.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
@@ -63,6 +65,8 @@ class RelayPort:
         self._addresses = addresses
         self._spawn = spawn
         self.opened = False
+        self._until = 0.0
+        self._opening: asyncio.Task[None] | None = None
         self._tried = asyncio.Event()
         """Set when the port listens, or has failed to."""
         self._listener = LearnerListener(loop, link_settings, self, addresses, self._asked)
@@ -76,11 +80,27 @@ class RelayPort:
 
     # -- the port ------------------------------------------------------------------------------
 
-    def open(self, before: asyncio.Task[None] | None) -> None:
+    def open(self, before: asyncio.Task[None] | None, until: float = math.inf) -> None:
         """Listen from now on. `before`: the task that frees the port of an earlier role."""
+        self._until = max(self._until, until)
         if not self.opened:
             self.opened = True
-            self._spawn(self._listen(before))
+            self._opening = self._spawn(self._listen(before))
+
+    def is_expired(self, now: float) -> bool:
+        """Whether the port is open for longer than it was asked to be."""
+        return self.opened and now > self._until
+
+    def free(self, before: asyncio.Task[None] | None) -> Coroutine[Any, Any, None]:
+        """Stop listening. The result ends when the port is free and `before` has ended."""
+        assert self._opening is not None
+        self.opened = False
+        self._opening.cancel()
+        return self._free([task for task in (before, self._opening) if task is not None])
+
+    async def _free(self, tasks: list[asyncio.Task[None]]) -> None:
+        await asyncio.wait(tasks)
+        await self._listener.free("the handover is over")
 
     async def _listen(self, before: asyncio.Task[None] | None) -> None:
         if before is not None:
@@ -174,7 +194,8 @@ class RelayPort:
 
     async def _ask(self, sid: int, own: Status) -> None:
         """This server listens first. So of two that ask at once, at least one is heard."""
-        await self._tried.wait()
+        if self.opened:
+            await self._tried.wait()
         within_s = self._config.sync_limit * self._config.tick_time / 1000
         events, status = _Answer(), None
         try:
