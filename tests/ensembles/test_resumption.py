@@ -449,6 +449,26 @@ def test_a_cut_off_observer_closes_for_a_sync_or_write_and_keeps_the_session(loc
         assert client.ask(wire.GET_DATA, wire.watched("/a")).string() == "new"
 
 
+@pytest.mark.slow
+def test_a_session_that_has_attached_without_a_lease_does_not_find_its_lock():
+    with wired(1, (4,), syncLimit=10, **STALE) as (ensemble, lines):
+        port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)
+        client = connect(port, timeout_ms=6000)
+        lines[3].cut_answers()
+        client.begin(wire.CREATE, wire.create("/lock", b"", wire.OPEN, wire.EPHEMERAL))
+        until(lambda: "lock" in children(home, "/"))
+        for line in lines.values():
+            line.cut()
+        client.wait_closed()
+        client = again(client, port, timeout_ms=6000)
+        client.call(wire.EXISTS, wire.watched("/lock", 1))
+        read_until(client, lambda: "lock" not in children(home, "/"))
+        for line in lines.values():
+            line.heal()
+        with pytest.raises(Closed):
+            read_until(client, lambda: client.events)
+
+
 def returning(client, port, **options):
     """A connection with the session of `client` on which a sync has succeeded."""
 

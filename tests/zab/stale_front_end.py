@@ -128,7 +128,7 @@ class StaleFrontEnd(FrontEnd):
         super()._close(connection, reason)
 
     def _spare(self, connection: Connection) -> None:
-        self._spared[connection.session] = self.node.clock_ms + connection.timeout_ms
+        self._spared[connection.session] = connection.heard_ms + connection.timeout_ms
 
     # ---- after the cut
 

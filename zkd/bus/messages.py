@@ -146,14 +146,16 @@ kept want their sessions in the role of this TERM. The answer is CLAIMED."""
 LOCAL: Final = 1
 REVALIDATE: Final = 2
 REVIVE: Final = 4
+UNFENCED: Final = 8
 """The bits of `how`. LOCAL: the session was local. REVALIDATE: the leader has to be asked. REVIVE:
-create the session again if it has expired."""
+create the session again if it has expired. UNFENCED: a write of the local session may still reach
+this leader."""
 FRESH: Final = 55
 """(FRESH, at): at this instant of CLOCK_MONOTONIC an observer had everything that the leader had
 committed. It precedes each BEGIN and each GRANT of an observer's role."""
 SPARE: Final = 56
-"""(SPARE, session, timeout_ms): a cut has ended the connection of a session without ephemerals. If
-the client returns within the timeout, the session is created again if it has expired."""
+"""(SPARE, session, until): a cut has ended the connection of a session without ephemerals. If its
+client returns before this instant, the session is created again if it has expired."""
 RECALL: Final = 57
 """(RECALL, life, conn, session, password): a client returns to an observer that is cut off."""
 RECALLED: Final = 58

@@ -34,8 +34,9 @@ REPLY_SHARE = 1 / 3
 """Of the timeout. With UNCONFIRMED_SHARE it must not exceed 1."""
 PING_LATE_MS: Final = 50
 """An idle client pings after REPLY_SHARE. A ping that is this late is still answered."""
-GRACE_MS: Final = 2 * PING_LATE_MS
-"""A leader expires a session this long after its timeout."""
+GRACE_MS: Final = 250
+"""A leader expires a session this long after its timeout: time for a late ping, and for a client
+whose timer is late."""
 PATIENCE_SHARE = 1 / 6
 """Of the timeout. A confirmation is overdue after this time: one interval of ASKS, and a round
 trip of a tenth."""

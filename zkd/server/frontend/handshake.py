@@ -95,7 +95,7 @@ def proceed(shared: Shared, client: Client) -> None:
         client.close("not a read-only client")
     elif last_zxid <= shared.replica.applied:
         _start(shared, client, number)
-    elif shared.has_others and last_zxid <= shared.other_frontends.applied():
+    elif last_zxid <= max(shared.from_peer.committed, shared.other_frontends.applied()):
         shared.other_frontends.wait_for(last_zxid, lambda: _start(shared, client, number))
     else:
         ours = hex(shared.replica.applied)

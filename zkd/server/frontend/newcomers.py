@@ -57,7 +57,7 @@ class Newcomers:
         now = monotonic()
         until = now + client.hello[1] * PATIENCE_SHARE / 1000
         if self._resumption.waits:
-            until = min(until, self._resumption.wait_ends)
+            until = min(until, self._resumption.wait_ends(client.hello[1]))
         self._waiting[client] = until
         if until <= now:
             self._stop_waiting(client)

@@ -383,6 +383,7 @@ class FrontEnd:
     def _apply_to_kept(self, txn: tuple[Any, ...]) -> None:
         """The peer does not know which transactions answer the requests of an earlier role."""
         self._apply(self.resumption.addressed(txn, self._answer))
+        self.resumption.applied(txn)
 
     def _apply(self, txn: tuple[Any, ...]) -> None:
         """One committed transaction: install it, answer its client."""

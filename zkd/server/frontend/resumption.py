@@ -28,6 +28,7 @@ from zkd.bus.messages import (
     REVIVE,
     SPARE,
     SYNCED,
+    UNFENCED,
 )
 from zkd.bus.txns import BODY, ERR, LIFE, ZXID
 from zkd.config.derived import staleness_s
@@ -104,8 +105,8 @@ class Resumption:
         self.kept: dict[Client, Kept] = {}
         self.term: Term | None = None
         """None without a role, and in read-only mode."""
-        self.wait_ends = 0.0
-        """`election.wait` after the end of the last role."""
+        self._ended_at = 0.0
+        """The end of the last role."""
         self._last_term: Term | None = None
         """The present role; the last one, as long as connections may wait for the next one."""
         self._config = config
@@ -137,9 +138,14 @@ class Resumption:
         """Whether connections may be kept without a role."""
         return self.term is None and self._last_term is not None
 
+    def wait_ends(self, timeout_ms: int) -> float:
+        """Until when a handshake may wait for the next role. Half of the session's timeout is left
+        for finding the majority."""
+        return self._ended_at + min(self._config.election_wait, timeout_ms / 2) / 1000
+
     def remove(self, client: Client) -> None:
         """The client's connection has ended."""
-        if client.standing == states.CUT_OFF:
+        if client.standing == states.CUT_OFF and not self._owns_ephemerals(client):
             self._spare(client)
         if self.kept.pop(client, None) is not None:
             self._note_writes(client)
@@ -158,7 +164,7 @@ class Resumption:
         if not keep:
             self._last_term = None
         if term is not None:
-            self.wait_ends = monotonic() + self._config.election_wait / 1000
+            self._ended_at = monotonic()
         self._renewals.role_ended()
         self._claims.clear()
         self._unclaimed.clear()
@@ -298,12 +304,30 @@ class Resumption:
         for entry in _sent(client):
             if len(entry) <= states.BODY or makes_ephemeral(entry[states.OP], entry[states.BODY]):
                 return False
-        return not self._replica.view.may_own_ephemerals(client.session)
+        return not self._owns_ephemerals(client)
+
+    def _owns_ephemerals(self, client: Client) -> bool:
+        return self._replica.view.may_own_ephemerals(client.session)
+
+    def applied(self, txn: tuple[Any, ...]) -> None:
+        """A transaction is applied while connections are kept."""
+        client = self._clients.sessions.get(HEADER.unpack_from(txn[BODY])[0])
+        if client is not None:
+            self._keep_from_locks(client)
+
+    def _keep_from_locks(self, client: Client) -> None:
+        """A write of an earlier connection may have created an ephemeral. A client without a lease
+        must not find it."""
+        if client.standing == states.CUT_OFF and self._owns_ephemerals(client):
+            self._drop(client, "the session owns an ephemeral znode and has no lease")
 
     def _spare(self, client: Client) -> None:
-        """The cut may end before the client has connected again."""
+        """The cut may end before the client has connected again. A session that takes a lock on
+        another member expires later than one timeout after it was heard here."""
         if self._to_peer.peer is not None:
-            self._to_peer.peer.send((SPARE, client.session, client.timeout_ms))
+            self._to_peer.peer.send(
+                (SPARE, client.session, client.heard + client.timeout_ms / 1000)
+            )
 
     # -- the next role -------------------------------------------------------------------------
 
@@ -326,6 +350,8 @@ class Resumption:
                 self._drop(client, "the client has seen a later zxid")
             elif kept.doubts:
                 self._drop(client, "a write may or may not have been applied")
+            else:
+                self._keep_from_locks(client)
 
     def _drop(self, client: Client, reason: str) -> None:
         self._metrics.not_resumed.value += 1
@@ -352,7 +378,7 @@ class Resumption:
             if client.standing == states.CUT_OFF:
                 how |= REVALIDATE | REVIVE
             elif rules.must_revalidate(kept.term.epoch, term.epoch):
-                how |= REVALIDATE
+                how |= REVALIDATE | (UNFENCED if kept.local and kept.doubts else 0)
             kept.claimed_as = client.identities
             claimed.append((client, client.standing))
             claims.append(

@@ -77,7 +77,7 @@ def test_a_learner_gets_a_session_back_only_by_a_revalidation(tmp_path: Path, en
 def test_a_session_is_spared_for_one_timeout_or_until_it_returns(tmp_path: Path) -> None:
     sessions = of_a_member(tmp_path)
     for session in (5, 6):
-        sessions.spare(session, 4000, 1.0)
+        sessions.spare(session, 5.0, 1.0)
     sessions.own(6, 4000, Conn(link("frontend 1", 1), 1, 6, ()))
     assert [sessions.is_spared(*one) for one in ((5, 4.9), (5, 5.0), (6, 2.0))] == [1, 0, 0]
 

@@ -12,7 +12,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.bus.messages import CLAIMED, LOCAL, RECALLED, REVALIDATE, REVIVE
+from zkd.bus.messages import CLAIMED, LOCAL, RECALLED, REVALIDATE, REVIVE, UNFENCED
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member.learner import Learner
 from zkd.server.peer.sessions import VACATED
@@ -92,6 +92,8 @@ class Claims:
             conn = link.conns[number] = Conn(link, number, session, tuple(map(tuple, identities)))
         claim = Claim(conn, timeout_ms, how)
         now_ms = int(monotonic() * 1000)
+        if how & UNFENCED:
+            sessions.unfenced.add(session)
         if how & REVIVE and sessions.fence(session, monotonic()):
             how &= ~LOCAL
         if not self._is_free(conn):

@@ -186,12 +186,12 @@ class MemberSessions(Sessions):
 
     # -- sessions that are created again -------------------------------------------------------
 
-    def spare(self, session: int, timeout_ms: int, now_s: float) -> None:
-        """Let a session without ephemerals outlive its expiry, for one timeout."""
+    def spare(self, session: int, until_s: float, now_s: float) -> None:
+        """Let a session without ephemerals outlive its expiry, until that time."""
         spared = self._spared
         spared.pop(session, None)
-        spared[session] = now_s + timeout_ms / 1000
-        while spared[oldest := next(iter(spared))] < now_s:
+        spared[session] = until_s
+        while spared and spared[oldest := next(iter(spared))] < now_s:
             del spared[oldest]
 
     def is_spared(self, session: int, now_s: float) -> bool:
@@ -210,7 +210,7 @@ class MemberSessions(Sessions):
         if session not in self.unfenced or session not in self.local:
             return False
         self.unfenced.remove(session)
-        self.spare(session, self.local.upgrade(session), now_s)
+        self.spare(session, now_s + self.local.upgrade(session) / 1000, now_s)
         return True
 
     # -- the time of local sessions ------------------------------------------------------------
