@@ -152,6 +152,7 @@ def test_a_version_is_restored_only_as_its_plan_showed(
         changes.nth(2).click()
         tab.button("Restore this version…").click()
         expect(tab.page.locator(".plan")).to_contain_text("/flag data and ACL")
+        tab.shows("world:anyone gains r")
         client.set("/flag", b"third")
         tab.button("Restore").click()
         tab.shows("The tree has changed since this plan was made")
@@ -161,6 +162,24 @@ def test_a_version_is_restored_only_as_its_plan_showed(
         expect(changes).to_have_count(6)
         assert tab.errors == []
     assert read(client, "/flag") == {"/flag": (b"first", PUBLISHED)}
+
+
+@pytest.mark.slow
+def test_the_undo_of_a_value_keeps_the_acl(browser: Browser, server: testing.Server) -> None:
+    client = server.client(**DEPLOY)
+    client.create("/key", b"first", PUBLISHED)
+    client.set("/key", b"typo")
+    client.set_acls("/key", STAFF)
+    with contextlib.closing(Tab(browser, port_of(server))) as tab:
+        tab.open("tree", path="/key", tab="changes")
+        tab.button("Sign in").first.click()
+        tab.sign_in("ops", "secret")
+        tab.page.locator(".run", has_text="Data set").get_by_role("button", name="Undo").click()
+        tab.shows("ACLs stay as they are.")
+        tab.button("Restore").click()
+        tab.shows("/key: 1 changed.")
+        assert tab.errors == []
+    assert read(client, "/key") == {"/key": (b"first", STAFF)}
 
 
 @pytest.mark.slow

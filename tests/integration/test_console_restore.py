@@ -74,7 +74,7 @@ def planned(api: Api, path: str, zxid: str, scope: str = "subtree") -> dict[str,
 
 
 def carry_out(api: Api, plan: Any) -> Answer:
-    query = {name: plan[name] for name in ("path", "zxid", "scope")}
+    query = {name: plan[name] for name in ("path", "zxid", "scope", "op") if plan[name]}
     return api.send("POST", "/restore", {"plan": plan["plan"]}, **query)
 
 
@@ -150,6 +150,41 @@ def test_the_scope_selects_what_is_restored(client: KazooClient, alice: Api) -> 
     assert sorted(client.get_children("/scope")) == ["closed", "gone", "held"]
     assert client.get("/scope/closed")[0] == client.get("/scope")[0] == b"old"
     assert client.get_acls("/scope/closed")[0] == OPEN_ACL_UNSAFE
+
+
+def test_an_undo_changes_only_what_its_operation_changed(client: KazooClient, alice: Api) -> None:
+    shared = [*ALICE_ONLY, make_digest_acl("eve", "e", read=True, write=True)]
+    client.create("/label/key", b"old", shared, makepath=True)
+    client.create("/label/gone")
+    zxid = now(client)
+    client.set("/label/key", b"typo")
+    client.set_acls("/label/key", ALICE_ONLY)
+    client.delete("/label/gone")
+    client.create("/label/new")
+    eve = [{"scheme": "digest", "id": "eve:x", "perms": "rw"}]
+    whole = alice.get("/restore", path="/label", zxid=zxid)
+    assert (whole["widened_acls"], whole["gains"]) == ([{"path": "/label/key", "gains": eve}], eve)
+
+    for op, step, gains, acl in (
+        ("setData", ("change", "/label/key", "data"), [], ALICE_ONLY),
+        ("create", ("delete", "/label/new", None), [], ALICE_ONLY),
+        ("setAcl", ("change", "/label/key", "acl"), eve, shared),
+    ):
+        plan = alice.get("/restore", path="/label", zxid=zxid, op=op)
+        assert [tuple(one.values()) for one in plan["steps"]] == [step]
+        assert plan["gains"] == carry_out(alice, plan).json["gains"] == gains
+        assert (client.get("/label/key")[0], client.get_acls("/label/key")[0]) == (b"old", acl)
+    assert client.get_children("/label") == ["key"]
+    assert alice.code("GET", "/restore", path="/label", zxid=zxid, op="x") == "bad_request"
+
+
+def test_the_undo_of_a_value_names_its_new_readers(client: KazooClient, alice: Api) -> None:
+    client.create("/published", b"secret", ALICE_ONLY)
+    zxid = now(client)
+    client.set("/published", b"public")
+    client.set_acls("/published", OPEN_ACL_UNSAFE)
+    plan = alice.get("/restore", path="/published", zxid=zxid, op="setData")
+    assert plan["gains"] == [{"scheme": "world", "id": "anyone", "perms": "r"}]
 
 
 def test_a_znode_of_another_type_keeps_it_and_gets_its_children(
@@ -264,11 +299,19 @@ def test_tenants_and_quotas_apply(client: KazooClient, alice: Api) -> None:
     fill(client, "/limited", 150)
     zxid = now(client)
     client.delete("/limited", recursive=True)
+    (refusal,) = alice.user("digest shop:s").get("/restore", path="/limited", zxid=zxid)["refusals"]
+    assert "tenant may not add znodes or data at /limited" in refusal
     assert restore(alice.user("digest shop:s"), "/limited", zxid)["code"] == "no_auth"
     assert client.exists("/limited") is None
     quota = "/zookeeper/quota/limited"
     client.create(f"{quota}/zookeeper_limits", b"countHardLimit=120", makepath=True)
     client.create(f"{quota}/zookeeper_stats", b"count=0,bytes=0")
+    client.set_acls(f"{quota}/zookeeper_limits", ALICE_ONLY)
+    limit = {"kind": "hard_quota", "name": "/limited", "unit": "znodes", "limit": 120, "usage": 151}
+    hidden = dict.fromkeys(("name", "limit", "usage"))
+    for api, shown in ((alice, limit), (alice.user("digest bob:b"), limit | hidden)):
+        plan = api.get("/restore", path="/limited", zxid=zxid)
+        assert (plan["exceeded_limits"], len(plan["refusals"])) == ([shown], 1)
     text = restore(alice, "/limited", zxid)["error"]
     assert "stopped after 100 of 151 writes" in text
     assert "exceed a quota" in text

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
+import os
 import shlex
 from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -19,12 +20,12 @@ from zkd.cli import options, terminal
 from zkd.cli.progress import bar
 from zkd.client.target import Target
 from zkd.config import Config
-from zkd.local.processes import committed_of, folder_of_server
+from zkd.local.processes import committed_of, folder_of_server, may_be_member
 from zkd.local.server_files import arguments_for, is_configuration
 from zkd.restore import live
 from zkd.restore.live import CHANGE, CREATE, DELETE, Plan, Request
 from zkd.restore.past import PastTree, RestoreSource
-from zkd.restore.stopped import StoppedServer
+from zkd.restore.stopped import WHILE_RUNNING, StoppedServer, is_running, renews
 from zkd.snapshots.current import require_data
 from zkd.storage.files import find_log
 from zkd.storage.renewal import ZXID_MAX, Renewal, line_of
@@ -33,6 +34,13 @@ from zkd.storage.undo import Undone
 from zkd.system import rights
 from zkd.system.termination import unwound_on_sigterm
 from zkd.tree.paths import ROOT
+
+_EFFECTS: Final = {
+    "sessions_expire": "all sessions expire, and their ephemeral znodes are deleted",
+    "rejected_by_members": "the other members reject this member, unless they are empty or are "
+    "restored in the same way",
+}
+"""What replacing a server's data does besides changing znodes: the JSON field, and its text."""
 
 
 @click.command()
@@ -114,6 +122,15 @@ def restore(
     restore --undo CONFIG` puts them back. Unless the log is kept, all sessions are closed and new
     transactions get higher zxids than any known zxid.
 
+    --plan fails as the restore would if the source is unsuitable. It warns if the server's present
+    state would cause a refusal (`refusal` in JSON), if sessions expire (`sessions_expire`), and if
+    the other members will reject this one (`rejected_by_members`). Alone, it plans --live for a
+    running server and --replace for a stopped one. With --keep-log, it does not replay the log.
+
+    The plan, --path and --live name who gains access to an existing znode (`widened_acls`), and the
+    quotas and tenant limits that are exceeded (`exceeded_limits`). No limit stops a restore.
+    Checking tenants requires the CONFIG (`tenants_checked`).
+
     When SOURCE is restored to a stopped server, the default SERVER is the one that `zkd serve`
     starts in the current directory, never the installed service.
 
@@ -174,9 +191,13 @@ def restore(
         )
     may_be_service = serving or plan or (given is None and not target.is_named)
     server = target.files if may_be_service else target.files_to_fill
-    if serving or plan:
+    if plan:
+        require_data(server)
+        serving = serving or (not (keep_log or replace) and is_running(server))
+    if serving:
         request = Request(server, path or ROOT, only_missing, other_ensemble, delete_ephemerals)
-        (require_data if plan else folder_of_server)(server)  # before the long read of the source
+        if not plan:
+            folder_of_server(server)  # before the long read of the source
         with ExitStack() as stack:
             with bar(as_json) as progress:
                 past = stack.enter_context(
@@ -184,9 +205,37 @@ def restore(
                 )
             (show_plan if plan else restore_live)(past, request, as_json)
         return
-    existing = ExistingData.REPLACE if replace else ExistingData.REFUSE
+    existing = ExistingData.REPLACE if replace or plan else ExistingData.REFUSE
     existing = ExistingData.KEEP_LOG if keep_log else existing
-    _restore(server, source, existing, renewal, other_ensemble, as_json)
+    (_plan_stopped if plan else _restore)(
+        server, source, existing, renewal, other_ensemble, as_json
+    )
+
+
+def _plan_stopped(
+    server: Config,
+    source: RestoreSource,
+    existing: ExistingData,
+    renewal: Renewal,
+    other_ensemble: bool,
+    as_json: bool,
+) -> None:
+    refusal = f"the server is running; {WHILE_RUNNING}" if is_running(server) else None
+    request = Request(server, ROOT, False, True, True, is_sent=False)
+    with ExitStack() as stack:
+        with bar(as_json) as progress:
+            stopped = StoppedServer(server, renewal, progress, _warn)
+            examined = stopped.examined(source, existing, other_ensemble=other_ensemble)
+            past = stack.enter_context(examined)
+        plan = Plan(Path(os.devnull), Counter(), 0, frozenset(), {}, [])  # the log has all writes
+        if existing is not ExistingData.KEEP_LOG:
+            plan = stack.enter_context(live.first_plan(past, request, committed_of(server)))
+        effects = {
+            "sessions_expire": stopped.ends_sessions(source, existing),
+            "rejected_by_members": renews(source, existing) and may_be_member(server),
+        }
+        plan = dataclasses.replace(plan, ephemerals={})
+        _print_plan(past, request, plan, refusal, effects, as_json)
 
 
 def _restore(
@@ -200,9 +249,11 @@ def _restore(
     with bar(as_json) as progress:
         stopped = StoppedServer(server, renewal, progress, _warn)
         done, past = stopped.restore(source, existing, other_ensemble=other_ensemble)
+    expire = stopped.ends_sessions(source, existing)
     where, zxid = str(source.path) if past is None else past.where, f"0x{done.snapshot_zxid:x}"
     if as_json:
         report = {"snapshot": where, "snapshot_zxid": zxid, "replayed": done.replayed}
+        report["sessions_expire"] = expire
         options.print_json(report | _report(server, done) | (past.chosen() if past else {}))
     else:
         click.echo(f"restored {where} ({past or zxid}) into {server.data_dir}")
@@ -211,6 +262,8 @@ def _restore(
         if done.replayed:
             click.echo(f"and {done.replayed} later transactions from the log")
         _print_files(server, done)
+        if expire:
+            click.echo(_EFFECTS["sessions_expire"])
         if any(find_log(folder).exists() for folder in done.moved):
             way_back = shlex.join(["zkd", "restore", "--undo", *arguments_for(server)])
             click.echo(f"to undo: {way_back}")
@@ -287,20 +340,34 @@ def _print_succession(
 
 
 def show_plan(past: PastTree, request: Request, as_json: bool) -> None:
-    """Print what a restore would change, and change nothing. Raises OperatorError."""
+    """Print what a restore of a running server would change. Raises OperatorError."""
     committed = committed_of(request.server)
     with live.first_plan(past, request, committed) as plan:
-        refusal = None if committed is None else live.refusal(request.server)
-        if as_json:
-            head = _live_report(past, request, plan, plan.counts) | {"refusal": refusal}
-            steps = ({"op": verb, "path": path} for verb, path in plan.steps())
-            options.print_json_with_list(head, "plan", steps)
-            return
-        for verb, path in plan.steps():
-            print(verb, printable(path))
-    _print_ephemerals(plan, request)
-    _print_omitted(plan)
-    _print_summary(f"plan to restore the state at {past}", past, plan.counts)
+        refusal = live.refusal(request.server, committed)
+        _print_plan(past, request, plan, refusal, dict.fromkeys(_EFFECTS, False), as_json)
+
+
+def _print_plan(
+    past: PastTree,
+    request: Request,
+    plan: Plan,
+    refusal: str | None,
+    effects: dict[str, bool],
+    as_json: bool,
+) -> None:
+    """`refusal`: a reason that lies in the server's present state. `effects`: see _EFFECTS."""
+    if as_json:
+        head = _live_report(past, request, plan, plan.counts) | {"refusal": refusal} | effects
+        steps = ({"op": verb, "path": path} for verb, path in plan.steps())
+        options.print_json_with_list(head, "plan", steps)
+        return
+    for verb, path in plan.steps():
+        print(verb, printable(path))
+    _print_warnings(plan, request)
+    for effect in filter(effects.get, effects):
+        print(f"warning: {_EFFECTS[effect]}")
+    what = "the missing znodes from the state" if request.only_missing else "the state"
+    _print_summary(f"plan to restore {what} at {past}", past, plan.counts)
     if refusal is not None:
         terminal.tell(f"warning: this restore would currently be refused: {refusal}")
 
@@ -311,8 +378,7 @@ def restore_live(past: PastTree, request: Request, as_json: bool) -> None:
         if not as_json:
             if job.way_back is not None:
                 click.echo(f"to undo: {printable(job.way_back)}")
-            _print_ephemerals(job.plan, request)
-            _print_omitted(job.plan)
+            _print_warnings(job.plan, request)
         with bar(as_json) as progress:
             counts = job.carry_out(progress)
         zxids = {"first_zxid": hex(job.began), "last_zxid": hex(job.session.zxid)}
@@ -320,7 +386,10 @@ def restore_live(past: PastTree, request: Request, as_json: bool) -> None:
         report = _live_report(past, request, job.plan, counts)
         options.print_json(report | zxids | {"undo": job.way_back})
     else:
-        _print_summary(f"restored {printable(request.below)} as it was at {past}", past, counts)
+        path = printable(request.below)
+        what = f"{path} as it was"
+        what = f"the missing znodes of {path} from the state" if request.only_missing else what
+        _print_summary(f"restored {what} at {past}", past, counts)
     if job.plan.omitted:
         terminal.tell(
             f"warning: skipped {plural(len(job.plan.omitted), 'znode')} with omitted values "
@@ -329,9 +398,15 @@ def restore_live(past: PastTree, request: Request, as_json: bool) -> None:
         raise SystemExit(1)
 
 
-def _print_omitted(plan: Plan) -> None:
+def _print_warnings(plan: Plan, request: Request) -> None:
+    """Print what a restore leaves out, and what it does besides its writes."""
+    _print_ephemerals(plan, request)
     for path in plan.omitted:
         print(f"skip {printable(path)}: the history omits its value")
+    for consequence in (*plan.widened, *plan.exceeded):
+        print(f"warning: {consequence}")
+    if live.has_unknown_tenants(request.server):
+        print("warning: the limits of tenants were not checked; specify the server's CONFIG")
 
 
 def _print_ephemerals(plan: Plan, request: Request) -> None:
@@ -366,6 +441,9 @@ def _live_report(
         "changed": counts[CHANGE],
         "deleted": counts[DELETE],
         "omitted": plan.omitted,
+        "widened_acls": [dataclasses.asdict(one) for one in plan.widened],
+        "exceeded_limits": [dataclasses.asdict(one) for one in plan.exceeded],
+        "tenants_checked": not live.has_unknown_tenants(request.server),
         "ephemerals_kept": [] if request.delete_ephemerals else ephemerals,
         "ephemerals_deleted": ephemerals if request.delete_ephemerals else [],
     }

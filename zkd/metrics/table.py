@@ -217,6 +217,8 @@ _OWN: Final = (
          label="session"),
     Spec("zkd_top_user_requests", Kind.GAUGE_SET, "f", "requests from the busiest users",
          label="user"),
+    Spec("zkd_quota_used_percent", Kind.GAUGE_SET, "p",
+         "highest use of an enforced hard quota below this top-level znode", label="key"),
     Spec("zkd_tenant_znodes", Kind.GAUGE_SET, "p", "znodes in the tenant's subtrees",
          label="tenant"),
     Spec("zkd_tenant_znodes_limit", Kind.GAUGE_SET, "p", "tenant.NAME.znodes, if it is set",

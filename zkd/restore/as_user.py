@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from zkd.jute.codec import Reader, buffer, int_, int_at, long, string, wrap_int
 from zkd.jute.protocol import Op, Perm
+from zkd.restore.consequences import Change
 from zkd.restore.live import CHANGE, CREATE, DELETE, Plan
 from zkd.storage.reader import Node
 from zkd.storage.rows import Row, Rows
@@ -35,6 +36,11 @@ UNWRITABLE: Final = "unwritable"
 NOT_EMPTY: Final = "not_empty"
 OTHER_TYPE: Final = "type"
 """The reasons for SKIP. With OTHER_TYPE, only the type of the znode is not restored."""
+UNDO_DATA: Final = "setData"
+UNDO_ACL: Final = "setAcl"
+UNDO_CREATE: Final = "create"
+UNDOABLE: Final = (UNDO_DATA, UNDO_ACL, UNDO_CREATE)
+"""The operations whose changes can be undone without other changes."""
 _CONTAINER_FLAGS: Final = 4
 _TTL_FLAGS: Final = 5
 
@@ -79,12 +85,13 @@ class Write(NamedTuple):
 @dataclass(slots=True)
 class UserPlan:
     """`counters`: parts (zkd/tree/rewrite.py) that follow the writes. `seen`: the raw stat of each
-    existing znode that is written."""
+    existing znode that is written. `changes`: what the writes do to each znode."""
 
     steps: list[Step] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
     counters: list[bytes] = field(default_factory=list)
     seen: dict[str, bytes] = field(default_factory=dict)
+    changes: list[Change] = field(default_factory=list)
 
     def fingerprint(self, zxid: int) -> str:
         """A text that is equal for two plans of a zxid only if they write the same over the same.
@@ -101,8 +108,10 @@ class Reducer:
 
     def __init__(
         self, user: User, present: Rows, past: Rows, settings: TreeSettings, top: str,
-        *, only_missing: bool,
+        *, only_missing: bool, op: str | None = None,
     ) -> None:  # fmt: skip
+        """`op`: one of UNDOABLE, or None to undo all operations."""
+        self._op = op
         self._user = user
         self._present = present
         self._past = past
@@ -129,6 +138,10 @@ class Reducer:
             self._listed.add(path)
             if now is not None and then is not None and self._has_other_type(now, then):
                 self._skip(path, OTHER_TYPE)
+            if self._op == UNDO_CREATE:
+                return past is not None
+            if self._op is not None:
+                return present is None or past is None
             return self._only_missing and present is not None
         if parent in self._listed and (now is not None or self._user.may_read_deleted is not None):
             self._skip(path, UNREADABLE)
@@ -141,7 +154,8 @@ class Reducer:
         for path, group in groupby(plan.parts(), rewrite.path_of):
             parts = list(group)
             if parts[0][:1] == rewrite.CREATE:
-                self._create(path)
+                if self._op is None:  # `leaves` is not asked about missing ancestors
+                    self._create(path)
             elif parts[0][:1] == rewrite.DELETE:
                 self._delete(path)
             else:
@@ -151,7 +165,7 @@ class Reducer:
                 self._skip(path, OMITTED)
         for path in plan.ephemerals:
             self._skip(path, EPHEMERAL)
-        for path in past_ephemerals if self._user.may_read_deleted is not None else ():
+        for path in past_ephemerals if self._user.may_read_deleted and not self._op else ():
             if parent_and_name(path)[0] in self._listed and self._present.node(path) is None:
                 self._skip(path, EPHEMERAL)
         self._plan.counters += self._counters()
@@ -168,27 +182,31 @@ class Reducer:
         elif self._kind(stat) == ephemeral.TTL:
             op, tail = Op.CREATE_TTL, int_(_TTL_FLAGS) + long(ephemeral.ttl_ms(owner(stat)))
         body = string(path) + buffer(data) + acls.expand(acl) + tail
-        self._add(Step(CREATE, path), [Write(op, body, path)], None)
+        self._add(Step(CREATE, path), [Write(op, body, path)], None, (data, stat, acl))
         self._acls[path] = acl
         self._created.update({parent: 1, path: 0})
 
     def _delete(self, path: str) -> None:
-        stat = _node(self._present, path)[1]
+        node = _node(self._present, path)
         if path not in self._occupied and self._parent_grants(path, Perm.DELETE):
-            body = string(path) + int_(int_at(stat, VERSION))
-            self._add(Step(DELETE, path), [Write(Op.DELETE, body, path)], stat)
+            body = string(path) + int_(int_at(node[1], VERSION))
+            self._add(Step(DELETE, path), [Write(Op.DELETE, body, path)], node, None)
             return
         self._skip(path, NOT_EMPTY if path in self._occupied else UNWRITABLE)
         self._occupied.add(parent_and_name(path)[0])
 
     def _change(self, path: str, parts: list[bytes]) -> None:
-        """Data and ACL are restored together or not at all, because the ACL protects the data."""
-        data, stat, acl = _node(self._present, path)
+        """Data and ACL are restored together or not at all, because the ACL protects the data.
+        The undo of one operation restores only one of them."""
+        data, stat, acl = node = _node(self._present, path)
+        if self._op is not None:
+            kind = rewrite.SET_DATA if self._op == UNDO_DATA else rewrite.SET_ACL
+            parts = [part for part in parts if part[:1] == kind][-1:]
         aversion, writes = int_at(stat, AVERSION), []
         for part in parts:
-            if part[:1] == rewrite.SET_DATA and (wanted := _value(part)) != data:
-                is_allowed = self._user.may(acl, Perm.WRITE, path)
-                body = string(path) + buffer(wanted) + int_(int_at(stat, VERSION))
+            if part[:1] == rewrite.SET_DATA and _value(part) != data:
+                is_allowed, data = self._user.may(acl, Perm.WRITE, path), _value(part)
+                body = string(path) + buffer(data) + int_(int_at(stat, VERSION))
                 writes.append(Write(Op.SET_DATA, body, path))
             elif part[:1] == rewrite.SET_ACL and _value(part) != acl:
                 is_allowed, acl = self._user.may(acl, Perm.ADMIN, path), _value(part)
@@ -202,7 +220,7 @@ class Reducer:
                 return
         if ops := {write.op for write in writes}:
             detail = "both" if len(ops) > 1 else "data" if Op.SET_DATA in ops else "acl"
-            self._add(Step(CHANGE, path, detail), writes, stat)
+            self._add(Step(CHANGE, path, detail), writes, node, (data, stat, acl))
             self._acls[path] = acl
 
     def _counters(self) -> Iterator[bytes]:
@@ -226,17 +244,21 @@ class Reducer:
         return self._user.may(self._acls[parent], perms, path)
 
     def _has_other_type(self, now: Node, then: Node) -> bool:
-        is_compared = not self._only_missing and self._kind(now[1]) != ephemeral.NORMAL
+        is_whole = not self._only_missing and self._op is None
+        is_compared = is_whole and self._kind(now[1]) != ephemeral.NORMAL
         return is_compared and owner(now[1]) != owner(then[1])
 
     def _kind(self, stat: bytes) -> int:
         return ephemeral.kind(owner(stat), self._settings)
 
-    def _add(self, step: Step, writes: list[Write], stat: bytes | None) -> None:
+    def _add(
+        self, step: Step, writes: list[Write], before: Node | None, after: Node | None
+    ) -> None:
         self._plan.steps.append(step)
         self._plan.writes += writes
-        if stat is not None:
-            self._plan.seen[step.path] = stat
+        self._plan.changes.append(Change(step.path, before, after))
+        if before is not None:
+            self._plan.seen[step.path] = before[1]
 
     def _skip(self, path: str, reason: str) -> None:
         self._plan.steps.append(Step(SKIP, path, reason))

@@ -11,8 +11,8 @@ from __future__ import annotations
 import shlex
 import tempfile
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -28,9 +28,11 @@ from zkd.config.derived import tree_settings
 from zkd.jute.codec import int_at
 from zkd.local import rewriting
 from zkd.local.histories import server_history
-from zkd.local.processes import folder_of_server
+from zkd.local.processes import folder_of_server, may_be_member
 from zkd.local.server_files import arguments_for
+from zkd.local.tenants import tenants_at
 from zkd.local.trusted import HEADER_BYTES
+from zkd.restore.consequences import Change, ExceededLimit, WidenedAcl, exceeded_limits, gains
 from zkd.restore.past import PastTree, require_same_ensemble
 from zkd.snapshots.current import CurrentTree, open_current
 from zkd.snapshots.taking import DEFAULT_FORMAT, take
@@ -56,7 +58,8 @@ PROGRESS_PARTS: Final = 500
 @dataclass(frozen=True, slots=True)
 class Request:
     """The server and the subtree that are restored, and the options of `zkd restore`.
-    `keeps_types`: see `Difference`; such a restore needs no second pass."""
+    `keeps_types`: see `Difference`; such a restore needs no second pass. `is_sent`: false if the
+    plan only describes the replacement of a stopped server's files."""
 
     server: Config
     below: str
@@ -64,6 +67,7 @@ class Request:
     other_ensemble: bool
     delete_ephemerals: bool
     keeps_types: bool = False
+    is_sent: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +75,8 @@ class Plan:
     """Writes in a file. `counts`: znodes by CREATE, CHANGE and DELETE. `size`: the number of parts.
     `replaced`: the znodes that are deleted and created again because of their kind.
     `ephemerals`: the live ones that are in the way, and their sessions. `omitted`: the znodes that
-    are not restored, because the history omits their values."""
+    are not restored, because the history omits their values. Only `first_plan` fills in `widened`
+    and `exceeded`."""
 
     file: Path
     counts: Counter[str]
@@ -79,6 +84,8 @@ class Plan:
     replaced: frozenset[str]
     ephemerals: dict[str, int]
     omitted: list[str]
+    widened: Sequence[WidenedAcl] = ()
+    exceeded: Sequence[ExceededLimit] = ()
 
     def parts(self) -> Iterator[bytes]:
         """The writes in their order (zkd/tree/rewrite.py)."""
@@ -206,7 +213,25 @@ def first_plan(past: PastTree, request: Request, committed: int | None) -> Itera
                 require_same_ensemble(past, request.server, present, present.node_count)
             _require_no_ephemeral_above(request.below, present, settings)
             plan = stack.enter_context(planned(present, past.reader, request, leaves))
+            plan = _with_consequences(plan, present, past.reader, request.server)
         yield plan
+
+
+def _with_consequences(plan: Plan, present: CurrentTree, past: Rows, server: Config) -> Plan:
+    def changes(prefix: str) -> Iterator[Change]:
+        for verb, path in plan.steps():
+            if path.startswith(prefix):
+                before = None if verb == CREATE else present.node(path)
+                yield Change(path, before, None if verb == DELETE else past.node(path))
+
+    widened = []
+    for verb, path in plan.steps():
+        if verb == CHANGE or (verb == CREATE and plan.replaced):
+            now, then = present.node(path), past.node(path)
+            if now and then and (found := gains(now[2], then[2])):
+                widened.append(WidenedAcl(path, found))
+    exceeded = exceeded_limits(changes, present, server.tenants)
+    return replace(plan, widened=widened, exceeded=exceeded)
 
 
 @contextmanager
@@ -229,7 +254,8 @@ def planned(present: Rows, past: Rows, request: Request, leaves: Leaves | None) 
         size = 0
         with (scratch / "plan").open("wb") as file:
             for part in difference.parts():
-                rewriting.fitted(part, server.jute_maxbuffer)  # nothing is written if it cannot be
+                if request.is_sent:  # nothing is written if one part cannot be
+                    rewriting.fitted(part, server.jute_maxbuffer)
                 file.write(len(part).to_bytes(4, "big") + part)
                 size += 1
         plan = Plan(
@@ -277,15 +303,28 @@ def _not_left_over(first: Plan, began: int) -> Leaves:
     return leaves
 
 
-def refusal(server: Config) -> str | None:
-    """Why the leader of a serving member would refuse a restore; None if it would not. The question
-    takes a session, which changes no znode."""
+def refusal(server: Config, committed: int | None) -> str | None:
+    """Why a restore could not write to a server now; None if it could. `committed`: see
+    `committed_of`. Asking the leader of a member takes a session, which changes no znode."""
     try:
-        rewriting.Session(folder_of_server(server)).close()
+        sockets = folder_of_server(server)
+        if committed is not None:
+            rewriting.Session(sockets).close()
+        elif may_be_member(server):
+            return "this member is not serving; see `zkd status`"
     except OperatorError as error:
         advice = error.mend.removesuffix(rewriting.AGAIN).removesuffix(", then ")
         return f"{error.what}; {advice}" if advice else error.what
     return None
+
+
+def has_unknown_tenants(server: Config) -> bool:
+    """Whether a running server limits tenants whose subtrees are unknown without its CONFIG."""
+    if server.source is None:
+        with suppress(OperatorError):
+            rows = tenants_at(folder_of_server(server))
+            return any(row.znodes_limit or row.bytes_limit for row in rows)
+    return False
 
 
 def _way_back(request: Request, zxid: int) -> str:

@@ -5,10 +5,11 @@ What was there is moved into a directory `replaced-...`, never removed (zkd/stor
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Final
 
 import apsw
 
@@ -19,6 +20,7 @@ from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import storage_settings, tree_settings
 from zkd.local.histories import history_store
+from zkd.local.processes import folder_of_server
 from zkd.restore.live import present_tree
 from zkd.restore.past import PastTree, RestoreSource, require_same_ensemble
 from zkd.snapshots.origin import seal_history
@@ -28,10 +30,23 @@ from zkd.storage.check import Progress, check
 from zkd.storage.files import PENDING_RESTORES, find_log
 from zkd.storage.renewal import Renewal
 from zkd.storage.replay import replayer
-from zkd.storage.restore import ExistingData, Restored, locked, restore, writing
+from zkd.storage.restore import (
+    ExistingData,
+    Restore,
+    Restored,
+    is_in_apache_folder,
+    locked,
+    require_restorable,
+    restore,
+    writing,
+)
 from zkd.storage.snapshot import require_related
 from zkd.storage.undo import Undone, undo
 from zkd.tree.paths import ROOT
+
+WHILE_RUNNING: Final = (
+    "add --path or --live to restore while it is running, or stop it and add --replace"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,9 +64,9 @@ class StoppedServer:
     ) -> tuple[Restored, PastTree | None]:
         """Write and check the files. The second result is None if the source is a snapshot."""
         server, renewal = self.server, self.renewal
-        renews = existing is not ExistingData.KEEP_LOG
+        is_replaced = existing is not ExistingData.KEEP_LOG
         if (snapshot := source.snapshot) is not None:
-            renewal = self._with_archives(renewal) if renews else renewal
+            renewal = self._with_archives(renewal) if is_replaced else renewal
             with native_file(snapshot, server.raw, tree_settings(server)) as file:
                 return self._write(file, existing, renewal, other_ensemble=other_ensemble), None
         _require_stopped(server, existing)
@@ -62,10 +77,31 @@ class StoppedServer:
             renewal = replace(
                 renewal, source=past.ensemble, highest_zxid=highest, given_up=past.given_up
             )
-            if renews:
+            if is_replaced:
                 renewal = self._with_archives(renewal, backup=not source.from_backup)
             # `_require_own` has compared the ensembles.
             return self._write(past.reader.path, existing, renewal, other_ensemble=True), past
+
+    @contextmanager
+    def examined(
+        self, source: RestoreSource, existing: ExistingData, *, other_ensemble: bool
+    ) -> Iterator[PastTree]:
+        """Open the source after the checks of `restore`, except whether the server runs. Nothing
+        is written."""
+        server, settings = self.server, storage_settings(self.server)
+        folders = server.data_dir, server.data_log_dir
+        with source.opened(server, ROOT, self.progress) as past:
+            if not other_ensemble and source.snapshot is None:
+                _require_own(past, server)
+            elif not other_ensemble and existing is ExistingData.REPLACE:
+                require_related(past.ensemble, past.where, *folders, "--other-ensemble")
+            job = Restore(past.reader, *folders, settings, replayer(settings), self.progress)
+            require_restorable(job, past.where, existing)
+            yield past
+
+    def ends_sessions(self, source: RestoreSource, existing: ExistingData) -> bool:
+        """Whether all sessions expire through `restore`."""
+        return renews(source, existing) and not self.renewal.keep_sessions
 
     def undo(self, folder: Path | None) -> Undone:
         """Bring back the files in `folder`, by default those that were moved aside last."""
@@ -124,6 +160,21 @@ class StoppedServer:
         return renewal
 
 
+def renews(source: RestoreSource, existing: ExistingData) -> bool:
+    """Whether a restore gives the data a new ensemble ID, which other members reject."""
+    is_import = source.snapshot is not None and is_in_apache_folder(source.snapshot)
+    return existing is not ExistingData.KEEP_LOG and not is_import
+
+
+def is_running(server: Config) -> bool:
+    """Whether a server runs on these directories. Unlike a restore, this takes no lock."""
+    try:
+        folder_of_server(server)
+    except OperatorError:
+        return False
+    return True
+
+
 def _require_stopped(server: Config, existing: ExistingData) -> None:
     """Raises OperatorError if the server runs, or has data that may not be replaced."""
     if not find_log(server.data_log_dir).exists() or not server.data_dir.is_dir():
@@ -132,8 +183,8 @@ def _require_stopped(server: Config, existing: ExistingData) -> None:
         with locked(server.data_dir, server.data_log_dir):
             pass
     except OperatorError as error:
-        mend = "add --path or --live to restore while it is running, or stop it and add --replace"
-        raise OperatorError(f"the server is running: {error.what}", error.where, mend) from error
+        what = f"the server is running: {error.what}"
+        raise OperatorError(what, error.where, WHILE_RUNNING) from error
     if existing is ExistingData.REFUSE:
         raise OperatorError(
             "this directory already contains server data",

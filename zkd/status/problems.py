@@ -32,8 +32,8 @@ CERTIFICATE_S: Final = 14 * 86400
 BACKUP_OLD_S: Final = 26 * 3600
 FILES_SHARE: Final = 0.8
 LIMIT_SHARE: Final = 0.9
-"""The share of the memory limit or of a tenant's limit above which there is a warning. Open files
-are critical above this share."""
+"""The share of the memory limit, a tenant's limit or a quota above which there is a warning. Open
+files are critical above this share."""
 SEQUENCE_HIGH: Final = 0.8 * (2**31 - 1)
 BACKLOG_TXNS: Final = 5_000_000
 
@@ -64,6 +64,7 @@ _PAGES: Final = {
     "clock_skew": "ensembles.md",
     "sequence_ceiling": "metrics.md",
     "tenant_near_limit": "tenants.md",
+    "quota_near_limit": "limits.md",
 }
 """The manual's page for problems that have no runbook."""
 
@@ -322,6 +323,11 @@ def _of_limits(seen: Symptoms) -> Iterator[Problem]:
                 text = f"The tenant {tenant} uses {used:,.0f} of its {limit:,.0f} {what}."
                 action = f"Raise `tenant.{tenant}.{what}`, or reduce the application's usage."
                 yield Problem(WARNING, "tenant_near_limit", text, action, None)
+    for name, percent in _by_label(seen, "zkd_quota_used_percent").items():
+        if percent > 100 * LIMIT_SHARE:
+            text = f"A subtree of /{name} uses {percent:,.0f}% of its hard quota."
+            action = "Raise the quota with `zkd shell setquota`, or reduce the application's usage."
+            yield Problem(WARNING, "quota_near_limit", text, action, None)
 
 
 def _of_load(seen: Symptoms) -> Iterator[Problem]:

@@ -174,7 +174,7 @@ def restore(
                 rows = apache_log.rows_above(snapshot, reader.zxid)
             else:
                 rows = _rows_above(snapshot, reader, log_dir)
-            if _is_in_apache_folder(snapshot):
+            if is_in_apache_folder(snapshot):
                 standalone = settings.commit_on_append
                 imported = partial(renewal.of_import, job.folders, standalone=standalone)
                 replayed = job.anew(rows, fuzzy=True, identity_at=imported)
@@ -191,7 +191,17 @@ def restore(
     return Restored(reader.zxid, zxid, nodes, replayed, job.moved, refusal, job.ensemble, source)
 
 
-def _is_in_apache_folder(snapshot: Path) -> bool:
+def require_restorable(job: Restore, name: str, existing: ExistingData) -> None:
+    """Make the checks that precede the writes of `restore`, and write nothing. `name` is the
+    snapshot's. Raises OperatorError."""
+    _refuse(job.data_dir, job.log_dir, existing)
+    _check(job.reader.path, None, job.settings, job.progress, f"{name} is damaged")
+    if existing is ExistingData.KEEP_LOG:
+        with leaving_no_trace():
+            job.fitting_log()
+
+
+def is_in_apache_folder(snapshot: Path) -> bool:
     """Whether a snapshot comes with the log of Apache ZooKeeper. Its restore is a migration, as by
     `zkd import`."""
     in_folder = snapshot.parent.name == apache_log.FOLDER and zxid_of(snapshot.name) >= 0
@@ -202,7 +212,7 @@ def _is_in_apache_folder(snapshot: Path) -> bool:
 def _opened(snapshot: Path, data_dir: Path, settings: StorageSettings) -> Iterator[TreeReader]:
     """A snapshot to read from. One in Apache ZooKeeper's directory is at the zxid in its name,
     where it was begun: the log has to be applied from there, not from the zxid at its end."""
-    if not _is_in_apache_folder(snapshot):
+    if not is_in_apache_folder(snapshot):
         with opened(snapshot, data_dir, settings.tree) as reader:
             yield reader
         return
@@ -472,68 +482,77 @@ class Restore:
 
     def onto_log(self) -> int:
         """KEEP_LOG; how many transactions were replayed."""
-        path = self.log_dir / LOG_NAME
-        if not path.exists():
-            raise OperatorError("there is no log to keep", str(path), MEND_LOG)
-        with explained(path, MEND_LOG):
+        with explained(path := self._log_to_keep(), MEND_LOG):
             log = LogWriter(path, cache_bytes=self.settings.log_cache_bytes)
         with closing(log):
             old = log.meta.generation
-            upto = self._committed(log)
-            if not self._compare(log) and upto == self.reader.zxid:
-                self._try_out(log)
-            replayed = self._replay(log, old + 1, upto)
+            replayed = self._replay(log, old + 1, self.fitting_log())
         name = tree_path(self.data_dir, old).name
         self._put_aside([p for p in files_of(self.data_dir) if p.name.startswith(name)])
         return replayed
 
-    def _committed(self, log: LogWriter) -> int:
+    def _log_to_keep(self) -> Path:
+        path = find_log(self.log_dir)
+        if not path.exists():
+            raise OperatorError("there is no log to keep", str(path), MEND_LOG)
+        return path
+
+    def fitting_log(self) -> int:
+        """Check that the server's log continues the snapshot, without writing. Return the zxid up
+        to which it is replayed. Raises OperatorError."""
+        with explained(path := self._log_to_keep(), MEND_LOG), closing(LogReader(path)) as log:
+            upto = self._committed(log)
+            if not self._compare(log) and upto == self.reader.zxid:
+                self._try_out(log)
+        return upto
+
+    def _committed(self, log: LogReader) -> int:
         """The zxid up to which the log is replayed. A member's leader decides about the rows that
         the old tree did not have, by the mark or else by the tree itself."""
         flushed, member = 0, is_member(self.reader.db)
-        old = tree_path(self.data_dir, log.meta.generation)
+        old = tree_path(self.data_dir, log.meta().generation)
         with (
             suppress(apsw.Error, OperatorError, UnicodeDecodeError),
             leaving_no_trace(),
-            closing(TreeReader(old, tree_id=log.meta.id)) as tree,
+            closing(TreeReader(old, tree_id=log.meta().id)) as tree,
         ):
             flushed, member = tree.zxid, is_member(tree.db)
         if member:  # also if the command was given only its dataDir
             self.settings = replace(self.settings, commit_on_append=False)
         if self.settings.commit_on_append:
-            return log.end
+            return log.last()
         claims, _ = read_mark(self.log_dir / MARK_NAME)
-        if claims is not None and claims.log_id == log.meta.id:
+        if claims is not None and claims.log_id == log.meta().id:
             flushed = claims.tree_synced
         return max(flushed, self.reader.zxid)
 
-    def _compare(self, log: LogWriter) -> bool:
+    def _compare(self, log: LogReader) -> bool:
         """OperatorError unless the log continues the snapshot, and has its digest there. False
         if only the tree after the replay can show that."""
         zxid, where = self.reader.zxid, str(log.path)
-        if not log.meta.purged_to <= zxid <= log.end:
+        if not log.meta().purged_to <= zxid <= log.last():
             raise OperatorError(
-                f"the log covers 0x{log.meta.purged_to:x} to 0x{log.end:x}, but the snapshot is "
-                f"at 0x{zxid:x}: the log cannot continue from there",
+                f"the log covers 0x{log.meta().purged_to:x} to 0x{log.last():x}, but the snapshot "
+                f"is at 0x{zxid:x}: the log cannot continue from there",
                 where,
                 "use a snapshot within the range of the log, or --replace",
             )
-        if log.meta.id == self.reader.id:  # a copy of the directories has that ID too
+        if log.meta().id == self.reader.id:  # a copy of the directories has that ID too
             if not self.reader.digest or _digest_in(log, zxid) in (None, self.reader.digest):
                 return True
         elif (digest := _digest_at(log, zxid)) is None:
-            if self.reader.digest and log.end > zxid:
+            if self.reader.digest and log.last() > zxid:
                 return False
         elif digest == self.reader.digest:
             return True
         raise _unidentified(log)
 
-    def _try_out(self, log: LogWriter) -> None:
+    def _try_out(self, log: LogReader) -> None:
         """Apply rows that may be uncommitted to the snapshot, only in memory. OperatorError if they
         have digests, and none is the tree's."""
         state = TreeState(self.reader, cache_bytes=REPLAY_CACHE_BYTES, settings=self.settings.tree)
         with suppress(LogCorrupt, apsw.CorruptError):
-            for _, body in islice(log.verify(self.reader.zxid), DIGEST_ROWS):
+            for _, body in islice(log.read(self.reader.zxid), DIGEST_ROWS):
                 if state.process(body).digest == state.digest:
                     return
         if state.digest_mismatches:
@@ -576,7 +595,7 @@ def later_snapshots(data_dir: Path, zxid: int) -> list[Path]:
     return later + [mark for path in later if (mark := by_hand_mark(path)).exists()]
 
 
-def _unidentified(log: LogWriter) -> OperatorError:
+def _unidentified(log: LogReader) -> OperatorError:
     return OperatorError(
         "this snapshot cannot be identified as part of this server's history",
         str(log.path),
@@ -584,15 +603,15 @@ def _unidentified(log: LogWriter) -> OperatorError:
     )
 
 
-def _digest_in(log: LogWriter, zxid: int) -> int | None:
+def _digest_in(log: LogReader, zxid: int) -> int | None:
     """The digest that transaction `zxid` carries; None if its row is missing or damaged."""
     with suppress(OperatorError, apsw.CorruptError, Malformed):
-        for found, body in log.verify(zxid - 1) if zxid > log.meta.purged_to else ():
+        for found, body in log.read(zxid - 1) if zxid > log.meta().purged_to else ():
             return txn.decode(body).digest if found == zxid else None
     return None
 
 
-def _digest_at(log: LogWriter, zxid: int) -> int | None:
+def _digest_at(log: LogReader, zxid: int) -> int | None:
     """The tree's digest after transaction `zxid`, by the log; None if the log does not say."""
     rows: list[Any] = log.db.execute(
         "SELECT body FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT ?", (zxid, DIGEST_ROWS)

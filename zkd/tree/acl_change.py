@@ -1,4 +1,4 @@
-"""The order in which to change a znode's data and ACL without exposing protected data.
+"""What a change of an ACL exposes, and the order in which to change data and ACL together.
 
 No transaction changes both. Between two of them the znode has the old data with the new ACL, or the
 new data with the old one.
@@ -29,6 +29,22 @@ def between(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
     both = [one for one in after if _ANYONE in before or one in before]
     rest = [(perms & ~Perm.READ, scheme, id_) for perms, scheme, id_ in old or [_OPEN]]
     return [*rest, *((Perm.READ, *one) for one in both)]
+
+
+def gained(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
+    """The permissions of the new ACL that the old one gives neither to the same identity nor to
+    everybody. An identity may already have them through a group or a wider network."""
+    before, after = _permissions(old), _permissions(new)
+    common = before.get(_ANYONE, 0)
+    found = [(perms & ~(common | before.get(one, 0)), *one) for one, perms in after.items()]
+    return [entry for entry in found if entry[0] & Perm.ALL]
+
+
+def _permissions(acl: Sequence[AclEntry]) -> dict[_Reader, int]:
+    found: dict[_Reader, int] = {}
+    for perms, scheme, id_ in acl or [_OPEN]:
+        found[scheme, id_] = found.get((scheme, id_), 0) | perms
+    return found
 
 
 def _readers(acl: Sequence[AclEntry]) -> dict[_Reader, None]:

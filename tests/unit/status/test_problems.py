@@ -49,6 +49,7 @@ def near_limits(share: float) -> dict[str, object]:
         "zkd_sequence_highest": {"/locks": 2_000_000_000 * share},
         "zkd_tenant_bytes": {"shop": 100 * share, "free": 500},
         "zkd_tenant_bytes_limit": {"shop": 100, "uncounted": 5},
+        "zkd_quota_used_percent": {"app": 100 * share},
     }
 
 
@@ -136,7 +137,7 @@ def test_a_dump_and_mntr_show_the_same_limits() -> None:
     dump = Symptoms(metrics=near_limits(0.95))
     assert codes(dump) == [
         "files_exposed", "disk_low", "files_low", "memory_low", "backup_old", "backlog",
-        "sequence_ceiling", "tenant_near_limit",
+        "sequence_ceiling", "tenant_near_limit", "quota_near_limit",
     ]  # fmt: skip
     assert problems(Symptoms(metrics=monitor(near_limits(0.95)))) == problems(dump)
 

@@ -85,6 +85,7 @@ class PeerMetrics(Metrics):
         for what in ("count", "bytes"):
             for kind, found in (("limit", self._quota_limits), ("usage", self._quota_usage)):
                 self.gauge_set(f"quota_{what}_{kind}_per_namespace", partial(found, what))
+        self.gauge_set("zkd_quota_used_percent", self._quota_percent)
 
     def _of_tree(self, read: Callable[[TreeState], int]) -> int:
         """Return a figure of the tree; 0 while there is no tree."""
@@ -221,6 +222,19 @@ class PeerMetrics(Metrics):
             usage = tree.book.usage_of(prefix) if tree is not None else None
             name = namespace(prefix)
             found[name] = found.get(name, 0) + (usage or {}).get(what, 0)
+        return found
+
+    def _quota_percent(self) -> dict[str, int]:
+        """Per top-level path, the highest use of a hard quota that is enforced."""
+        tree = self._tree()
+        found: dict[str, int] = {}
+        if tree is None or not tree.settings.enforce_quota:
+            return found
+        for prefix, limits in tree.book.limits.items():
+            usage, name = tree.book.usage_of(prefix) or {}, namespace(prefix)
+            for what, hard in (("count", limits.count_hard), ("bytes", limits.size_hard)):
+                if hard > 0:
+                    found[name] = max(found.get(name, 0), 100 * usage.get(what, 0) // hard)
         return found
 
 

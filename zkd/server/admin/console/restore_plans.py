@@ -21,10 +21,11 @@ from zkd.base.units import size
 from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
 from zkd.restore import live
-from zkd.restore.as_user import Reducer, User, UserPlan
-from zkd.server.admin.console import history_routes, past, subtree_acls
+from zkd.restore.as_user import UNDOABLE, Reducer, User, UserPlan
+from zkd.server.admin.console import history_routes, past, restore_warnings, subtree_acls
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.restore_warnings import Warnings
 from zkd.snapshots.current import open_current
 from zkd.storage.reader import Node
 from zkd.storage.rows import Row, Rows, subtree
@@ -46,16 +47,22 @@ PLAN_BYTES_MAX: Final = 64 << 20
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """The request to return `path` to its state just after `zxid`. `scope` is one of SCOPES."""
+    """The request to return `path` to its state just after `zxid`. `scope` is one of SCOPES.
+    `op`: one of UNDOABLE, to undo only the changes of this operation."""
 
     path: str
     zxid: int
     scope: str
+    op: str | None
 
     @classmethod
     def of(cls, call: Call) -> Wish:
         """The arguments of a call. Raises ApiError."""
-        wish = cls(call.path(), call.hexadecimal("zxid"), call.text("scope") or SUBTREE)
+        scope, op = call.text("scope") or SUBTREE, call.text("op") or None
+        wish = cls(call.path(), call.hexadecimal("zxid"), scope, op)
+        if op is not None and (op not in UNDOABLE or scope == MISSING):
+            text = f"`op` must be one of {', '.join(UNDOABLE)}, and conflicts with `scope=missing`."
+            raise ApiError("bad_request", text)
         if wish.scope not in SCOPES:
             raise ApiError("bad_request", f"`scope` must be one of {', '.join(SCOPES)}.")
         return wish
@@ -65,6 +72,7 @@ class Wish:
         words = ["zkd", "restore", "--path", self.path, "--at", hex(self.zxid)]
         command = shlex.join([*words, *["--only-missing"] * (self.scope == MISSING), "--plan"])
         also = ", which also restores the children" if self.scope == ZNODE else ""
+        also = ", which undoes all kinds of changes" if self.op else also
         return ApiError("too_large", f"This exceeds {limit}. On a server, use `{command}`{also}.")
 
 
@@ -75,6 +83,7 @@ class Planned:
     plan: UserPlan
     time_ms: int | None
     shows_deleted: bool
+    warnings: Warnings
 
 
 class _Limits:
@@ -137,11 +146,13 @@ def make(call: Call, wish: Wish) -> Planned:
             raise ApiError("no_history", text) from None
         settings = call.console.settings
         with tree_at(point, settings, wish.path, limits.check_time, partial=True) as reader:
-            plan = _compare(call, _Limited(reader, limits), point.zxid, shows_deleted)
-        return Planned(plan, point.time_ms(), shows_deleted)
+            plan, warnings = _compare(call, _Limited(reader, limits), point.zxid, shows_deleted)
+        return Planned(plan, point.time_ms(), shows_deleted, warnings)
 
 
-def _compare(call: Call, then: _Limited, zxid: int, shows_deleted: bool) -> UserPlan:
+def _compare(
+    call: Call, then: _Limited, zxid: int, shows_deleted: bool
+) -> tuple[UserPlan, Warnings]:
     config, settings, limits = call.config, call.console.settings, then.limits
     path, only_missing = limits.wish.path, limits.wish.scope == MISSING
     if then.node(path) is None:
@@ -168,7 +179,9 @@ def _compare(call: Call, then: _Limited, zxid: int, shows_deleted: bool) -> User
         if any(is_omitted(node[0]) for one in missing if (node := then.node(one))):
             text = "A parent is missing, and history.omit has left out its value. Create it first."
             raise ApiError("refused", text)
-        reducer = Reducer(user, now, then, settings, path, only_missing=only_missing)
+        reducer = Reducer(
+            user, now, then, settings, path, only_missing=only_missing, op=limits.wish.op
+        )
         request = live.Request(config, path, only_missing, False, False, keeps_types=True)
         try:
             plan = stack.enter_context(live.planned(now, then, request, reducer.leaves))
@@ -177,7 +190,8 @@ def _compare(call: Call, then: _Limited, zxid: int, shows_deleted: bool) -> User
         limits.check_time()
         if plan.file.stat().st_size > PLAN_BYTES_MAX:
             raise limits.wish.beyond(f"the console's limit of {size(PLAN_BYTES_MAX)} of data")
-        return reducer.reduce(plan, (one for one in kinds if kinds[one] == ephemeral.NORMAL))
+        own = reducer.reduce(plan, (one for one in kinds if kinds[one] == ephemeral.NORMAL))
+        return own, restore_warnings.of(call, own, tree, then)
 
 
 def _user(call: Call, acls: subtree_acls.SubtreeAcls, zxid: int, shows_deleted: bool) -> User:

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from dataclasses import asdict
 from typing import Final
 
+from zkd.base.errors import OperatorError
 from zkd.base.units import hexadecimal
 from zkd.client import requests as rq
 from zkd.local import rewriting
@@ -32,7 +34,14 @@ COUNTS: Final = {DELETE: "deleted", CHANGE: "changed", SKIP: "skipped", CREATE: 
 def plan(call: Call) -> Json:
     """What a restore of a subtree to its state just after a zxid would do."""
     wish = Wish.of(call)
-    return _described(wish, restore_plans.make(call, wish))
+    planned = restore_plans.make(call, wish)
+    refusals = planned.warnings.refusals
+    if planned.plan.counters:
+        try:
+            rewriting.Session(call.console.site.runtime_dir()).close()
+        except OperatorError as error:
+            refusals = [*refusals, batches.counters_refused(error.what)]
+    return _described(wish, planned) | {"refusals": refusals}
 
 
 def restore(call: Call) -> Json:
@@ -52,14 +61,20 @@ def _described(wish: Wish, planned: Planned) -> Json:
     steps = planned.plan.steps
     counts = Counter(step.verb for step in steps)
     some = [[step for step in steps if step.verb == verb][:STEPS_MAX] for verb in COUNTS]
+    gains = (gain for one in planned.warnings.widened for gain in one.gains)
     return {
         "path": wish.path,
         "zxid": hexadecimal(wish.zxid),
         "scope": wish.scope,
+        "op": wish.op,
         "time_ms": planned.time_ms,
         "plan": planned.plan.fingerprint(wish.zxid),
         "shows_deleted": planned.shows_deleted,
         **{name: counts[verb] for verb, name in COUNTS.items()},
+        "widened": len(planned.warnings.widened),
+        "widened_acls": [asdict(one) for one in planned.warnings.widened[:STEPS_MAX]],
+        "gains": [asdict(gain) for gain in dict.fromkeys(gains)],
+        "exceeded_limits": planned.warnings.exceeded,
         "steps": [
             {"op": step.verb, "path": step.path, "detail": step.detail}
             for own in some

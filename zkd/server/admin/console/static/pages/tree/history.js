@@ -83,8 +83,10 @@ function Comparison({ path, change, others }) {
 
 function Change({ path, change, changes, open, onToggle, onRestore }) {
   const isDeletion = change.op === "delete";
+  // A deleted znode returns with both its data and its ACL.
+  const op = ["setData", "setAcl"].includes(change.op) && changes[0].op !== "delete" ? change.op : undefined;
   const restore = () =>
-    onRestore({ path, zxid: isDeletion ? zxidBefore(change.zxid) : change.zxid, scope: "znode" });
+    onRestore({ path, zxid: isDeletion ? zxidBefore(change.zxid) : change.zxid, scope: "znode", op });
   const others = changes.filter((other) => other.zxid !== change.zxid && hasData(other));
   return html`
     <li>

@@ -34,6 +34,15 @@ const DETAILS = {
   type: "keeps its present type",
 };
 
+/** The operations that are undone alone: the dialog's title, and what it leaves as it is. */
+export const UNDOABLE = {
+  setData: ["Restore the earlier data?", "ACLs stay as they are."],
+  setAcl: ["Restore the earlier ACL?", "Data stays as it is."],
+  create: ["Delete the newer znodes?", "Other znodes stay as they are."],
+};
+const LIMITS = { hard_quota: "hard quota", soft_quota: "soft quota", tenant: "limit of the tenant" };
+const NAMED = 5;
+
 export const zxidBefore = (zxid) => `0x${(BigInt(zxid) - 1n).toString(16)}`;
 
 /** The counts of a plan that are not zero, as they read afterwards. */
@@ -42,6 +51,21 @@ const outcome = (plan) =>
     .filter((name) => plan[name])
     .map((name) => `${count(plan[name])} ${name}`)
     .join(", ");
+
+/** Who gains access, and which limits are exceeded. */
+function Consequences({ plan: { op, widened, widened_acls, gains, exceeded_limits } }) {
+  const gain = ({ scheme, id, perms }) => html`<li><span class="mono"><${Text} value=${`${scheme}:${id}`} /></span> gains ${perms}</li>`;
+  const limit = ({ kind, name, unit, limit: most, usage }) => html`
+    <li>The ${LIMITS[kind]}${name !== null && html` <span class="mono"><${Text} value=${name} /></span>: ${count(usage)} of ${count(most)} ${unit}`}</li>
+  `;
+  const paths = widened_acls.slice(0, NAMED).map((one) => one.path);
+  const where = `At ${paths.join(", ")}${widened > paths.length ? ` and ${count(widened - paths.length)} more` : ""}:`;
+  const title = op === "setData" ? "More users can read the earlier data than before" : "This widens access";
+  return html`
+    ${widened > 0 && html`<${Notice} tone="warning" title=${title}><${Text} value=${where} /><ul>${gains.map(gain)}</ul><//>`}
+    ${exceeded_limits.length > 0 && html`<${Notice} tone="warning" title="This exceeds limits"><ul>${exceeded_limits.map(limit)}</ul><//>`}
+  `;
+}
 
 function Plan({ plan }) {
   const { created, changed, deleted, skipped, steps } = plan;
@@ -64,15 +88,18 @@ function Plan({ plan }) {
       </div>
     `
     }
+    <${Consequences} plan=${plan} />
+    ${plan.refusals.map((text) => html`<${Notice} tone="critical" title="This would be refused"><${Text} value=${text} /><//>`)}
     ${created + changed + deleted === 0 && html`<p>There is nothing to restore.</p>`}
     ${!plan.shows_deleted && html`<p class="note">Deleted znodes are restored only for users with the admin permission on /.</p>`}
   `;
 }
 
-function Restore({ path, zxid, scope: first, onDone, onClose }) {
+function Restore({ path, zxid, scope: first, op, onDone, onClose }) {
   const [scope, setScope] = useState(first);
   const [round, setRound] = useState(0);
-  const parameters = { path, zxid, scope };
+  const parameters = { path, zxid, scope, ...(op && { op }) };
+  const [title, kept] = UNDOABLE[op] ?? [scope === "znode" ? "Restore this version?" : "Restore the earlier state?"];
   // An error is part of the result: a plan is too expensive to be repeated unasked.
   const load = () => send("GET", "restore", parameters, undefined, PATIENCE_MS).catch((error) => ({ error }));
   const { data } = useLoad(`${scope} ${round}`, load);
@@ -88,13 +115,13 @@ function Restore({ path, zxid, scope: first, onDone, onClose }) {
   }
 
   return html`
-    <${Confirm} title=${scope === "znode" ? "Restore this version?" : "Restore the earlier state?"} verb="Restore"
-      tone=${data?.deleted ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore} onClose=${onClose}>
+    <${Confirm} title=${title} verb="Restore"
+      tone=${data?.deleted || data?.widened ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore} onClose=${onClose}>
       <p>
         <span class="mono"><${Text} value=${path} /></span> as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}zxid <span class="mono">${zxid}</span>.
-        ${scope === "znode" && " Its children stay as they are."}
+        ${scope === "znode" && " Its children stay as they are."}${kept && ` ${kept}`}
       </p>
-      ${scope !== "znode" && html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`}
+      ${scope !== "znode" && !op && html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`}
       ${!data && html`<${Loading} />`}
       ${data?.error && html`<${Notice} tone="warning" role="alert" title="There is no plan"><${Text} value=${data.error.message} /><//>`}
       ${data?.plan && html`<${Plan} plan=${data} />`}
@@ -103,7 +130,7 @@ function Restore({ path, zxid, scope: first, onDone, onClose }) {
 }
 
 /**
- * Returns `ask({ path, zxid, scope })`, which opens the dialog, and `view`, which has the dialog and
+ * Returns `ask({ path, zxid, scope, op })`, which opens the dialog, and `view`, which has the dialog and
  * the result of the last restore. `restores` counts the restores.
  */
 export function useRestore(onChange) {
@@ -115,6 +142,7 @@ export function useRestore(onChange) {
   };
   const view = html`
     ${last.plan && html`<${Notice} tone="good" role="status" title="Restored"><span class="mono"><${Text} value=${last.plan.path} /></span>: ${outcome(last.plan)}.<//>`}
+    ${last.plan && html`<${Consequences} plan=${last.plan} />`}
     ${wish && html`<${Restore} ...${wish} onDone=${done} onClose=${() => setWish(null)} />`}
   `;
   return { ask: setWish, view, restores: last.restores };

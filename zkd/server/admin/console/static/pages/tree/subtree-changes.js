@@ -9,7 +9,7 @@ import { Badge } from "../../parts/layout.js";
 import { Empty, Loaded, More } from "../../parts/states.js";
 import { Text } from "../../parts/text.js";
 import { Author, OPERATIONS } from "./history.js";
-import { useRestore, zxidBefore } from "./restore.js";
+import { UNDOABLE, useRestore, zxidBefore } from "./restore.js";
 
 const FILTERS = [
   ["", "All changes"],
@@ -42,7 +42,7 @@ function Entry({ change, onUndo }) {
   // Before its creation a znode has no state to return to.
   const canUndo = onUndo && complete && op !== "reconfig" && !(op === "create" && tops === 1);
   const scope = op === "delete" ? "missing" : znodes === 1 ? "znode" : "subtree";
-  const undo = () => onUndo({ path, zxid: zxidBefore(first_zxid), scope });
+  const undo = () => onUndo({ path, zxid: zxidBefore(first_zxid), scope, op: op in UNDOABLE ? op : undefined });
   return html`
     <li class="run">
       <span><${Badge} tone=${TONES[op]}>${OPERATIONS[op] ?? op}<//></span>

@@ -1,0 +1,153 @@
+"""The plan of a restore names its refusals, the limits that it exceeds and the ACLs it widens."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from kazoo.security import make_acl, make_digest_acl
+
+import zkd.testing
+from tests.harness.waiting import until
+from tests.integration.conftest import RunZkd
+from zkd.testing import Server
+
+SETTINGS = {
+    "enforceQuota": "true",
+    "history.omit": "/secrets",
+    "tenant.shop.paths": "/shop",
+    "tenant.shop.znodes": 5,
+}
+
+
+@pytest.fixture(scope="module", name="server")
+def _server() -> Iterator[Server]:
+    with zkd.testing.server(SETTINGS) as server:
+        yield server
+
+
+def config_of(server: Server) -> Path:
+    file = server.folder / "restore.cfg"
+    places = {"dataDir": server.data_dir, "runtime.dir": server.folder / "run"}
+    settings = SETTINGS | places | {"clientPort": server.port}
+    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    return file
+
+
+def report(run_zkd: RunZkd, *arguments: object) -> Any:
+    status, text = run_zkd(*arguments, "--json")
+    assert status == 0, text
+    return json.loads(text)
+
+
+def test_exceeded_limits_are_named(server: Server, run_zkd: RunZkd) -> None:
+    client = server.client()
+    client.create("/shop")
+    for option, limit in (("-N", 4), ("-b", 10)):
+        assert run_zkd("shell", "-s", server.hosts, "setquota", option, limit, "/shop")[0] == 0
+    old = [client.create(f"/shop/old{number}", b"123") for number in range(3)]
+    options = "--path", "/shop", "--at", client.last_zxid
+    for path in old:
+        client.delete(path)
+    for number in range(2):
+        client.create(f"/shop/new{number}", b"1")
+    restore = "restore", config_of(server), *options
+    assert report(run_zkd, *restore, "--plan")["exceeded_limits"] == []
+    assert not report(run_zkd, "restore", "--data", server.data_dir, *options, "--plan")[
+        "tenants_checked"
+    ]
+
+    limits = report(run_zkd, *restore, "--only-missing", "--plan")["exceeded_limits"]
+    assert [tuple(one.values()) for one in limits] == [
+        ("hard_quota", "/shop", "znodes", 4, 6),
+        ("soft_quota", "/shop", "bytes", 10, 11),
+        ("tenant", "shop", "znodes", 5, 6),
+    ]
+    for more in (["--plan"], []):
+        text = run_zkd(*restore, "--only-missing", *more)[1]
+        assert "warning: the hard quota of /shop is exceeded: 6 of 4 znodes\n" in text
+        assert "warning: the limit tenant.shop.znodes is exceeded: 6 of 5 znodes\n" in text
+    assert "restored the missing znodes of /shop from the state at" in text
+    until(lambda: "/shop uses 150% of its hard quota" in run_zkd("doctor", server.data_dir)[1])
+
+
+def test_a_restored_quota_is_compared_with_the_present_usage(
+    server: Server, run_zkd: RunZkd
+) -> None:
+    client, shell = server.client(), ("shell", "-s", server.hosts)
+    client.create("/grown")
+    assert run_zkd(*shell, "setquota", "-N", 1, "/grown")[0] == 0
+    zxid = client.set("/grown", b"").mzxid
+    client.delete("/zookeeper/quota/grown", recursive=True)
+    client.create("/grown/child")
+    restore = "restore", config_of(server), "--path", "/zookeeper/quota/grown", "--at", zxid
+    assert "hard quota of /grown is exceeded: 2 of 1 znodes" in run_zkd(*restore, "--plan")[1]
+
+
+def test_widened_acls_are_named(server: Server, run_zkd: RunZkd) -> None:
+    client = server.client(auth_data=[("digest", "ann:a")])
+    ann, readers = make_digest_acl("ann", "a", all=True), make_acl("world", "anyone", read=True)
+    client.create("/acls/narrowed", acl=[ann], makepath=True)
+    client.create("/acls/key", acl=[ann, make_digest_acl("eve", "e", read=True, write=True)])
+    restore = "restore", config_of(server), "--path", "/acls", "--at", client.last_zxid
+    for name in ("narrowed", "key"):
+        client.set_acls(f"/acls/{name}", [ann, readers])
+    line = "warning: the ACL of /acls/key is widened: digest:eve:x gains w\n"
+    assert line in run_zkd(*restore, "--plan")[1]
+    widened = [{"path": "/acls/key", "gains": [{"scheme": "digest", "id": "eve:x", "perms": "w"}]}]
+    assert report(run_zkd, *restore, "--only-missing", "--plan")["widened_acls"] == []
+    assert report(run_zkd, *restore, "--plan")["widened_acls"] == widened
+    assert report(run_zkd, *restore)["widened_acls"] == widened
+
+
+def test_the_plan_for_a_stopped_server_makes_the_checks_of_the_restore(
+    server: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    client, config, snapshot = server.client(), config_of(server), tmp_path / "tree.zkd"
+    client.create("/secrets", b"password")
+    zxid = client.last_zxid
+    assert run_zkd("snapshot", config, "--output", snapshot)[0] == 0
+    client.create("/later/lock", ephemeral=True, makepath=True)
+    plan = "restore", snapshot, config, "--plan"
+    assert report(run_zkd, *plan)["refusal"] is None
+    assert "the server is running" in report(run_zkd, *plan, "--replace")["refusal"]
+    server.stop()
+    try:
+        assert report(run_zkd, *plan, "--live")["refusal"] is not None
+        text = run_zkd(*plan, "--replace")[1]
+        assert "delete /later/lock\ndelete /later\nwarning: all sessions expire" in text
+        assert not report(run_zkd, *plan, "--replace", "--keep-sessions")["sessions_expire"]
+        kept = report(run_zkd, *plan, "--keep-log")
+        assert (kept["plan"], kept["sessions_expire"], kept["refusal"]) == ([], False, None)
+
+        omitting = "restore", config, "--at", zxid, "--replace"
+        refused = run_zkd(*omitting, "--plan")
+        assert (refused[0], "history.omit" in refused[1]) == (2, True)
+        assert run_zkd(*omitting) == refused
+
+        member = tmp_path / "member.cfg"
+        lines = (f"server.{n}=127.0.0.1:{2887 + n}:{3887 + n}\n" for n in (1, 2, 3))
+        member.write_text(f"{config.read_text()}initLimit=10\nsyncLimit=5\n{''.join(lines)}")
+        (server.data_dir / "myid").write_text("1")
+        text = run_zkd("restore", snapshot, member, "--replace", "--plan")[1]
+        assert "warning: the other members reject this member" in text
+    finally:
+        (server.data_dir / "myid").unlink(missing_ok=True)
+        server.start()
+
+
+def test_the_plan_refuses_a_log_that_does_not_continue_the_snapshot(
+    server: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    snapshots = tmp_path / "earlier.zkd", tmp_path / "later.zkd"
+    for snapshot in snapshots:
+        server.client().set("/", b"")
+        assert run_zkd("snapshot", config_of(server), "--output", snapshot)[0] == 0
+    assert run_zkd("restore", snapshots[0], "--data", tmp_path / "copy")[0] == 0
+    restore = "restore", snapshots[1], "--data", tmp_path / "copy", "--keep-log"
+    refused = run_zkd(*restore, "--plan")
+    assert (refused[0], "the log cannot continue from there" in refused[1]) == (2, True)
+    assert run_zkd(*restore) == refused
