@@ -248,6 +248,7 @@ def test_a_new_snapshot_is_sent_if_the_sender_cannot_continue(
             meta = LogReader.meta
             monkeypatch.setattr(LogReader, "meta", lambda it: replace(meta(it), purged_to=ZXID + 1))
         assert await both.transfer() == 0
+        assert both.learner.remote.resumable_from is None, "another master would be tried next"
         monkeypatch.undo()
 
     transfers(scene)
