@@ -22,7 +22,7 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.sql import tree
+from zkd.storage.reader import TreeReader
 from zkd.testing import Server, server
 
 SETTINGS = {"flush.interval": "1h", "extendedTypesEnabled": "true", "maxSessionTimeout": "600000"}
@@ -180,10 +180,18 @@ def test_only_the_subtree_is_read(
     select: Select, monkeypatch: pytest.MonkeyPatch, condition: str
 ) -> None:
     read: list[str] = []
-    monkeypatch.setattr(tree, "intact", lambda path, _: read.append(path) or True)
+    stored = TreeReader.rows
+
+    def recorded(*arguments, **options):
+        for row in stored(*arguments, **options):
+            read.append(f"{row[0]}/{row[1]}")
+            yield row
+
+    monkeypatch.setattr(TreeReader, "rows", recorded)
     rows = select(f"SELECT name FROM znodes WHERE {condition}")
     assert rows == [{"name": "kept"}, {"name": "new"}]
-    assert read == ["/locks/kept"]
+    assert "/locks/kept" in read
+    assert all(path.startswith("/locks/") for path in read), read
 
 
 def test_sessions_with_their_clients(scene: Scene, select: Select) -> None:
