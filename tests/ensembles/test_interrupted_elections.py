@@ -157,6 +157,8 @@ def tapped(voters: int) -> Iterator[Tapped]:
     members = Tapped(voters)
     try:
         with members:
+            for server in members.servers.values():  # a member without a log needs a snapshot
+                wire.Client(server.port).drop()
             yield members
     finally:
         members.close_taps()
