@@ -548,6 +548,8 @@ class Life:
         group = self.group
         if group.run(HEAL_MS // 2, self._settled):
             return True
+        if any(node.disk.doubts for node in group.nodes.values()):
+            group.write(b"disputed")  # `_differ` names a transaction that may not exist yet
         self._find_strangers()
         for _ in range(self._left_out_by()):
             leader = group.leader()

@@ -46,9 +46,9 @@ class StaleFrontEnd(FrontEnd):
         return self._observes and self.node.clock_ms >= self._fresh_ms + self.group.staleness_ms
 
     def role_begins(self, epoch: int, *, relayed: bool) -> None:
+        super().role_begins(epoch, relayed=relayed)
         self._observes = self.node.role is ServerState.OBSERVING
         self._fresh_ms = self.node.clock_ms
-        super().role_begins(epoch, relayed=relayed)
 
     def role_ends(self) -> None:
         self._leases.role_ended()
