@@ -89,7 +89,10 @@ class StaleFrontEnd(FrontEnd):
         super().connect(connection)
         if self.phase is Phase.WAITING:
             self.group.count("sessions attached without a leader")
+            latest = self.group.ledger.latest
+            before = latest.get(connection.session, 0)
             super()._grant(connection)
+            latest[connection.session] = before  # to the leader the client has not moved yet
             self._cut(connection)
 
     def answers(self, session: int) -> bool:
@@ -157,6 +160,8 @@ class StaleFrontEnd(FrontEnd):
         if connection in self._cut_off:
             self.group.count("resumed:after a cut")
             self._cut_off.remove(connection)
+            latest = self.group.ledger.latest
+            latest[connection.session] = max(latest.get(connection.session, 0), connection.number)
             if not connection.local:
                 self._leases.begin(connection.number, connection.timeout_ms, connection.asked_ms)
 
