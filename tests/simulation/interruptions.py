@@ -12,6 +12,7 @@ trials demand nothing themselves: they lead to rare moments at which `ledger.py`
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
@@ -21,7 +22,9 @@ from tests.zab.group import Group
 from tests.zab.ledger import ZNODES
 from tests.zab.node import Node
 from zkd.jute.protocol import Op
+from zkd.jute.quorum import read_request
 from zkd.zab import inputs as i
+from zkd.zab.owners import HERE
 from zkd.zab.votes import ServerState
 
 TRIAL_TIMEOUT_MS = 8000
@@ -39,13 +42,22 @@ def _detour(group: Group, node: Node) -> Callable[[int], None] | None:
     other = group.nodes[link.ends[1]]
     roles, earlier_ms = other.front.roles, link.arrival.get(other.sid, 0)
     events = node.front.detour = []
+    master = node.peer.role.master
     group.log(node.sid, "is not read by", other.sid)
+
+    def is_overtaken(event: i.Input) -> bool:
+        """The revalidations of this learner's observers take no detour, but share its link."""
+        if master is None or not isinstance(event, i.Forward | i.Revalidate):
+            return False
+        is_write = isinstance(event, i.Forward)
+        session = read_request(event.requests[0][0])[0] if is_write else event.session
+        return master.owners.known.get(session, HERE) != HERE
 
     def arrive() -> None:
         other.catch_up()
         if other.front.roles == roles and other.serving and not other.stalled:
             group.log(other.sid, "reads the old link of", node.sid)
-            for event in events:
+            for event in itertools.filterfalse(is_overtaken, events):
                 other.front.arrives_late(link, event)
             other.feed(*other.front.flush())
 

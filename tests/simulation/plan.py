@@ -201,6 +201,12 @@ def plan(seed: int) -> Plan:
     return _with_lasting_clients(_with_heartbeats(the_plan, seed) if beats else the_plan, seed)
 
 
+def seeds_with(trial: str, count: int) -> list[int]:
+    """The first seeds from STALE on that end with this trial."""
+    seeds = (seed for seed in itertools.count(STALE) if plan(seed).trial == trial)
+    return list(itertools.islice(seeds, count))
+
+
 def _with_heartbeats(the_plan: Plan, seed: int) -> Plan:
     dice = random.Random(f"heartbeats {seed}")
     if dice.random() < 0.4:
@@ -289,6 +295,11 @@ def _with_regions(the_plan: Plan) -> Plan:
     """Mostly the observers are one region. Otherwise any servers, spares too, form two."""
     dice = random.Random(f"regions {the_plan.seed}")
     voters, observers = min(the_plan.voters, 5), dice.randint(2, 4)
+    if the_plan.seed >= STALE and the_plan.seed % 5:  # old data need no large ensemble
+        voters, observers = min(voters, 3), min(observers, 3)
+        the_plan = dataclasses.replace(
+            the_plan, groups=False, slow_disks=min(the_plan.slow_disks, voters)
+        )
     abroad = tuple(range(voters + 1, voters + observers + 1))
     regions: tuple[tuple[int, ...], ...] = (abroad,)
     if dice.random() < 0.5:

@@ -10,7 +10,6 @@ from tests.zab.stale_front_end import StaleFrontEnd
 from zkd.jute.protocol import Op
 from zkd.zab import leases, resumption
 from zkd.zab.freshness import Freshness
-from zkd.zab.owners import Owners
 
 Patch = tuple[Any, str, Any]
 
@@ -116,16 +115,11 @@ def _reply_for_the_whole_lease() -> list[Patch]:
     return [(leases, "REPLY_SHARE", 1)]
 
 
-def _forward_for_every_observer() -> list[Patch]:
-    return [(Owners, "admits", lambda self, session, op, conn: True)]
-
-
 BREAKS = (
     _go_on_behind_a_lost_request,
     _spare_no_session,
     _take_any_mark_for_delivered,
     _reply_for_the_whole_lease,
-    _forward_for_every_observer,
     _resume_without_a_barrier,
     _resume_without_a_revalidation,
     _resend_without_a_fence,

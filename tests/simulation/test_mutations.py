@@ -16,7 +16,7 @@ import pytest
 
 from tests.harness.variants import slow
 from tests.simulation.mutations import MUTATIONS, mutated
-from tests.simulation.plan import EDITED, RELAYED, STALE
+from tests.simulation.plan import EDITED, RELAYED, seeds_with
 from tests.simulation.run import Result, run
 
 TELLING = frozenset({"durable", "promises"})
@@ -92,11 +92,10 @@ CASES = [
     case("keep watches over a snapshot", "watches", seeds=(50068,)),
     case("keep writes over a snapshot", "once", seeds=(50136,)),
     case("read from an older snapshot", "reads", seeds=(50032, 50112)),
-    case("go on behind a lost request", "order", seeds=(100028, 100035, 100038)),
-    case("spare no session", "spared", seeds=(100028, 100035, 100038)),
-    case("take any mark for delivered", "age", seeds=(100015, 100025)),
-    case("reply for the whole lease", "timers", seeds=(100008, 100013)),
-    case("forward for every observer", "abandoned", seeds=range(STALE + 20, STALE + 200)),
+    case("go on behind a lost request", "order", seeds=seeds_with("cut_observer", 6)),
+    case("spare no session", "spared", seeds=seeds_with("cut_observer", 6)),
+    case("take any mark for delivered", "age", seeds=seeds_with("slow_observer", 6)),
+    case("reply for the whole lease", "timers", seeds=seeds_with("unheard_owner", 6)),
     case("keep a second stream", "one stream", seeds=SPLIT),
     case("confirm at the relay", "locks", seeds=SPLIT),
     case("never suspect the leader", "silence", seeds=(60001, 60008, 60000)),

@@ -21,6 +21,7 @@ from tests.simulation.plan import (
     RESUMED,
     STALE,
     plan,
+    seeds_with,
 )
 from tests.simulation.run import run
 
@@ -140,7 +141,11 @@ def test_connections_outlast_roles() -> None:
 
 def test_observers_serve_old_data() -> None:
     counts: Counter[str] = Counter()
-    for seed in range(STALE + 24, STALE + 40):
+    for seed in (
+        *range(STALE, STALE + 8),
+        *seeds_with("cut_observer", 4),
+        *seeds_with("slow_observer", 4),
+    ):
         result = run(seed)
         assert result.failure is None, f"seed {seed}: {result.failure}"
         counts += result.counts
