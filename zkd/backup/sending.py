@@ -157,7 +157,7 @@ class Sender:
                 self._finish_earlier(server, place, catalog, done)
                 self._timeline, self._merger, self._manifest = name, Merger(), (0, -math.inf)
             is_new = continuing and not catalog.timeline(name).pieces()
-            base = self._send_base(server, catalog.timeline(name)) if is_new else None
+            base = self._send_base(server, server, catalog.timeline(name)) if is_new else None
             for segment in self._send_missing(server, catalog.timeline(name), done):
                 if self._destination.can_remove and (merged := self._merger.add(segment)):
                     put_segment(catalog, name, merged)
@@ -274,7 +274,7 @@ class Sender:
                 continue
             is_recent = source.last_ms() >= horizon_ms
             if is_recent and was_skipped(source, server, catalog):
-                base = self._begin_skipped(source, place, catalog)
+                base = self._begin_skipped(source, server, place, catalog)
                 done.gap |= base is not None and begins_late(source, base, catalog)
             elif source.name not in catalog.own:
                 continue
@@ -298,7 +298,7 @@ class Sender:
         return all(file.last <= end for file in source.files)
 
     def _begin_skipped(
-        self, source: Timeline, place: Place, catalog: Catalog
+        self, source: Timeline, server: ServerTimeline, place: Place, catalog: Catalog
     ) -> SnapshotFile | None:
         """Send the manifest and the first snapshot of a timeline that has ended. The server's
         manifest names it first, so that it is never taken for the latest timeline."""
@@ -312,12 +312,19 @@ class Sender:
         catalog.claim(source.name)
         manifest = Manifest(self._origin, 0, 0, source.ensemble, earlier, first=recorded.first)
         catalog.put_manifest(source.name, manifest)
-        return self._send_base(source, catalog.timeline(source.name))
+        return self._send_base(source, server, catalog.timeline(source.name))
 
     # -- snapshots -----------------------------------------------------------------------------
 
-    def _send_base(self, source: Timeline, stored: Timeline) -> SnapshotFile | None:
-        """Begin a timeline with a snapshot from the history, if that has a usable one."""
+    def _send_base(
+        self, source: Timeline, server: ServerTimeline, stored: Timeline
+    ) -> SnapshotFile | None:
+        """Begin a timeline with a snapshot from the history, if that has a usable one and the disk
+        has room for a copy. The size of the server's tree serves as an estimate."""
+        try:
+            self._require_room(server)
+        except OperatorError:
+            return None  # `_put_snapshot` reports it, and a later run tries again
         base = first_base(source, self._rule().horizon_ms)
         scratch, settings = self._destination.state.scratch, tree_settings(self._config)
         return base and send_base(source, base, stored, scratch, settings)
@@ -336,7 +343,9 @@ class Sender:
         with self._tree() as tree:
             return tree.zxid > newest.zxid
 
-    def _put_snapshot(self, server: ServerTimeline, catalog: Catalog, name: str) -> SnapshotFile:
+    def _require_room(self, server: ServerTimeline) -> int:
+        """Return the size of the server's tree. Raises OperatorError if a copy would leave the
+        server too little disk space."""
         scratch = self._destination.state.scratch
         size = tree_path(server.data_dir, server.meta.generation).stat().st_size
         needed = size * (2 if self._destination.spools else 1) + SPARE_BYTES
@@ -346,6 +355,10 @@ class Sender:
                 str(server.data_dir),
                 "free up disk space; the copy is removed after it has been sent",
             )
+        return size
+
+    def _put_snapshot(self, server: ServerTimeline, catalog: Catalog, name: str) -> SnapshotFile:
+        scratch, size = self._destination.state.scratch, self._require_room(server)
 
         def watch(sent: int) -> None:
             self._progress("snapshot", sent, max(sent, size))

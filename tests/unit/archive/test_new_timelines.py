@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from contextlib import closing
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from zkd.archive.manifest import Origin
 from zkd.archive.server import ServerTimeline
 from zkd.backup.rounds import warnings_of
 from zkd.backup.verification import _read_all
+from zkd.base.errors import OperatorError
 
 ORIGIN = Origin("", "")
 
@@ -114,6 +116,22 @@ def test_a_beginning_without_a_snapshot_is_a_gap(machine, clock, ended: bool) ->
     assert (first.gap, second.gap) == (True, False)
     assert all("has a gap" in "".join(warnings_of(done)) for done in (first, second))
     holds(machine, [])
+
+
+@pytest.mark.parametrize("restores", [1, 2])
+def test_no_beginning_takes_the_last_disk_space(machine, clock, monkeypatch, restores: int) -> None:
+    versions = []
+    for number in range(restores):
+        restore(machine, number + 2)
+        versions += write(machine, clock)
+    nearly_full = shutil.disk_usage(machine.data)._replace(free=1 << 20)
+    with monkeypatch.context() as patch:
+        patch.setattr(shutil, "disk_usage", lambda _: nearly_full)
+        with pytest.raises(OperatorError, match="a copy of the tree needs"):
+            machine.backup()
+    assert sum(len(one.snapshots) for one in history_of(machine.to).timelines) == 1
+    assert not machine.backup().gap
+    holds(machine, versions)
 
 
 def test_the_lost_end_of_an_earlier_timeline_is_a_gap(machine, clock) -> None:
