@@ -185,7 +185,7 @@ def import_(
             "sequential name in it; numbers of deleted znodes can be used again, which makes "
             "applications such as ClickHouse lose data; export again with this version of zkd"
         )
-    if _tell_counters_behind(writer):
+    if _tell_counters_behind(writer, "repeat this"):
         raise SystemExit(1)
 
 
@@ -225,7 +225,7 @@ def cp(
             mode=counters,
         )
     _tell_counts(writer, as_json=as_json)
-    is_behind = _tell_counters_behind(writer)
+    is_behind = _tell_counters_behind(writer, "delete the copy and repeat this")
     _tell_refused(refused)
     if is_behind:
         raise SystemExit(1)
@@ -287,12 +287,12 @@ def _tell_refused(refused: list[str]) -> None:
         raise SystemExit(1)
 
 
-def _tell_counters_behind(writer: Writer) -> bool:
+def _tell_counters_behind(writer: Writer, remedy: str) -> bool:
     """Name the sequence counters that were not advanced. Return whether there are any."""
     if errors := writer.counters_behind:
         terminal.tell(
             f"the sequence counters of {some_of([error.path or '' for error in errors])} were not "
-            f"advanced, so sequential names can be used again ({explain(errors[0])}); repeat this "
+            f"advanced, so sequential names can be used again ({explain(errors[0])}); {remedy} "
             "as a user who can create and delete children there, or add --counters reset"
         )
     return bool(errors)
