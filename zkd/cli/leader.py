@@ -32,7 +32,8 @@ def move(to: int, target: Target, wait: float, as_json: bool) -> None:
     Run this on the host of any zkd member, as the server's user. Server N must be a follower that
     runs zkd, and a majority of the servers must run zkd and reach its quorum port. Clients stay
     connected, and their writes wait briefly. If the transfer is not possible, the current leader
-    stays and the command prints the reason. If server N is too slow, another server can be elected.
+    stays and logs the reason, which the command prints if it runs on the leader. If server N is too
+    slow, another server can be elected.
 
     A leader that is stopped with `systemctl stop` transfers leadership in the same way.
 

@@ -81,6 +81,8 @@ class HandOver:
     """The willing followers that know REACH."""
     candidate: int | None = None
     """The successor whose quorum port is being probed."""
+    asked_ms: int = 0
+    """When the candidate was told to open it."""
     asked: set[int] = field(default_factory=set)
     """The servers that were told to probe it, or to open it."""
     reached: set[int] = field(default_factory=set)
@@ -116,6 +118,8 @@ class HandOver:
         """Why it has come to nothing."""
         if self.to is not None and self.to not in self.willing:
             return f"server {self.to} does not respond; check that it runs zkd and is up to date"
+        if self.candidate is not None and self.candidate not in self.reached:
+            return f"server {self.candidate} has not opened its quorum port in time; see its log"
         if self.candidate is not None:
             return (
                 f"no majority can connect to the quorum port of server {self.candidate}; check "

@@ -62,7 +62,9 @@ from zkd.zab.zxid import COUNTER_MAX, counter_of, text
 MOVE_WITHIN_MS = 1000
 """The next leader, and who goes along, have a tickTime to answer, and so long at least."""
 STOP_WITHIN_MS = 500
-"""A leader that stops waits no longer for a successor."""
+"""A leader that stops waits no longer for a successor, unless its probes need more time."""
+PROBE_ROUND_TRIPS = 8
+"""A probe with TLS and SASL, and the packets around it."""
 CUT_OFF_TIMEOUTS = 2
 """A leader waits this many heartbeat timeouts for a quorum. The others do not wait for it."""
 
@@ -512,6 +514,11 @@ class Leader(Establishing):
         if handing is not None and sid in handing.asked and candidate == handing.candidate:
             assert sid is not None
             handing.reached.add(sid)
+            if sid == candidate:  # its answer has measured the line
+                now_ms = self.state.now_ms
+                most_ms = self.state.settings.sync_ms if handing.stays else 2 * STOP_WITHIN_MS
+                probes_ms = min(PROBE_ROUND_TRIPS * (now_ms - handing.asked_ms), most_ms)
+                handing.deadline_ms = max(handing.deadline_ms, now_ms + probes_ms)
             self._continue_handing_over(handing)
 
     def _successor(self, handing: HandOver) -> int | None:
@@ -525,7 +532,7 @@ class Leader(Establishing):
         if successor is None:
             return
         if handing.candidate is None and successor in handing.probing:
-            handing.candidate = successor
+            handing.candidate, handing.asked_ms = successor, state.now_ms
             if handing.stays:
                 handing.deadline_ms = state.now_ms + probe_ms(state)
         candidate = handing.candidate

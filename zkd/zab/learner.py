@@ -61,6 +61,10 @@ SIDE_TIMEOUTS: Final = 2
 """A learner leaves if its side connection alone is silent for this many heartbeat timeouts."""
 
 
+SIDE_DOUBLINGS: Final = 6
+"""How often the limit doubles on a line that is merely congested. syncLimit bounds it too."""
+
+
 class Learner(CatchUp):
     """Steps of a server that follows or observes; writes to `state.out`."""
 
@@ -327,7 +331,9 @@ class Learner(CatchUp):
                 self.abandon("no heartbeats")
                 return
         if reports.side is not None and self._side_is_silent():
+            stalls = min(self.state.side_stalls + 1, SIDE_DOUBLINGS)
             self.abandon("the side connection is silent, so no session can be renewed")
+            self.state.side_stalls = stalls
             return
         if self.heard_ms - self._answered_ms >= min(settings.tick_ms, settings.sync_ms // 2):
             # Data arrive, and the PINGs wait behind them. Every leader ignores this ACK.
@@ -368,7 +374,7 @@ class Learner(CatchUp):
         heartbeats, sync_ms = self.heartbeats, self.state.settings.sync_ms
         if heartbeats is None or heartbeats.busy:
             return sync_ms
-        return SIDE_TIMEOUTS * heartbeats.timeout_ms
+        return min(SIDE_TIMEOUTS * heartbeats.timeout_ms << self.state.side_stalls, sync_ms)
 
     def _side_is_silent(self) -> bool:
         """Call this with each tick. The time counts only while the main connection is alive: the
@@ -396,10 +402,14 @@ class Learner(CatchUp):
             self._choose()
 
     def _watch_relay(self, neighbours: Neighbours) -> None:
-        """Until the relay's heartbeats begin, its answers to questions take their place."""
-        if self.over is None and self.heartbeats is None:
+        """Until the relay's heartbeats begin, its answers to questions take their place. A relay
+        that uses the side connection and sends no heartbeats has turned them off."""
+        marked = self.reports is not None and self.reports.leader_committed > 0
+        if self.over is None and self.heartbeats is None and not marked:
             silence = neighbours.call_relay(self.heard_ms)
-            if silence is not None and silence.overdue(self.state.now_ms, RELAY_TIMEOUTS):
+            # The bytes of a snapshot are read by another process, and do not count here.
+            timeouts = RELAY_TIMEOUTS * (2 if self.phase is Phase.RECEIVING else 1)
+            if silence is not None and silence.overdue(self.state.now_ms, timeouts):
                 self.abandon("no answer")
 
     def _pass_on_mark(self) -> None:
@@ -409,6 +419,8 @@ class Learner(CatchUp):
     def _lose(self, reason: str, *, dead: bool = False) -> None:
         if self.neighbours is not None and (self.reports is None or self.reports.connecting):
             self.neighbours.refused()
+        if self.reports is not None:
+            self.state.side_stalls = 0
         super()._lose(reason, dead=dead)
 
     # ---- observers of this server

@@ -151,6 +151,9 @@ class RollCall:
             link = links.get(sid)
             heartbeats = None if link is None else link.heartbeats
             expected = heartbeats is None and (link is not None or awaits_all)
+            theirs = claims.of(sid)
+            if state.identity and theirs and state.identity.excludes(theirs):
+                continue
             if heartbeats is not None and not heartbeats.overdue(now_ms):
                 present.add(sid)
             elif claims.takes_calls(sid):

@@ -71,6 +71,8 @@ class State:
         self.failures = Failures()
         self.freshness = Freshness()
         self.now_ms = 0
+        self.side_stalls = 0
+        """How many roles in a row have ended with a silent side connection."""
         self.disloyal = 0
         """How often leading was given up because a voter looked elsewhere."""
         self.oracle: str | None = None

@@ -316,6 +316,16 @@ def test_a_leader_that_stops_avoids_a_successor_whose_quorum_port_is_blocked(blo
     assert commits_within(group, 500)
 
 
+def test_a_handover_waits_for_the_probes_of_a_long_line():
+    group = started(3)
+    group.network.delay_ms = (600, 600)
+    group.run(10_000)
+    assert group.leader().sid == 3
+    group.leader().feed(i.HandOver(1))
+    assert group.run(10_000, lambda: not group.nodes[3].serving)
+    assert not group.counts["hand-overs refused"]
+
+
 # ---- a side connection
 
 
@@ -330,6 +340,19 @@ def test_a_learner_whose_side_connection_alone_is_silent_connects_again(sid, see
     assert "side connection is silent" in leaves(group, sid)[-1]
     assert group.run(500, group.all_serve)
     assert roles(group, 2, 3) == others
+
+
+def test_a_side_connection_that_stalls_again_and_again_gets_more_time():
+    group = started(3, 1)
+    node, took_ms = group.nodes[4], []
+    for _ in range(2):
+        group.run(1000)
+        (side,) = (conn for conn in node.conns.values() if conn.side and conn.open)
+        side.open, began_ms = False, group.now
+        assert group.run(4 * BOUND_MS, lambda: not node.serving)
+        took_ms.append(group.now - began_ms)
+        assert group.run(BOUND_MS, group.all_serve)
+    assert took_ms[1] > 1.5 * took_ms[0]
 
 
 # ---- observers
