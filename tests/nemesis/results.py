@@ -61,7 +61,8 @@ def read(path: Path) -> list[Result]:
 
 def table(results: Iterable[Result]) -> str:
     """The table and the totals, in Markdown. Seconds come from the episodes with only that fault.
-    A run of Apache ZooKeeper counts only if zkd has run the same seed."""
+    A run of Apache ZooKeeper counts only if zkd has run the same seed. Without such runs the table
+    has no columns for them. A kind that zkd has not met has no row."""
     results = list(results)
     ours = [result for result in results if result.server == "zkd"]
     seeds = {result.seed for result in ours}
@@ -73,10 +74,12 @@ def table(results: Iterable[Result]) -> str:
     rows.append(("---", *("---:", "---", "---:", "---:") * 2))
     for name, kind in KINDS.items():
         beside = ("left out", "", "", "") if name in NOT_FOR_APACHE else _of_kind(apache, name)
-        rows.append((kind.title, *_of_kind(zkd, name), *beside))
+        if any(name in episode.faults for episode in zkd):
+            rows.append((kind.title, *_of_kind(zkd, name), *beside))
     rows.append(("Episodes with several of these", *_of_several(zkd), *_of_several(apache)))
-    lines = [f"| {' | '.join(row)} |" for row in rows]
-    return "\n".join([*lines, "", _totals("zkd", ours), _totals("Apache ZooKeeper", theirs)])
+    lines = [f"| {' | '.join(row if theirs else row[: 1 + len(columns)])} |" for row in rows]
+    totals = [_totals("zkd", ours), *([_totals("Apache ZooKeeper", theirs)] if theirs else [])]
+    return "\n".join([*lines, "", *totals])
 
 
 def _of_kind(episodes: Sequence[EpisodeResult], name: str) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from tests.nemesis.results import EpisodeResult, Result, read, table
 
 def test_the_table_is_made_from_the_appended_runs(tmp_path: Path) -> None:
     kills = [EpisodeResult(1, ["kill"], seconds, 1.0) for seconds in (0.1, 0.2, 0.9)]
-    several = EpisodeResult(2, ["kill", "loss", "loss"], 5.0, None, violations=1)
+    several = EpisodeResult(2, ["kill", "loss", "loss", "move-leader"], 5.0, None, violations=1)
     runs = [
         Result("zkd", 1, "ZZZ", kills, writes=1000, seconds=60),
         Result("zkd", 2, "ZZA", [several], ["recovery: late"], writes=500, seconds=60),
@@ -22,8 +22,13 @@ def test_the_table_is_made_from_the_appended_runs(tmp_path: Path) -> None:
     assert set(table(runs).splitlines()) >= {
         "| A member is killed | 4 | 1 failed | 0.20 | 0.90 | 1 | passed | 2.00 | 2.00 |",
         "| Packets are lost | 2 | 1 failed |  |  | 0 |  |  |  |",
-        "| The leader is moved | 0 |  |  |  | left out |  |  |  |",
+        "| The leader is moved | 1 | 1 failed |  |  | left out |  |  |  |",
         "| Episodes with several of these | 1 | 1 failed | 5.00 | 5.00 | 0 |  |  |  |",
-        "- zkd: 2 runs in 2 minutes, 6 faults, 1,500 acknowledged writes, 1 violations (seeds 2). "
+        "- zkd: 2 runs in 2 minutes, 7 faults, 1,500 acknowledged writes, 1 violations (seeds 2). "
         "The slowest recovery took 1.0 s.",
     }
+    assert table(runs[:1]).splitlines()[2:4] == [
+        "| A member is killed | 3 | passed | 0.20 | 0.90 |",
+        "| Episodes with several of these | 0 |  |  |  |",
+    ]
+    assert "Apache" not in table(runs[:1])
