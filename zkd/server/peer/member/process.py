@@ -61,6 +61,7 @@ from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.member.upkeep import Upkeep
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
+from zkd.server.peer.wire.sockets import is_late_tls_write
 from zkd.storage.agreement import MEND_INCOMPLETE
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.zab import inputs as i
@@ -782,7 +783,9 @@ def run(child: Child) -> None:
     member = MemberProcess(child, loop)
 
     def failed(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        member.fail(context.get("exception") or RuntimeError(context["message"]))
+        error = context.get("exception") or RuntimeError(context["message"])
+        if not is_late_tls_write(error):
+            member.fail(error)
 
     loop.set_exception_handler(failed)
     loop.run_until_complete(member.main())

@@ -342,10 +342,10 @@ async def _link(
         read_timeout_s=settings.read_timeout_s,
     )
     link.dialed = address
-    await sockets.adopt(loop, link, sock, settings.security, host)
     try:
+        await sockets.adopt(loop, link, sock, settings.security, host)
         await asyncio.wait([link.ready])  # raising its exception here would form a cycle
-    except BaseException:
+    except asyncio.CancelledError:  # in `adopt`, uvloop does not call `connection_lost`
         link.abort("no longer needed")
         raise
     inner.given = link.ready.exception() is None

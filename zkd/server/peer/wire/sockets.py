@@ -12,6 +12,7 @@ import errno
 import socket
 import ssl
 import struct
+import traceback
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol
@@ -423,3 +424,11 @@ class Acceptor:
         self._tasks.clear()
         for sock in self._listeners:
             sock.close()
+
+
+def is_late_tls_write(error: BaseException) -> bool:
+    """Whether uvloop has continued the TLS handshake of a canceled attempt to connect, whose socket
+    it has closed. No other connection is concerned."""
+    files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
+    is_uvloops = bool(files) and all(file.startswith("uvloop/") for file in files)
+    return isinstance(error, RuntimeError) and is_uvloops and files[0] == "uvloop/sslproto.pyx"
