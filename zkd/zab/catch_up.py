@@ -172,6 +172,7 @@ class CatchUp:
         elif neighbours.outdated:
             self._lose("a member of the region names another leader for this epoch")
         elif (better := neighbours.better()) is not None:
+            self.state.failures.left_for = better
             self._lose(f"server {better} also has a stream for this region, and is to feed it")
 
     # ---- discovery

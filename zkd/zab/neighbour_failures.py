@@ -18,6 +18,8 @@ class Failures:
     def __init__(self) -> None:
         self.interrupted = False
         """This server has begun to fetch from the leader, and has not served since."""
+        self.left_for: int | None = None
+        """The neighbour for which this server has given up its stream in the last role."""
         self._attempts: dict[int, list[int]] = {}
         self._avoided: dict[int, tuple[int, int, int]] = {}
         """By relay: its attempt, the number of failures, and until when it is avoided."""

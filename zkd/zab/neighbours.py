@@ -60,6 +60,7 @@ class Neighbours:
         self._relay_heard_ms = 0
         self._relay_asked = False
         """A question to the relay is unanswered."""
+        self._left_for, state.failures.left_for = state.failures.left_for, None
         if not voter:
             self._silent = set(self._ask(()))
 
@@ -182,7 +183,10 @@ class Neighbours:
             self._enter(Stage.NONE)
             return True
         tick_ms = state.settings.tick_ms
-        is_early = state.now_ms - self._stage_ms < max(ANSWER_MS, tick_ms // 8)
+        # A slow answer that has ended the last role would end this one too.
+        is_slow = self._left_for in self._silent
+        patience_ms = state.settings.sync_ms if is_slow else max(ANSWER_MS, tick_ms // 8)
+        is_early = state.now_ms - self._stage_ms < patience_ms
         fetched = any(one.zxid >= own.zxid and self._is_worth_waiting(one) for one in candidates)
         if fetched or (self._silent and is_early):
             self._waits_since_ms = state.now_ms

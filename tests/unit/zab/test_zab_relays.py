@@ -290,6 +290,16 @@ def test_an_observer_keeps_its_stream_until_the_relay_has_answered() -> None:
     assert hand.peer.role is not role
 
 
+def test_an_observer_awaits_the_slow_relay_for_which_it_has_left_its_stream() -> None:
+    hand, relay = observer(), Status(4, Stage.SERVING, 3, epoch=1)
+    assert of(hand.tick(500), o.Connect) == [o.Connect(3)]
+    hears(hand, relay)
+    hand.tick(1)
+    hand.elect(3)
+    assert not of(hand.tick(500), o.Connect)
+    assert hears(hand, relay) == [o.Connect(4, relay=True)]
+
+
 def test_a_leader_refuses_an_observer_that_expects_a_relay() -> None:
     hand = Hand(3, rows("1:1-2"), accepted=1, current=1, members=MEMBERS)
     hand.serve()
