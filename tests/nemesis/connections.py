@@ -21,7 +21,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from tests.chaos.checker import Violation
+from tests.chaos.checker import Violation, told_at
 from tests.chaos.history import History, Kind, Loss, Mark, Note, Op
 from tests.nemesis.plan import Fault
 from tests.nemesis.topology import Layout, Topology
@@ -102,7 +102,9 @@ def ruled_out(
         if is_observer and only_reads and not changes_role:
             # Its data are old from the leader's last heartbeat on, which precedes the last write.
             waits_s = max(waits_s, topology.modes.max_staleness_s - _NOTICED_WITHIN_S)
-        if not any(now - waits_s < op.called_s < now for op in writes[lost.host]):
+        # The member has closed the connection before it completed a write of a later connection.
+        earlier = (op for op in writes[lost.host] if told_at(op) < lost.tick)
+        if not any(now - waits_s < op.called_s for op in earlier):
             continue
         is_local = topology.modes.local_sessions and not _is_global(history, lost)
         is_relayed = topology.modes.is_relayed and (is_observer or changes_role)

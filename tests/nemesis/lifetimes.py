@@ -46,6 +46,8 @@ class Promises:
     connected: bool = False
     """A client loses its connection before it can lose an ephemeral znode."""
     local_sessions: bool = False
+    revivals: bool = False
+    """An observer creates an expired session again if it knows none of its ephemeral znodes."""
 
 
 @dataclass
@@ -154,7 +156,8 @@ class Ephemeral:
 class Ephemerals:
     """The ephemeral znodes of a history."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: History, *, revivals: bool) -> None:
+        self.revivals = revivals
         self.asked = {op.path: Ephemeral(op) for op in history.ops if op.ephemeral}
         for op in history.ops:
             if op.kind is Kind.DELETE and not op.err and (node := self.at(op.path)):
@@ -210,6 +213,8 @@ def _listed(listings: list[Op], lives: Lifetimes, nodes: Ephemerals) -> Iterator
         for path, node in there[op.path].items():
             if path not in listed and not node.may_be_deleted(told_at(op)):
                 life = lives[node.create.session]
+                if nodes.revivals and not node.create.answered:
+                    continue  # its session may have expired, and live again
                 if op.zxid < life.zxid or life.lives_at(told_at(op), op.returned_s):
                     yield _early(op, node)
                 else:

@@ -5,7 +5,8 @@ Within the ranges of zxids that the archive declares to have:
 - every write that was acknowledged or read is there, with its zxid, value, version and session;
 - every change was sent by a client and not refused, and is there once;
 - the versions of a znode follow each other without a gap;
-- the end of a session removes ephemeral znodes of that session only, after its last write.
+- the end of a session removes ephemeral znodes of that session only, after its last write. The
+  session may write again if the create was not answered: see `Promises.revivals`.
 """
 
 from __future__ import annotations
@@ -130,7 +131,8 @@ def _unasked(history: History, changes: Iterable[Change]) -> Iterator[Finding]:
             path = ops[0].path if ops else path
         if change.op == "end":
             is_right = any(op.ephemeral for op in ops)
-            is_right &= last_write.get(change.session, 0) < change.zxid
+            is_known = any(op.answered for op in ops)
+            is_right &= not is_known or last_write.get(change.session, 0) < change.zxid
         else:
             is_right = any(not op.answered or op.zxid == change.zxid for op in ops)
         is_set_up = change.op == "create" and change.zxid <= began and change.session not in clients

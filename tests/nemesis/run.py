@@ -293,7 +293,9 @@ class _Run:
         history, found = self.history, self.outcome.violations
         topology = self.plan.topology
         leases = len(self.zkd) == topology.size
-        promises = Promises(leases, topology.is_current, topology.modes.local_sessions)
+        modes = topology.modes
+        revivals = modes.max_staleness_s > 0
+        promises = Promises(leases, topology.is_current, modes.local_sessions, revivals)
         for one in verdict.judge(history, promises):
             during = self._played_at(one.tick)
             if not (
@@ -303,7 +305,7 @@ class _Run:
         sids = {self.site.address(sid)[0]: sid for sid in self.site.places}
         if topology.is_current:
             found += connections.ruled_out(history, topology, sids, self._periods)
-        if staleness_s := topology.modes.max_staleness_s:
+        if staleness_s := modes.max_staleness_s:
             observers = [host for host, sid in sids.items() if sid > topology.voters]
             found += verdict.too_old(history, observers, staleness_s + _ON_THE_WAY_S)
         for zxid, tree in self.operator.copies:

@@ -37,7 +37,7 @@ def judge(
 def by_own_checker(history: History, promises: Promises) -> list[Violation]:
     """The rules for ensembles, where sessions may expire, and the rules for locks."""
     lives = lifetimes.lifetimes(history, promises)
-    nodes = lifetimes.Ephemerals(history)
+    nodes = lifetimes.Ephemerals(history, revivals=promises.revivals)
 
     def is_explained(op: Op) -> bool:
         """A connection attempt that a client has given up can take its session to that member."""
