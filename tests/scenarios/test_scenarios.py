@@ -107,7 +107,8 @@ OF_THE_SIMULATION = {
     *("keep watches over a snapshot", "keep writes over a snapshot", "read from an older snapshot"),
     *("reply with sessionmoved", "resend everything", "resend nothing", "resend without a fence"),
     *("resume without a barrier", "resume without a presence check"),
-    "resume without a revalidation",
+    *("resume without a revalidation", "go on behind a lost request", "spare no session"),
+    *("take any mark for delivered", "reply for the whole lease"),
 }
 """They break its disk, need members that change, or break what zkd adds to the protocol that the
 files describe. tests/unit/zab has their tests."""
