@@ -20,6 +20,7 @@ from zkd.jute.protocol import Err, Op
 from zkd.jute.quorum import read_request, request
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab import owners
 from zkd.zab.inputs import Txn
 from zkd.zab.learner import Learner
 from zkd.zab.leases import GRACE_MS
@@ -99,12 +100,19 @@ class ResumingFront(LeasedFront):
             return
         self.node.group.count("late requests of an old link")
         if self._tracker is None:
-            if isinstance(event, i.Forward):
+            if isinstance(event, i.Forward) and not self._has_come_here(event):
                 self._next.append(event)
         elif isinstance(event, i.Revalidate):
             self._take_over(event.session, link.id)
         else:
             self._prepare(link.id, *read_request(event.requests[0][0]))
+
+    def _has_come_here(self, late: i.Forward) -> bool:
+        """Whether this observer master would refuse the request. It is forwarded as this server's
+        own, so the core cannot know that it is an observer's."""
+        master = self.node.peer.role.master
+        session = read_request(late.requests[0][0])[0]
+        return master is not None and master.owners.known.get(session) == owners.HERE
 
     def _prepare(self, owner: object, session: int, cxid: int, op: int, data: bytes) -> None:
         body, tracker = read_body(data), self._tracker
