@@ -428,7 +428,11 @@ class Acceptor:
 
 def is_late_tls_write(error: BaseException) -> bool:
     """Whether uvloop has continued the TLS handshake of a canceled attempt to connect, whose socket
-    it has closed. No other connection is concerned."""
+    it has closed or the other side has reset. No other connection is concerned."""
     files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
     is_uvloops = bool(files) and all(file.startswith("uvloop/") for file in files)
-    return isinstance(error, RuntimeError) and is_uvloops and files[0] == "uvloop/sslproto.pyx"
+    return (
+        is_uvloops
+        and files[0] == "uvloop/sslproto.pyx"
+        and isinstance(error, (RuntimeError, OSError))
+    )

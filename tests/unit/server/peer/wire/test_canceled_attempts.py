@@ -62,6 +62,7 @@ def test_only_the_error_of_a_canceled_handshake_is_harmless(tmp_path: Path, canc
     error = uvloop.run(first_error(tmp_path, cancel=cancel))
     assert isinstance(error, RuntimeError)
     assert is_late_tls_write(error) == cancel
+    assert is_late_tls_write(ConnectionResetError().with_traceback(error.__traceback__)) == cancel
 
 
 def test_a_login_that_continues_after_the_cancellation_writes_nothing() -> None:
