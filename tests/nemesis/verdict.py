@@ -78,7 +78,7 @@ def recorded(
     """Where the history in the data directory of a stopped or running member differs from what
     clients saw below `top`. The load must have stopped. `upto` is a zxid that the member must have
     reached; without it the member may lag. `ordered`: the writes of each session must be in the
-    order of their calls, also those of abandoned connections."""
+    order of their calls, including the sets of abandoned connections."""
     config = configuration.load(None, {"dataDir": str(directory)})
     return _compared("history", history, top, server_history(config), upto, ordered=ordered)
 
