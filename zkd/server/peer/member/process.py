@@ -61,7 +61,7 @@ from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.member.upkeep import Upkeep
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
-from zkd.server.peer.wire.sockets import is_late_tls_write
+from zkd.server.peer.wire.sockets import is_from_canceled_handshake
 from zkd.storage.agreement import MEND_INCOMPLETE
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.zab import inputs as i
@@ -784,7 +784,7 @@ def run(child: Child) -> None:
 
     def failed(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception") or RuntimeError(context["message"])
-        if not is_late_tls_write(error):
+        if not is_from_canceled_handshake(error):
             member.fail(error)
 
     loop.set_exception_handler(failed)

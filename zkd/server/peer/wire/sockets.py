@@ -426,7 +426,7 @@ class Acceptor:
             sock.close()
 
 
-def is_late_tls_write(error: BaseException) -> bool:
+def is_from_canceled_handshake(error: BaseException) -> bool:
     """Whether uvloop has continued the TLS handshake of a canceled attempt to connect, whose socket
     it has closed or the other side has reset. No other connection is concerned."""
     files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]

@@ -17,7 +17,7 @@ from test_learner_net import Events
 
 from tests.harness.certificates import Authority
 from zkd.server.peer.wire.quorum_port import LinkSettings, connect_once
-from zkd.server.peer.wire.sockets import Security, is_late_tls_write
+from zkd.server.peer.wire.sockets import Security, is_from_canceled_handshake
 
 
 class Defective(asyncio.Protocol):
@@ -61,8 +61,11 @@ async def first_error(folder: Path, *, cancel: bool) -> BaseException:
 def test_only_the_error_of_a_canceled_handshake_is_harmless(tmp_path: Path, cancel: bool) -> None:
     error = uvloop.run(first_error(tmp_path, cancel=cancel))
     assert isinstance(error, RuntimeError)
-    assert is_late_tls_write(error) == cancel
-    assert is_late_tls_write(ConnectionResetError().with_traceback(error.__traceback__)) == cancel
+    assert is_from_canceled_handshake(error) == cancel
+    assert (
+        is_from_canceled_handshake(ConnectionResetError().with_traceback(error.__traceback__))
+        == cancel
+    )
 
 
 def test_a_login_that_continues_after_the_cancellation_writes_nothing() -> None:
