@@ -76,6 +76,12 @@ def trusted_places(runtime_dir: Path) -> list[Path]:
     return sorted(Path(reach(runtime_dir)).glob("*.trusted")) if runtime_dir.is_dir() else []
 
 
+def is_there(path: str) -> bool:
+    """Whether a socket exists. Each process asks once a second, and pathlib would intern the name
+    each time, until Python doubles its table of interned strings."""
+    return os.path.exists(path)  # noqa: PTH110
+
+
 def listen(runtime_dir: Path, name: str, life: int) -> socket.socket:
     """The listener of a process's direct inbox. Bound before the process is there, so that nobody
     connects too early. Raises OSError."""

@@ -33,7 +33,7 @@ from typing import Any, Final
 import zmq
 
 from zkd.bus.messages import encode
-from zkd.bus.places import direct_place, listen, place
+from zkd.bus.places import direct_place, is_there, listen, place
 
 RECONNECT_MS: Final = 5
 """How soon a connect to a ZeroMQ inbox that is not bound yet is tried again."""
@@ -115,11 +115,11 @@ class Inbox:
         """Listen at the paths in this directory at which there is no socket any more. Connections
         that there are stay. Raises OSError or ZMQError."""
         path = place(runtime_dir, self._name, self._life)
-        if not Path(path).exists():
+        if not is_there(path):
             self.socket.bind("ipc://" + path)
             self._receive()  # binding may have used up the signal that something has come
         before = self._listener
-        if before is not None and not Path(path + "d").exists():
+        if before is not None and not is_there(path + "d"):
             self._listener = listen(runtime_dir, self._name, self._life)
             self._epoll.register(self._listener.fileno(), select.EPOLLIN)
             while self._accept(before):

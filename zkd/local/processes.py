@@ -6,12 +6,13 @@ ask; no word needs to be on a whitelist. Works with the queries of zkd/bus/queri
 
 from __future__ import annotations
 
+import glob
 import itertools
 import os
 import re
 import time
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -36,8 +37,8 @@ _LIVES: Final = itertools.count()
 def living(runtime_dir: Path) -> dict[str, int]:
     """The newest life of every process of which there is a socket."""
     lives: dict[str, int] = {}
-    for path in runtime_dir.glob("*") if runtime_dir.is_dir() else ():
-        if match := _SOCKET.fullmatch(path.name):
+    for file in glob.glob("*", root_dir=runtime_dir):  # noqa: PTH207  see `asking`
+        if match := _SOCKET.fullmatch(file):
             name = match[1].replace("-", " ")
             lives[name] = max(lives.get(name, 0), int(match[2]))
     return lives
@@ -153,4 +154,6 @@ def asking(
         yield wait
     finally:
         bus.close(linger_ms=0)
-        Path(place(folder, name, life)).unlink(missing_ok=True)
+        with suppress(FileNotFoundError):
+            # pathlib would intern each new name, and Python 3.12 never frees an interned string.
+            os.unlink(place(folder, name, life))  # noqa: PTH108

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -14,6 +15,7 @@ from zkd.bus.messages import QUERY, decode
 from zkd.bus.places import TRANSPORTS, listen
 from zkd.bus.queries import Statistics
 from zkd.bus.questions import Question, Questions
+from zkd.local.processes import asking, living
 
 LIMIT_S = 30.0
 LIVES = {"admin": 1, "peer": 2, "storage": 3}
@@ -136,3 +138,15 @@ def test_single_messages_follow_a_change_of_the_socket_directory(
         sender.stay_reachable(moved)
         sender.send("peer", 2, (QUERY, 1))
         assert decode(take(receiver))[1] == 1
+
+
+def test_periodic_work_interns_no_name_of_a_socket(
+    buses: dict[str, Bus], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Python 3.12 never frees such a string. Other versions enlarge their table in the end."""
+    interned: list[str] = []
+    monkeypatch.setattr(sys, "intern", lambda text: interned.append(text) or text)
+    buses["peer"].stay_reachable(tmp_path)
+    with asking(tmp_path, LIVES, Statistics([])):
+        assert living(tmp_path) == LIVES
+    assert not [text for text in interned if text.startswith(("console", "peer"))]

@@ -6,11 +6,10 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from time import monotonic
 from typing import Any, Final
 
-from zkd.bus.places import trusted_place
+from zkd.bus.places import is_there, trusted_place
 from zkd.config.derived import listen_backlog
 from zkd.server.frontend.admin_clients import AdminClient
 from zkd.server.frontend.connection import Connection
@@ -63,7 +62,7 @@ class Listener:
         """Accept the clients that restore. The socket is made again when it is gone."""
         shared = self._shared
         place = trusted_place(shared.child.runtime_dir, shared.child.name)
-        if self._inside is None or not Path(place).exists():
+        if self._inside is None or not is_there(place):
             with contextlib.suppress(OSError):  # no directory: the supervisor makes another
                 before, self._inside = self._inside, None
                 if before is not None:
