@@ -9,6 +9,7 @@ from __future__ import annotations
 import tempfile
 from contextlib import closing
 from dataclasses import replace
+from operator import attrgetter
 from pathlib import Path
 
 from zkd.archive import lineage
@@ -60,11 +61,18 @@ def first_base(source: Timeline, horizon_ms: float) -> SnapshotFile | None:
 
 
 def begins_late(source: Timeline, first: SnapshotFile, catalog: Catalog) -> bool:
-    """Whether a source has transactions before its `first` snapshot at the destination that no
-    earlier timeline there has. A recovery or a fork keeps the log, so timelines may overlap."""
-    earlier = map(catalog.timeline, catalog.timeline_names() - {first.timeline})
-    ends = (piece.last for one in earlier if one.name in catalog.own for piece in one.pieces())
-    return max([source.spans()[0].first, *ends]) < first.zxid
+    """Whether the destination lacks transactions between the server's earlier timelines and the
+    `first` snapshot of a source. Those that a snapshot from the leader has skipped count, unless
+    another member has sent them. Nothing precedes restored data, which begins below its floor."""
+    others = [catalog.described(name) for name in catalog.timeline_names() - {first.timeline}]
+    ends = [piece.last for one in others if one.name in catalog.own for piece in one.pieces()]
+    begin = source.spans()[0].first
+    reached = max([begin if begin < lineage.floor_of(source) else 0, *ends])
+    members = (one for one in others if related(source.ensemble, one.ensemble) is not False)
+    for span in sorted((span for one in members for span in one.spans()), key=attrgetter("first")):
+        if span.first <= reached:
+            reached = max(reached, span.last)
+    return reached < first.zxid
 
 
 def send_base(

@@ -165,3 +165,36 @@ def test_a_timeline_that_keeps_the_log_leaves_no_gap(machine, clock) -> None:
     done = machine.backup()
     assert (done.gap, warnings_of(done)) == (False, [])
     holds(machine, versions)
+
+
+@pytest.mark.parametrize("is_covered", [False, True])
+def test_what_a_snapshot_from_the_leader_skips_is_a_gap(
+    machine, clock, tmp_path, is_covered: bool
+) -> None:
+    """The member loses its log with one transaction that it had, and never gets three others."""
+    leader = Machine(tmp_path / "leader", machine.to).install(EMPTY, machine.ensemble)
+    leader.reach(machine.version)
+    if is_covered:
+        leader.backup()
+    skipped = [machine.write(clock)]
+    leader.reach(machine.version)
+    skipped += write(leader, clock)
+    if is_covered:
+        leader.backup()
+    begin_history(machine.install(leader.version, machine.ensemble))
+    versions = write(machine, clock)
+    assert [machine.backup().gap for _ in range(2)] == [not is_covered, False]
+    holds(machine, versions + skipped * is_covered)
+    for version in [] if is_covered else skipped[:-1]:
+        for moment in ({"zxid": version.zxid}, {"time_ms": version.time_ms + 1}):
+            with pytest.raises(OperatorError, match="is not available"):
+                restored(machine.to, **moment)
+
+
+def test_a_restore_to_a_later_state_leaves_no_gap(machine, clock) -> None:
+    later = machine.version.next(clock.ms).next(clock.ms)
+    seal(machine)
+    begin_history(machine.install(later, named(2, machine.ensemble.renewed(later.zxid))))
+    versions = write(machine, clock)
+    assert not machine.backup().gap
+    holds(machine, versions)

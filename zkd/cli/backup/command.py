@@ -108,7 +108,7 @@ def _print(job: BackupJob, done: Round, as_json: bool) -> None:
     if done.gap:
         lines.append(
             "there is a gap before this snapshot; to avoid gaps, back up more often or raise "
-            "history.retain"
+            "history.retain, and back up two members of an ensemble"
         )
     lines += (f"warning: {printable(one)}" for one in warnings_of(done))
     options.print_result(as_json, found, *lines)
