@@ -13,6 +13,7 @@ from kazoo.security import make_acl, make_digest_acl
 import zkd.testing
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
+from zkd.storage.database import PAGE_BYTES
 from zkd.testing import Server
 
 SETTINGS = {
@@ -85,6 +86,36 @@ def test_a_restored_quota_is_compared_with_the_present_usage(
     client.create("/grown/child")
     restore = "restore", config_of(server), "--path", "/zookeeper/quota/grown", "--at", zxid
     assert "hard quota of /grown is exceeded: 2 of 1 znodes" in run_zkd(*restore, "--plan")[1]
+
+
+def test_damage_elsewhere_stops_neither_a_restore_nor_a_new_quota(run_zkd: RunZkd) -> None:
+    """Both count the znodes of a subtree, and so read a page that no request names."""
+    with zkd.testing.server(SETTINGS | {"tenant.shop.znodes": 1000}, frontends=1) as server:
+        client = server.client()
+        client.create("/shop/cart", makepath=True)
+        client.create("/shop/stock")
+        multi = client.transaction()
+        for number in range(900):
+            multi.create(f"/shop/stock/item{number:03}", b"value of %03d " % number * 10)
+        multi.commit()
+        config = config_of(server)
+        restore = "restore", config, "--path", "/shop/cart", "--at", client.last_zxid
+        client.delete("/shop/cart")
+        assert run_zkd("snapshot", config)[0] == 0
+        server.stop()
+        (tree,) = server.data_dir.glob("tree-*.db")
+        with tree.open("r+b") as file:
+            file.seek(tree.read_bytes().index(b"value of 600 ") // PAGE_BYTES * PAGE_BYTES)
+            file.write(bytes(8))
+        server.start()
+        pids = server.pids()
+
+        assert not report(run_zkd, *restore, "--plan")["tenants_checked"]
+        status, text = run_zkd(*restore)
+        assert (status, "warning: the limits were not checked: " in text) == (0, True), text
+        assert server.client().exists("/shop/cart")
+        status, _ = run_zkd("shell", "-s", server.hosts, "setquota", "-n", 2000, "/shop")
+        assert (status, server.pids()) == (0, pids), server.log.read_text()
 
 
 def test_widened_acls_are_named(server: Server, run_zkd: RunZkd) -> None:

@@ -405,6 +405,8 @@ def _print_warnings(plan: Plan, request: Request) -> None:
         print(f"skip {printable(path)}: the history omits its value")
     for consequence in (*plan.widened, *plan.exceeded):
         print(f"warning: {consequence}")
+    if plan.damage is not None:
+        print(f"warning: the limits were not checked: {printable(plan.damage)}; see `zkd check`")
     if live.has_unknown_tenants(request.server):
         print("warning: the limits of tenants were not checked; specify the server's CONFIG")
 
@@ -443,7 +445,7 @@ def _live_report(
         "omitted": plan.omitted,
         "widened_acls": [dataclasses.asdict(one) for one in plan.widened],
         "exceeded_limits": [dataclasses.asdict(one) for one in plan.exceeded],
-        "tenants_checked": not live.has_unknown_tenants(request.server),
+        "tenants_checked": not (plan.damage or live.has_unknown_tenants(request.server)),
         "ephemerals_kept": [] if request.delete_ephemerals else ephemerals,
         "ephemerals_deleted": ephemerals if request.delete_ephemerals else [],
     }

@@ -131,7 +131,8 @@ def exceeded_limits(
     at_peak: bool = False,
 ) -> list[ExceededLimit]:
     """The limits that the changes exceed, or exceed further. `changes` yields those whose paths
-    begin with a text, in their order. `at_peak`: a limit also counts on the way to the end."""
+    begin with a text, in their order. `at_peak`: a limit also counts on the way to the end.
+    Raises RowDamaged, also for znodes that do not change."""
     stored = {join(*row[:2]): row[2] for row in subtree(present, QUOTA)}
     restored = {one.path: one.after and one.after[0] for one in changes(QUOTA)}
     old, new = _quotas(stored), _quotas(stored | restored)

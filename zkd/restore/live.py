@@ -39,6 +39,7 @@ from zkd.snapshots.taking import DEFAULT_FORMAT, take
 from zkd.storage.check import Progress
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.difference import Difference, Leaves
+from zkd.storage.errors import RowDamaged
 from zkd.storage.log import MAX_ZXID
 from zkd.storage.recovery import explained
 from zkd.storage.rows import Row, Rows
@@ -75,8 +76,8 @@ class Plan:
     """Writes in a file. `counts`: znodes by CREATE, CHANGE and DELETE. `size`: the number of parts.
     `replaced`: the znodes that are deleted and created again because of their kind.
     `ephemerals`: the live ones that are in the way, and their sessions. `omitted`: the znodes that
-    are not restored, because the history omits their values. Only `first_plan` fills in `widened`
-    and `exceeded`."""
+    are not restored, because the history omits their values. Only `first_plan` fills in `widened`,
+    `exceeded` and `damage`, which is the reason if the limits could not be checked."""
 
     file: Path
     counts: Counter[str]
@@ -86,6 +87,7 @@ class Plan:
     omitted: list[str]
     widened: Sequence[WidenedAcl] = ()
     exceeded: Sequence[ExceededLimit] = ()
+    damage: str | None = None
 
     def parts(self) -> Iterator[bytes]:
         """The writes in their order (zkd/tree/rewrite.py)."""
@@ -230,7 +232,10 @@ def _with_consequences(plan: Plan, present: CurrentTree, past: Rows, server: Con
             now, then = present.node(path), past.node(path)
             if now and then and (found := gains(now[2], then[2])):
                 widened.append(WidenedAcl(path, found))
-    exceeded = exceeded_limits(changes, present, server.tenants)
+    try:
+        exceeded = exceeded_limits(changes, present, server.tenants)
+    except RowDamaged as error:  # in znodes that the restore does not need
+        return replace(plan, widened=widened, damage=error.what)
     return replace(plan, widened=widened, exceeded=exceeded)
 
 

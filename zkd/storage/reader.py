@@ -228,7 +228,10 @@ class TreeReader:
         top = "" if path == "/" else path
         count, size = 1, len(own[0] or b"")
         for start, end in ((top, top + "\0"), (top + "/", top + "0")):
-            row: Any = self._execute(USAGE, (start, "", end)).fetchone()
+            try:
+                row: Any = self._execute(USAGE, (start, "", end)).fetchone()
+            except apsw.CorruptError as e:
+                raise self._damaged(f"some znodes below {path}", e) from e
             count += row[0]
             size += int(row[1])
         return count, size

@@ -17,6 +17,7 @@ from zkd.restore.consequences import HARD_QUOTA, TENANT, Change, ExceededLimit, 
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
 from zkd.snapshots.current import CACHE_BYTES, CurrentTree
+from zkd.storage.errors import RowDamaged
 from zkd.storage.rows import Rows
 from zkd.tree import quota
 from zkd.tree.default_acls import DefaultAcls
@@ -38,7 +39,10 @@ def of(call: Call, plan: UserPlan, present: CurrentTree, past: Rows) -> Warnings
     def changes(prefix: str) -> Iterator[Change]:
         return (one for one in plan.changes if one.path.startswith(prefix))
 
-    exceeded = consequences.exceeded_limits(changes, present, call.config.tenants, at_peak=True)
+    try:
+        exceeded = consequences.exceeded_limits(changes, present, call.config.tenants, at_peak=True)
+    except RowDamaged:  # elsewhere in the tree; the leader still applies the limits that it knows
+        exceeded = []
     enforced = {TENANT, HARD_QUOTA} if call.console.settings.enforce_quota else {TENANT}
     refusals = []
     if any(one.kind in enforced for one in exceeded):
