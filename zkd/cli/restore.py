@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import os
 import shlex
 from collections import Counter
 from contextlib import ExitStack
@@ -20,12 +19,12 @@ from zkd.cli import options, terminal
 from zkd.cli.progress import bar
 from zkd.client.target import Target
 from zkd.config import Config
-from zkd.local.processes import committed_of, folder_of_server, may_be_member
+from zkd.local.processes import folder_of_server
 from zkd.local.server_files import arguments_for, is_configuration
 from zkd.restore import live
-from zkd.restore.live import CHANGE, CREATE, DELETE, Plan, Request
+from zkd.restore.live import CHANGE, CREATE, DELETE, Plan, Preview, Request
 from zkd.restore.past import PastTree, RestoreSource
-from zkd.restore.stopped import WHILE_RUNNING, StoppedServer, is_running, renews
+from zkd.restore.stopped import StoppedServer, is_running
 from zkd.snapshots.current import require_data
 from zkd.storage.files import find_log
 from zkd.storage.renewal import ZXID_MAX, Renewal, line_of
@@ -220,22 +219,12 @@ def _plan_stopped(
     other_ensemble: bool,
     as_json: bool,
 ) -> None:
-    refusal = f"the server is running; {WHILE_RUNNING}" if is_running(server) else None
-    request = Request(server, ROOT, False, True, True, is_sent=False)
     with ExitStack() as stack:
         with bar(as_json) as progress:
             stopped = StoppedServer(server, renewal, progress, _warn)
-            examined = stopped.examined(source, existing, other_ensemble=other_ensemble)
-            past = stack.enter_context(examined)
-        plan = Plan(Path(os.devnull), Counter(), 0, frozenset(), {}, [])  # the log has all writes
-        if existing is not ExistingData.KEEP_LOG:
-            plan = stack.enter_context(live.first_plan(past, request, committed_of(server)))
-        effects = {
-            "sessions_expire": stopped.ends_sessions(source, existing),
-            "rejected_by_members": renews(source, existing) and may_be_member(server),
-        }
-        plan = dataclasses.replace(plan, ephemerals={})
-        _print_plan(past, request, plan, refusal, effects, as_json)
+            planning = stopped.previewed(source, existing, other_ensemble=other_ensemble)
+            preview = stack.enter_context(planning)
+        _print_plan(preview, as_json)
 
 
 def _restore(
@@ -341,21 +330,16 @@ def _print_succession(
 
 def show_plan(past: PastTree, request: Request, as_json: bool) -> None:
     """Print what a restore of a running server would change. Raises OperatorError."""
-    committed = committed_of(request.server)
-    with live.first_plan(past, request, committed) as plan:
-        refusal = live.refusal(request.server, committed)
-        _print_plan(past, request, plan, refusal, dict.fromkeys(_EFFECTS, False), as_json)
+    with live.previewed(past, request) as preview:
+        _print_plan(preview, as_json)
 
 
-def _print_plan(
-    past: PastTree,
-    request: Request,
-    plan: Plan,
-    refusal: str | None,
-    effects: dict[str, bool],
-    as_json: bool,
-) -> None:
-    """`refusal`: a reason that lies in the server's present state. `effects`: see _EFFECTS."""
+def _print_plan(preview: Preview, as_json: bool) -> None:
+    past, request, plan, refusal = preview.past, preview.request, preview.plan, preview.refusal
+    effects = {
+        "sessions_expire": preview.sessions_expire,
+        "rejected_by_members": preview.rejected_by_members,
+    }
     if as_json:
         head = _live_report(past, request, plan, plan.counts) | {"refusal": refusal} | effects
         steps = ({"op": verb, "path": path} for verb, path in plan.steps())

@@ -28,7 +28,7 @@ from zkd.config.derived import tree_settings
 from zkd.jute.codec import int_at
 from zkd.local import rewriting
 from zkd.local.histories import server_history
-from zkd.local.processes import folder_of_server, may_be_member
+from zkd.local.processes import committed_of, folder_of_server, may_be_member
 from zkd.local.server_files import arguments_for
 from zkd.local.tenants import tenants_at
 from zkd.local.trusted import HEADER_BYTES
@@ -103,6 +103,19 @@ class Plan:
             if path != last or part[:1] == rewrite.CREATE:
                 yield _VERBS.get(part[:1], CHANGE), path
             last = path
+
+
+@dataclass(frozen=True, slots=True)
+class Preview:
+    """What a restore would do. `refusal`: a reason to refuse it that lies in the server's present
+    state. The last two fields apply only when a stopped server's data is replaced."""
+
+    past: PastTree
+    request: Request
+    plan: Plan
+    refusal: str | None
+    sessions_expire: bool = False
+    rejected_by_members: bool = False
 
 
 @contextmanager
@@ -199,6 +212,14 @@ def prepared(past: PastTree, request: Request) -> Iterator[LiveRestore]:
         with first_plan(past, request, began) as plan:
             way_back = _way_back(request, began) if plan.counts.keys() - {CREATE} else None
             yield LiveRestore(past, request, session, began, plan, way_back)
+
+
+@contextmanager
+def previewed(past: PastTree, request: Request) -> Iterator[Preview]:
+    """Plan the restore, also if the server could not take it now. Raises OperatorError."""
+    committed = committed_of(request.server)
+    with first_plan(past, request, committed) as plan:
+        yield Preview(past, request, plan, _refusal(request.server, committed))
 
 
 @contextmanager
@@ -308,7 +329,7 @@ def _not_left_over(first: Plan, began: int) -> Leaves:
     return leaves
 
 
-def refusal(server: Config, committed: int | None) -> str | None:
+def _refusal(server: Config, committed: int | None) -> str | None:
     """Why a restore could not write to a server now; None if it could. `committed`: see
     `committed_of`. Asking the leader of a member takes a session, which changes no znode."""
     try:

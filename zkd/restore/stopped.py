@@ -5,6 +5,8 @@ What was there is moved into a directory `replaced-...`, never removed (zkd/stor
 
 from __future__ import annotations
 
+import os
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
@@ -20,8 +22,8 @@ from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import storage_settings, tree_settings
 from zkd.local.histories import history_store
-from zkd.local.processes import folder_of_server
-from zkd.restore.live import present_tree
+from zkd.local.processes import committed_of, folder_of_server, may_be_member
+from zkd.restore.live import Plan, Preview, Request, first_plan, present_tree
 from zkd.restore.past import PastTree, RestoreSource, require_same_ensemble
 from zkd.snapshots.origin import seal_history
 from zkd.snapshots.reading import native_file
@@ -83,7 +85,39 @@ class StoppedServer:
             return self._write(past.reader.path, existing, renewal, other_ensemble=True), past
 
     @contextmanager
-    def examined(
+    def previewed(
+        self, source: RestoreSource, existing: ExistingData, *, other_ensemble: bool
+    ) -> Iterator[Preview]:
+        """What `restore` would do, as the writes of a live restore with the same result. Raises
+        what `restore` would raise, except that a running server is only named as a refusal."""
+        server = self.server
+        refusal = f"the server is running; {WHILE_RUNNING}" if is_running(server) else None
+        request = Request(
+            server,
+            ROOT,
+            only_missing=False,
+            other_ensemble=True,  # `_examined` compares the ensembles
+            delete_ephemerals=True,
+            is_sent=False,
+        )
+        with ExitStack() as stack:
+            examined = self._examined(source, existing, other_ensemble=other_ensemble)
+            past = stack.enter_context(examined)
+            if existing is ExistingData.KEEP_LOG:  # the log has all writes
+                plan = Plan(Path(os.devnull), Counter(), 0, frozenset(), {}, [])
+            else:
+                plan = stack.enter_context(first_plan(past, request, committed_of(server)))
+            yield Preview(
+                past,
+                request,
+                replace(plan, ephemerals={}),
+                refusal,
+                sessions_expire=self.ends_sessions(source, existing),
+                rejected_by_members=_renews(source, existing) and may_be_member(server),
+            )
+
+    @contextmanager
+    def _examined(
         self, source: RestoreSource, existing: ExistingData, *, other_ensemble: bool
     ) -> Iterator[PastTree]:
         """Open the source after the checks of `restore`, except whether the server runs. Nothing
@@ -101,7 +135,7 @@ class StoppedServer:
 
     def ends_sessions(self, source: RestoreSource, existing: ExistingData) -> bool:
         """Whether all sessions expire through `restore`."""
-        return renews(source, existing) and not self.renewal.keep_sessions
+        return _renews(source, existing) and not self.renewal.keep_sessions
 
     def undo(self, folder: Path | None) -> Undone:
         """Bring back the files in `folder`, by default those that were moved aside last."""
@@ -160,7 +194,7 @@ class StoppedServer:
         return renewal
 
 
-def renews(source: RestoreSource, existing: ExistingData) -> bool:
+def _renews(source: RestoreSource, existing: ExistingData) -> bool:
     """Whether a restore gives the data a new ensemble ID, which other members reject."""
     is_import = source.snapshot is not None and is_in_apache_folder(source.snapshot)
     return existing is not ExistingData.KEEP_LOG and not is_import
