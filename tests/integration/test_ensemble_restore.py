@@ -30,18 +30,21 @@ SETTINGS = ON | {
     "extendedTypesEnabled": "true",
     "admin.rateLimiterIntervalInMS": 0,
     "metrics.exporters": "none",
+    "znode.container.checkIntervalMs": 3_600_000,  # an emptied container stays
     "DigestAuthenticationProvider.superDigest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
 }
-WRITTEN = (
-    TOP,
-    f"{TOP}/empty",
-    f"{TOP}/locked",
-    f"{TOP}/container",
-    f"{TOP}/ttl",
-    "/zookeeper/quota",
-)
 SUPER = ("digest", "super:test")
-VERSION, CVERSION, OWNER = 4, 5, 7
+VERSION, CVERSION, AVERSION, OWNER = 4, 5, 6, 7
+WRITTEN = {
+    "/": (CVERSION,),
+    TOP: (CVERSION,),
+    f"{TOP}/empty": (VERSION,),
+    f"{TOP}/locked": (AVERSION,),
+    f"{TOP}/container": (CVERSION,),
+    f"{TOP}/ttl": (VERSION, AVERSION),
+    "/zookeeper/quota": (CVERSION,),
+}
+"""The znodes that exist when the restore writes them, and the numbers that it must raise."""
 
 
 @pytest.fixture(scope="module", name="ensemble")
@@ -109,7 +112,7 @@ def test_it_is_restored_by_any_member_while_clients_go_on(ensemble: Ensemble) ->
         client.delete(f"{TOP}/ttl")
         client.create(f"{TOP}/ttl", b"no ttl")
         client.set(f"{TOP}/empty", b"changed")
-        client.set_acls(f"{TOP}/locked", client.get_acls(f"{TOP}/null")[0])
+        client.set_acls(f"{TOP}/locked", client.get_acls(f"{TOP}/locked/below")[0])
         client.delete("/locks", recursive=True)
         client.delete(f"/zookeeper/quota{TOP}", recursive=True)
         client.create("/later/and/below", b"", makepath=True)
@@ -120,6 +123,7 @@ def test_it_is_restored_by_any_member_while_clients_go_on(ensemble: Ensemble) ->
         client.create(f"/mine-{sid}", b"alive", ephemeral=True)
         seen = threading.Event()
         client.get(f"{TOP}/empty", watch=lambda event, seen=seen: seen.set())
+        spoiled = read_tree(address(one))
         assert restore(ensemble.servers[sid], taken).status == 200
         client.sync("/")
         assert client.get_children("/later") == ["mine"]
@@ -130,7 +134,10 @@ def test_it_is_restored_by_any_member_while_clients_go_on(ensemble: Ensemble) ->
             tree = read_tree(address(server))
             assert tree[f"/mine-{sid}"].data == b"alive"
             assert what_stays(tree) == what_stays(before)
-            assert tree["/"].stat[CVERSION] > before["/"].stat[CVERSION]
+            for path, grown in WRITTEN.items():
+                for field in (VERSION, CVERSION, AVERSION):
+                    now, then, live = (it[path].stat[field] for it in (tree, before, spoiled))
+                    assert now >= max(then, live + (field in grown)), (path, field)
         assert Path(outcome(ensemble.servers[sid])["before"]).is_file()
         assert client.create("/locks/lock-", sequence=True) == "/locks/lock-0000000003"
         assert client.create(f"{TOP}/many/n-", sequence=True) == f"{TOP}/many/n-0000000060"
