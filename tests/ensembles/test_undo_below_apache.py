@@ -20,8 +20,10 @@ def restores(hosts: str, port: int) -> None:
     def undo_deletion(path: str) -> Any:
         query = {"path": path, "zxid": hex(client.set(path, b"kept").mzxid)}
         client.delete(path, recursive=True)
-        plan = api.get("/restore", **query)["plan"]
-        return api.send("POST", "/restore", {"plan": plan}, **query).json
+        plan = api.get("/restore", **query)
+        done = api.send("POST", "/restore", {"plan": plan["plan"]}, **query).json
+        assert plan["refusals"] == ([done["error"]] if "error" in done else [])
+        return done
 
     with ExitStack() as stack:
         client.start()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -15,7 +16,10 @@ from tests.harness.admin import ON, Answer, port_of
 from tests.harness.console_api import Api, interrupted
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
+from zkd.client.target import Target
+from zkd.local import rewriting
 from zkd.testing import Server, server
+from zkd.tree import rewrite
 
 SETTINGS = {
     **ON,
@@ -26,6 +30,8 @@ SETTINGS = {
     "history.omit": "/omit/secret",
     "enforceQuota": "true",
     "extendedTypesEnabled": "true",
+    "acl.default.app.path": "/defaulted",
+    "acl.default.app.acl": "world:anyone:r",
     "tenant.shop.paths": "/shop",
     "tenant.shop.znodes": 10,
     "tenant.shop.identities": f"digest:{make_digest_acl_credential('shop', 's')}",
@@ -187,6 +193,18 @@ def test_the_undo_of_a_value_names_its_new_readers(client: KazooClient, alice: A
     assert plan["gains"] == [{"scheme": "world", "id": "anyone", "perms": "r"}]
 
 
+def test_the_gains_are_those_of_the_default_acl(
+    running: Server, client: KazooClient, alice: Api
+) -> None:
+    """The znode is older than its default, which will replace the restored open ACL."""
+    with closing(rewriting.Session(Target(data=running.data_dir).sockets)) as session:
+        rewriting.write(session, [rewrite.create("/defaulted", b"", None)], 1 << 20)
+    zxid = now(client)
+    client.set_acls("/defaulted", ALICE_ONLY)
+    plan = alice.get("/restore", path="/defaulted", zxid=zxid)
+    assert plan["gains"] == [{"scheme": "world", "id": "anyone", "perms": "r"}]
+
+
 def test_a_znode_of_another_type_keeps_it_and_gets_its_children(
     running: Server, client: KazooClient, alice: Api
 ) -> None:
@@ -317,6 +335,42 @@ def test_tenants_and_quotas_apply(client: KazooClient, alice: Api) -> None:
     assert "exceed a quota" in text
     client.delete(quota, recursive=True)
     assert restore(alice, "/limited", zxid)["created"] == 51
+
+
+def test_a_plan_names_a_limit_that_it_exceeds_on_its_way(client: KazooClient, alice: Api) -> None:
+    """Creates precede deletions. A soft quota refuses nothing."""
+    client.create("/shop")
+    fill(client, "/shop", 5)
+    zxid = now(client)
+    for name in client.get_children("/shop"):
+        client.delete(f"/shop/{name}")
+    client.create("/zookeeper/quota/shop/zookeeper_limits", b"count=2", makepath=True)
+    client.create("/zookeeper/quota/shop/zookeeper_stats", b"count=0,bytes=0")
+    plan = alice.get("/restore", path="/shop", zxid=zxid)
+    assert ([one["kind"] for one in plan["exceeded_limits"]], plan["refusals"]) == (
+        ["soft_quota"],
+        [],
+    )
+    client.delete("/zookeeper/quota/shop", recursive=True)
+    fill(client, "/shop", 5)
+    plan = alice.get("/restore", path="/shop", zxid=zxid)
+    limit = {"kind": "tenant", "name": "shop", "unit": "znodes", "limit": 10, "usage": 11}
+    assert (plan["exceeded_limits"], len(plan["refusals"])) == ([limit], 1)
+    assert "exceed a quota" in carry_out(alice, plan).json["error"]
+
+
+def test_the_numbers_of_a_tenant_need_the_permission_to_list_tenants() -> None:
+    settings = SETTINGS | {"admin.reading.auth": "true", "tenant.shop.bytes": 100}
+    with server(settings, frontends=1) as closed:
+        client = closed.client(auth_data=[("digest", "alice:a")])
+        client.create("/shop", bytes(60), ALICE_ONLY)
+        zxid = now(client)
+        client.set("/shop", b"")
+        client.create("/shop/new", bytes(60))
+        alice = Api(port_of(closed)).user("digest alice:a")
+        assert alice.code("GET", "/tenants") == "no_auth"
+        (limit,) = alice.get("/restore", path="/shop", zxid=zxid, scope="znode")["exceeded_limits"]
+    assert limit == {"kind": "tenant", "unit": "bytes"} | dict.fromkeys(("name", "limit", "usage"))
 
 
 def test_a_restore_ends_with_its_login(running: Server, client: KazooClient, alice: Api) -> None:

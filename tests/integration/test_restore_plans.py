@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import apsw
 import pytest
 from kazoo.security import make_acl, make_digest_acl
 
 import zkd.testing
+from tests.harness.admin import ON, port_of
+from tests.harness.console_api import Api
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.storage.database import PAGE_BYTES
@@ -28,6 +33,15 @@ SETTINGS = {
 def _server() -> Iterator[Server]:
     with zkd.testing.server(SETTINGS) as server:
         yield server
+
+
+@pytest.fixture(scope="module", name="stopped")
+def _stopped() -> Iterator[Path]:
+    """The data of another server."""
+    with zkd.testing.server(frontends=1) as other:
+        other.client().create("/own")
+        other.stop()
+        yield other.data_dir
 
 
 def config_of(server: Server) -> Path:
@@ -90,7 +104,8 @@ def test_a_restored_quota_is_compared_with_the_present_usage(
 
 def test_damage_elsewhere_stops_neither_a_restore_nor_a_new_quota(run_zkd: RunZkd) -> None:
     """Both count the znodes of a subtree, and so read a page that no request names."""
-    with zkd.testing.server(SETTINGS | {"tenant.shop.znodes": 1000}, frontends=1) as server:
+    settings = SETTINGS | ON | {"console.write": "true", "tenant.shop.znodes": 1000}
+    with zkd.testing.server(settings, frontends=1) as server:
         client = server.client()
         client.create("/shop/cart", makepath=True)
         client.create("/shop/stock")
@@ -98,18 +113,22 @@ def test_damage_elsewhere_stops_neither_a_restore_nor_a_new_quota(run_zkd: RunZk
         for number in range(900):
             multi.create(f"/shop/stock/item{number:03}", b"value of %03d " % number * 10)
         multi.commit()
-        config = config_of(server)
-        restore = "restore", config, "--path", "/shop/cart", "--at", client.last_zxid
+        config, zxid = config_of(server), hex(client.last_zxid)
+        restore = "restore", config, "--path", "/shop/cart", "--at", zxid
         client.delete("/shop/cart")
         assert run_zkd("snapshot", config)[0] == 0
+        port_of(server)
         server.stop()
         (tree,) = server.data_dir.glob("tree-*.db")
         with tree.open("r+b") as file:
             file.seek(tree.read_bytes().index(b"value of 600 ") // PAGE_BYTES * PAGE_BYTES)
             file.write(bytes(8))
         server.start()
+        until(lambda: server.log.read_text().count("web.listening") == 2)
         pids = server.pids()
 
+        api = Api(port_of(server)).user("digest ops:secret")
+        assert api.get("/restore", path="/shop/cart", zxid=zxid)["created"] == 1
         assert not report(run_zkd, *restore, "--plan")["tenants_checked"]
         status, text = run_zkd(*restore)
         assert (status, "warning: the limits were not checked: " in text) == (0, True), text
@@ -134,6 +153,17 @@ def test_widened_acls_are_named(server: Server, run_zkd: RunZkd) -> None:
     assert report(run_zkd, *restore)["widened_acls"] == widened
 
 
+def test_the_acl_of_a_replaced_znode_is_compared(server: Server, run_zkd: RunZkd) -> None:
+    client = server.client()
+    client.create("/typed")
+    restore = "restore", config_of(server), "--path", "/typed", "--at", client.last_zxid
+    client.delete("/typed")
+    client.create("/typed", acl=[make_acl("world", "anyone", read=True)], ephemeral=True)
+    text = run_zkd(*restore, "--delete-ephemerals", "--plan")[1]
+    assert "warning: the ACL of /typed is widened: world:anyone gains cdwa\n" in text
+    client.delete("/typed")
+
+
 def test_the_plan_for_a_stopped_server_makes_the_checks_of_the_restore(
     server: Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
@@ -150,6 +180,7 @@ def test_the_plan_for_a_stopped_server_makes_the_checks_of_the_restore(
         assert report(run_zkd, *plan, "--live")["refusal"] is not None
         text = run_zkd(*plan, "--replace")[1]
         assert "delete /later/lock\ndelete /later\nwarning: all sessions expire" in text
+        assert "reject this member" not in text
         assert not report(run_zkd, *plan, "--replace", "--keep-sessions")["sessions_expire"]
         kept = report(run_zkd, *plan, "--keep-log")
         assert (kept["plan"], kept["sessions_expire"], kept["refusal"]) == ([], False, None)
@@ -182,3 +213,35 @@ def test_the_plan_refuses_a_log_that_does_not_continue_the_snapshot(
     refused = run_zkd(*restore, "--plan")
     assert (refused[0], "the log cannot continue from there" in refused[1]) == (2, True)
     assert run_zkd(*restore) == refused
+
+
+@pytest.mark.parametrize(
+    ("fault", "said"),
+    [
+        ("foreign snapshot", "of another ensemble"),
+        ("foreign history", "from another ensemble"),
+        ("damage", "is damaged"),
+        ("Apache's files", "contains Apache ZooKeeper data"),
+    ],
+)
+def test_the_plan_refuses_what_a_replacement_refuses(
+    server: Server, run_zkd: RunZkd, stopped: Path, tmp_path: Path, fault: str, said: str
+) -> None:
+    data, snapshot = tmp_path / "data", tmp_path / "tree.zkd"
+    shutil.copytree(stopped, data)
+    origin = config_of(server) if fault == "foreign snapshot" else data
+    assert run_zkd("snapshot", origin, "--output", snapshot)[0] == 0
+    source: tuple[object, ...] = (snapshot,)
+    if fault == "foreign history":
+        source = (tmp_path / "backup",)
+        assert run_zkd("backup", config_of(server), "--to", *source)[0] == 0
+    elif fault == "damage":  # in a table that the comparison of the trees does not read
+        snapshot.chmod(0o600)
+        with closing(apsw.Connection(str(snapshot))) as db:
+            db.execute("INSERT INTO ephemeral (owner, path) VALUES (7, '/nowhere')")
+    elif fault == "Apache's files":
+        (data / "version-2").mkdir()
+        (data / "version-2" / "log.1").touch()
+    restore = "restore", *source, "--data", data, "--replace"
+    for status, text in (run_zkd(*restore, "--plan"), run_zkd(*restore)):
+        assert (status, said in text) == (2, True), text

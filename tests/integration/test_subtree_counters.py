@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 from kazoo.client import KazooClient
@@ -14,7 +15,7 @@ from kazoo.security import make_acl
 from tests.harness.admin import ON, port_of
 from tests.harness.console_api import Api
 from tests.integration.conftest import RunZkd
-from zkd.client.subtree import counters, exporting
+from zkd.client.subtree import counters, exporting, importing, lines
 from zkd.client.target import Target
 from zkd.local import rewriting
 from zkd.testing import Server, server
@@ -83,38 +84,93 @@ def test_names_bound_the_counters_of_an_earlier_export(
     running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
     file = exported(run_zkd, running.hosts, "/table", tmp_path / "table")
-    *lines, last = file.read_text().splitlines()
-    file.write_text("\n".join([*lines, json.dumps({"znodes": json.loads(last)["znodes"]})]))
+    *kept, last = file.read_text().splitlines()
+    file.write_text("\n".join([*kept, json.dumps({"znodes": json.loads(last)["znodes"]})]))
     status, text = run_zkd("subtree", "import", file, running.hosts, "--into", "/old")
     assert (status, "warning: this export has no sequence counters" in text) == (0, True)
     assert next_numbers(client, "/old") == [30, 0, 1]
 
 
-def test_an_export_has_the_counter_of_a_child_that_is_newer_than_its_parents_stat(
+@pytest.mark.parametrize("tool", [exporting, importing], ids=["export", "cp"])
+def test_a_child_that_is_newer_than_its_parents_stat_is_counted(
+    running: Server,
+    client: KazooClient,
+    run_zkd: RunZkd,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    tool: ModuleType,
+) -> None:
+    top = client.create("/busy-", sequence=True)
+    client.delete(client.create(f"{top}/n-", sequence=True))
+    client.create(f"{top}/n-", sequence=True)
+    subtree = tool.subtree
+
+    def racing(*arguments: object) -> Iterator[object]:
+        for found in subtree(*arguments):
+            yield found
+            if found.path == top:
+                client.create(f"{top}/n-", sequence=True)
+
+    monkeypatch.setattr(tool, "subtree", racing)
+    if tool is exporting:
+        file = exported(run_zkd, running.hosts, top, tmp_path / "busy")
+        assert json.loads(file.read_text().splitlines()[-1]) == {"znodes": 3, "counters": {"": 3}}
+    else:
+        assert run_zkd("cp", "-R", top, "/copy", running.hosts, "--counters", "keep")[0] == 0
+        assert client.create("/copy/", sequence=True) == "/copy/0000000003"
+
+
+def test_skipped_ephemerals_count_and_an_empty_container_stays_unused() -> None:
+    """A server removes a container that is empty and was used."""
+    tally = counters.Tally()
+    for path, kind, counter in (
+        ("", lines.PERSISTENT, 2),
+        ("empty", lines.CONTAINER, 5),
+        ("locks", lines.PERSISTENT, 1),
+        ("locks/lock", lines.EPHEMERAL, 0),
+    ):
+        tally.note(lines.Znode(path, None, (), kind, counter=counter))
+    assert tally.needed() == {"locks": 1}
+
+
+def test_an_import_advances_an_existing_znode_in_short_requests(
+    client: KazooClient, running: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    file = exported(run_zkd, running.hosts, "/table/blocks", tmp_path / "blocks")
+    with server({"jute.maxbuffer": 4096}, frontends=1) as small:
+        other = small.client()
+        other.delete(other.create("/blocks/n-", sequence=True, makepath=True))
+        command = "subtree", "import", file, small.hosts, "--into", "/blocks", "--max-request", 4096
+        assert run_zkd(*command, "--plan")[0] == 0
+        assert other.exists("/blocks").cversion == 2
+        assert run_zkd(*command)[0] == 0
+        assert int(other.create("/blocks/", sequence=True)[-10:]) == USED
+
+
+@pytest.mark.parametrize("stated", [[], {"": -1}, {"": 1 << 32}, {"": "5"}, {"": True}])
+def test_malformed_counters_are_refused(
+    running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path, stated: object
+) -> None:
+    file = exported(run_zkd, running.hosts, "/table/blocks", tmp_path / "blocks")
+    kept = file.read_text().splitlines()[:-1]
+    file.write_text("\n".join([*kept, json.dumps({"znodes": 1, "counters": stated})]))
+    status, text = run_zkd("subtree", "import", file, running.hosts, "--into", "/malformed")
+    assert (status, "counters must map paths" in text) == (2, True)
+    assert client.exists("/malformed") is None
+
+
+def test_a_huge_counter_is_refused_before_any_write(
     running: Server,
     client: KazooClient,
     run_zkd: RunZkd,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    client.delete(client.create("/busy/n-", sequence=True, makepath=True))
-    client.create("/busy/n-", sequence=True)
-    subtree = exporting.subtree
+    def advance(client: object, top: str, wanted: dict[str, int], *more: object) -> list[object]:
+        assert not wanted, "these steps would take days"
+        return []
 
-    def racing(*arguments: object) -> Iterator[object]:
-        for found in subtree(*arguments):
-            yield found
-            if found.path == "/busy":
-                client.create("/busy/n-", sequence=True)
-
-    monkeypatch.setattr(exporting, "subtree", racing)
-    file = exported(run_zkd, running.hosts, "/busy", tmp_path / "busy")
-    assert json.loads(file.read_text().splitlines()[-1]) == {"znodes": 3, "counters": {"": 3}}
-
-
-def test_a_huge_counter_is_refused_before_any_write(
-    running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path
-) -> None:
+    monkeypatch.setattr(counters, "advance", advance)
     client.create("/huge/locks", makepath=True)
     with closing(rewriting.Session(Target(data=running.data_dir).sockets)) as session:
         rewriting.write(session, [rewrite.set_counter("/huge/locks", 2_000_000_000)], 1 << 20)
@@ -133,6 +189,11 @@ def test_a_huge_counter_is_refused_before_any_write(
     assert api.send("POST", "/subtree/copy", {"to": "/huge-3"}, path="/huge").status == 201
     assert client.create("/huge-3/locks/", sequence=True) == "/huge-3/locks/2000000000"
 
+    with closing(rewriting.Session(Target(data=running.data_dir).sockets)) as session:
+        rewriting.write(session, [rewrite.set_counter("/huge/locks", -2_000_000_000)], 1 << 20)
+    assert api.send("POST", "/subtree/copy", {"to": "/wrapped"}, path="/huge").status == 201
+    assert client.create("/wrapped/locks/", sequence=True) == "/wrapped/locks/-2000000000"
+
 
 def test_keep_has_no_limit(
     running: Server, client: KazooClient, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch
@@ -145,12 +206,17 @@ def test_keep_has_no_limit(
 
 
 def test_a_counter_that_an_acl_protects_is_named(
-    running: Server, client: KazooClient, run_zkd: RunZkd
+    running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
     for name in ("closed", "open"):
         client.delete(client.create(f"/acls/{name}/n-", sequence=True, makepath=True))
     client.set_acls("/acls/closed", [make_acl("world", "anyone", read=True, create=True)])
-    status, text = run_zkd("cp", "-R", "/acls", "/acls-copy", running.hosts)
-    assert (status, "counters of /acls-copy/closed were not advanced" in text) == (1, True), text
-    assert client.get_children("/acls-copy/closed") == []
-    assert client.create("/acls-copy/open/", sequence=True).endswith("1")
+    file = exported(run_zkd, running.hosts, "/acls", tmp_path / "acls")
+    for top, command in (
+        ("/acls-1", ("cp", "-R", "/acls", "/acls-1", running.hosts)),
+        ("/acls-2", ("subtree", "import", file, running.hosts, "--into", "/acls-2")),
+    ):
+        status, text = run_zkd(*command)
+        assert (status, f"counters of {top}/closed were not advanced" in text) == (1, True), text
+        assert client.get_children(f"{top}/closed") == []
+        assert client.create(f"{top}/open/", sequence=True).endswith("1")
