@@ -17,6 +17,7 @@ from click.testing import CliRunner
 
 from tests.ensembles.scenes import cases, need
 from tests.harness import wire
+from tests.harness.admin import ask_all, port_of
 from tests.harness.ensemble import WRITER_PAUSE_S, Ensemble
 from tests.harness.mixed_ensemble import BlockingEnsemble
 from tests.harness.ports import free_port
@@ -26,6 +27,7 @@ from tests.harness.waiting import until
 from tests.harness.wired import wired
 from tests.harness.words import four_letters, metric, mode
 from zkd.cli.leader import leader as leader_command
+from zkd.client.server_status import inquire
 from zkd.jute.protocol import Err
 from zkd.storage.tree import open_tree
 
@@ -518,13 +520,19 @@ def test_an_observer_reads_on_no_longer_than_it_may():
 
 
 def test_an_observer_on_a_slow_line_serves_no_data_older_than_allowed():
-    with wired(1, (4,), syncLimit=100, **{"observer.maxStaleness": "2s"}) as (ensemble, lines):
+    settings = {"observer.maxStaleness": "2s", "admin.enableServer": "true", "admin.serverPort": 0}
+    with wired(1, (4,), syncLimit=100, **settings) as (ensemble, lines):
         port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)
         reader = connect(port)
         lines[3].bytes_per_s = 20_000
         home.ask(wire.CREATE, wire.create("/large", bytes(1_000_000), wire.OPEN, 0))
         with pytest.raises(Closed):
             read_until(reader, lambda: False)
+        until(lambda: "observer.maxStaleness" in inquire(f"127.0.0.1:{port}", 30).hindrance)
+        readiness = ask_all(port_of(ensemble.servers[4]), "/readyz").body
+        assert b"observer.maxStaleness" in readiness
+        assert b"no quorum" not in readiness
         lines[3].bytes_per_s = 10_000_000
+        until(lambda: inquire(f"127.0.0.1:{port}", 30).usable)
         assert connect(port).call(wire.EXISTS, wire.watched("/large"))[0] == 0
         assert ensemble.servers[4].log.read_text().count("member.serving") == 1

@@ -98,6 +98,8 @@ class Peer(TypedDict):
     mode: str
     """leader, follower, observer, standalone or read-only."""
     serving: bool
+    accepting: NotRequired[bool]
+    """Whether the role has begun. An observer whose data is too old does not serve even so."""
     read_only: bool
     hindrance: NotRequired[str]
     """Why writes wait (alone) or no client is served (in an ensemble); empty without a reason."""

@@ -326,7 +326,10 @@ def _of_limits(seen: Symptoms) -> Iterator[Problem]:
     for name, percent in _by_label(seen, "zkd_quota_used_percent").items():
         if percent > 100 * LIMIT_SHARE:
             text = f"A subtree of /{name} uses {percent:,.0f}% of its hard quota."
-            action = "Raise the quota with `zkd shell setquota`, or reduce the application's usage."
+            action = (
+                "Find it with `zkd shell ls -R /zookeeper/quota`. Raise the quota with "
+                "`zkd shell setquota`, or reduce the application's usage."
+            )
             yield Problem(WARNING, "quota_near_limit", text, action, None)
 
 

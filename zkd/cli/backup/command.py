@@ -107,8 +107,8 @@ def _print(job: BackupJob, done: Round, as_json: bool) -> None:
     ]
     if done.gap:
         lines.append(
-            "there is a gap before this snapshot; to avoid gaps, back up more often or raise "
-            "history.retain, and back up two members of an ensemble"
+            "there is a gap before this snapshot, which is usual after a restore; otherwise back "
+            "up more often or raise history.retain, and back up two members of an ensemble"
         )
     lines += (f"warning: {printable(one)}" for one in warnings_of(done))
     options.print_result(as_json, found, *lines)

@@ -248,7 +248,7 @@ class _Task:
             self.zxid = fresh
         elif cursor.history != self._history:
             self.zxid = fresh
-            self._gap(cursor.zxid, fresh, "the server's history was replaced")
+            self._gap(cursor.zxid, fresh, "the server's history was replaced", logging.WARNING)
         else:
             self.zxid = cursor.zxid
         self._saved = cursor
@@ -326,15 +326,10 @@ class _Task:
     def _gap(
         self, after: int, upto: int, reason: str, level: int = logging.ERROR, advice: str = ""
     ) -> None:
-        log.log(
-            level,
-            "observer %s misses the transactions after %#x up to %#x: %s%s",
-            self.name,
-            after,
-            upto,
-            reason,
-            advice,
-        )
+        what = f"misses the transactions after {after:#x} up to {upto:#x}"
+        if upto <= after:
+            what = f"returns from {after:#x} to {upto:#x}"
+        log.log(level, "observer %s %s: %s%s", self.name, what, reason, advice)
         self._faults.attempt(
             self._source, "on_gap", lambda: self._observer.on_gap(after, upto, reason)
         )

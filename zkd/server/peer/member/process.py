@@ -35,6 +35,7 @@ from zkd.bus.messages import (
     decode,
 )
 from zkd.bus.queries import AskMembers, MoveLeader, Orders, Reply, Reset, Statistics, reply, unpack
+from zkd.config.derived import staleness_s
 from zkd.server.child import NOT_SERVING, SupervisorGone
 from zkd.server.peer import statistics
 from zkd.server.peer.member import belonging, lag, read_only, settings, status
@@ -691,7 +692,7 @@ class MemberProcess:
         cut_off = role is not None and role.read_only
         mode = status.mode(core, read_only=cut_off) if core is not None else "looking"
         text = f"{mode} at zxid {self.service.seen_zxid():#x}"
-        if self.service.begun:
+        if self._serves():
             return text
         usual = "no leader" if mode == "looking" else "synchronizing"
         return f"{NOT_SERVING}, {text}: {self._hindrance() or usual}"
@@ -706,6 +707,16 @@ class MemberProcess:
 
     def _data_age_s(self) -> float | None:
         return status.data_age_s(self.freshness, self.driver.core)
+
+    def _is_stale(self) -> bool:
+        """Whether the front-ends of an observer that has a role refuse clients because of the age
+        of its data."""
+        core, limit_s = self.driver.core, staleness_s(self.config)
+        observes = core is not None and core.server_state is ServerState.OBSERVING
+        return observes and self.service.begun and 0 < limit_s < (self._data_age_s() or 0)
+
+    def _serves(self) -> bool:
+        return self.service.begun and not self._is_stale()
 
     def _on_query(self, message: tuple[Any, ...]) -> None:
         query = unpack(message[2])
@@ -747,7 +758,7 @@ class MemberProcess:
             own = {"mode": "looking", "serving": False, "server_id": self.config.my_id}
             return found | own
         cut_off = service.role is not None and service.role.read_only
-        found |= status.statistics(core, read_only=cut_off) | {"serving": service.begun}
+        found |= status.statistics(core, read_only=cut_off) | {"serving": self._serves()}
         if core.serving and core.server_state is not ServerState.LEADING:
             found["fed_by"] = self.network.learner_master
         if service.leads:
@@ -761,6 +772,8 @@ class MemberProcess:
             return DISK_FULL
         if self.disk_stall.reason:
             return self.disk_stall.reason
+        if self._is_stale():
+            return "its data is older than observer.maxStaleness; it is catching up with the leader"
         lost = self._looking and monotonic() - self._looking_since > REFUSED_S
         core = self.driver.core
         held_back = "" if core is None or self.service.begun else belonging.reason(core)
