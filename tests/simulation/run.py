@@ -551,6 +551,7 @@ class Life:
         if any(node.disk.doubts for node in group.nodes.values()):
             group.write(b"disputed")  # `_differ` names a transaction that may not exist yet
         self._find_strangers()
+        self.volumes.empty_observers_that_are_ahead()
         for _ in range(self._left_out_by()):
             leader = group.leader()
             if leader is None or not self._left_out_by():

@@ -218,6 +218,11 @@ def test_an_ensemble_is_recovered_after_an_old_volume_has_cost_the_quorum() -> N
     assert run(41530).failure is None
 
 
+def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated() -> None:
+    result = run(101434)
+    assert (result.failure, result.counts["emptied observers"]) == (None, 2)
+
+
 def test_a_configuration_whose_transaction_never_came_is_not_activated() -> None:
     """A learner had it from NEWLEADER, and was elected."""
     assert run(43057).failure is None

@@ -87,6 +87,18 @@ class Volumes:
         aside = self.group.guarantees.servers_with_data_aside()
         return self.rolled_back and 2 * len(aside.intersection(voters)) > len(voters)
 
+    def empty_observers_that_are_ahead(self) -> None:
+        """After an old volume a leader may use an epoch again. An observer that has more of that
+        epoch takes its source for slow, and stays out until the operator empties it."""
+        group, leader = self.group, self.group.leader()
+        if not self.rolled_back or leader is None:
+            return
+        for node in group.nodes.values():
+            is_same_epoch = node.disk.current == leader.disk.current
+            is_ahead = is_same_epoch and node.delivered > leader.delivered
+            if is_ahead and node.sid not in group.checks.voters:
+                self._exchange(node, self._empty(node), (), "emptied observers")
+
     def _all_know_their_id(self) -> bool:
         """Whether each server that has data and knows identities has a settled ID."""
         disks = [self.group.nodes[sid].disk for sid in self.group.identifying]
