@@ -68,7 +68,12 @@ def begins_late(source: Timeline, first: SnapshotFile, catalog: Catalog) -> bool
     ends = [piece.last for one in others if one.name in catalog.own for piece in one.pieces()]
     begin = source.spans()[0].first
     reached = max([begin if begin < lineage.floor_of(source) else 0, *ends])
-    members = (one for one in others if related(source.ensemble, one.ensemble) is not False)
+    members = (
+        one
+        for one in others
+        if related(source.ensemble, one.ensemble) is not False
+        and one.ensemble.floor <= source.ensemble.floor  # a later restore spans what it discards
+    )
     for span in sorted((span for one in members for span in one.spans()), key=attrgetter("first")):
         if span.first <= reached:
             reached = max(reached, span.last)

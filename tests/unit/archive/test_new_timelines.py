@@ -198,3 +198,17 @@ def test_a_restore_to_a_later_state_leaves_no_gap(machine, clock) -> None:
     versions = write(machine, clock)
     assert not machine.backup().gap
     holds(machine, versions)
+
+
+def test_a_later_restore_does_not_fill_the_gap_of_a_snapshot(machine, clock, tmp_path) -> None:
+    """The restored timeline begins before the gap and ends after it, without its transactions."""
+    before = machine.version
+    later = before.next(clock.ms).next(clock.ms).next(clock.ms)
+    identity = named(2, machine.ensemble.renewed(later.zxid))
+    other = Machine(tmp_path / "other", machine.to).install(before, identity)
+    other.backup()
+    write(other, clock)
+    other.backup()
+    begin_history(machine.install(later, machine.ensemble))
+    write(machine, clock)
+    assert machine.backup().gap
