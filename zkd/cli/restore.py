@@ -128,7 +128,7 @@ def restore(
 
     The plan, --path and --live name who gains access to an existing znode (`widened_acls`), and the
     quotas and tenant limits that are exceeded (`exceeded_limits`). No limit stops a restore.
-    Checking tenants requires the CONFIG (`tenants_checked`).
+    Checking tenants requires the CONFIG, and damage can prevent all checks (`tenants_checked`).
 
     When SOURCE is restored to a stopped server, the default SERVER is the one that `zkd serve`
     starts in the current directory, never the installed service.
