@@ -26,6 +26,7 @@ from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.wired import wired
 from tests.harness.words import four_letters, metric, mode
+from zkd.cli.doctor import doctor
 from zkd.cli.leader import leader as leader_command
 from zkd.client.server_status import inquire
 from zkd.jute.protocol import Err
@@ -529,6 +530,8 @@ def test_an_observer_on_a_slow_line_serves_no_data_older_than_allowed():
         with pytest.raises(Closed):
             read_until(reader, lambda: False)
         until(lambda: "observer.maxStaleness" in inquire(f"127.0.0.1:{port}", 30).hindrance)
+        assert metric(port, "zkd_accepting_writes") == 0
+        assert "observer.maxStaleness" in CliRunner().invoke(doctor, [f"127.0.0.1:{port}"]).output
         readiness = ask_all(port_of(ensemble.servers[4]), "/readyz").body
         assert b"observer.maxStaleness" in readiness
         assert b"no quorum" not in readiness

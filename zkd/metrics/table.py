@@ -115,7 +115,7 @@ _OWN: Final = (
     Spec("zkd_watch_events_total", Kind.COUNTER, "f", "watch events sent"),
     Spec("zkd_leaderless_seconds_total", Kind.COUNTER, "p", "time without a leader"),
     Spec("zkd_accepting_writes", Kind.GAUGE, "p",
-         "1 if writes are accepted; 0 with no quorum, a full disk or an unresponsive peer process",
+         "1 if writes are accepted; 0 with no quorum, stale data, a full disk or a silent peer",
          default=0),
     Spec("zkd_stall_returned_seconds_total", Kind.COUNTER, "p",
          "time by which sessions were extended because the server itself had stalled"),

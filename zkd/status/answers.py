@@ -14,6 +14,8 @@ from typing import Any, Final, NotRequired, Self, TypedDict
 DEFAULT_TRACE_MASK: Final = 306
 """Requests, server packets, sessions and warnings, as `ZooTrace` has it."""
 OLD_READS: Final = "new connections are refused; clients that still read: "
+STALE: Final = "its data is older than observer.maxStaleness"
+"""The hindrance of an observer that has a role, and refuses all clients even so."""
 
 
 class Connection(TypedDict):
@@ -98,8 +100,6 @@ class Peer(TypedDict):
     mode: str
     """leader, follower, observer, standalone or read-only."""
     serving: bool
-    accepting: NotRequired[bool]
-    """Whether the role has begun. An observer whose data is too old does not serve even so."""
     read_only: bool
     hindrance: NotRequired[str]
     """Why writes wait (alone) or no client is served (in an ensemble); empty without a reason."""
@@ -194,6 +194,10 @@ class Gathered:
         """The problems that no metric shows; `srvr` has a line for each."""
         refused = any(frontend.get("reload_refused") for frontend in self.answered)
         return ["the last reload was refused: see reload.refused in the log"] if refused else []
+
+    @property
+    def is_stale(self) -> bool:
+        return self.peer is not None and self.peer.get("hindrance") == STALE
 
     @property
     def kept(self) -> int:

@@ -142,10 +142,10 @@ def render(
         return _text(["Environment:", *(f"{key}={value}" for key, value in environment())])
     peer = gathered.peer
     if word == "isro":
-        if peer is None or not peer["serving"]:
+        if peer is None or not peer["serving"] or gathered.is_stale:
             return b"null"
         return b"ro" if peer["read_only"] else b"rw"
-    if peer is None or not peer["serving"]:
+    if peer is None or not peer["serving"] or (gathered.is_stale and word in ("srvr", "stat")):
         reads = f"; {gathered.old_reads}" if gathered.old_reads else ""
         why = [line + reads for line in _why_not_serving(peer)]
         reason = [*why, *_holds(peer)] if word in ("srvr", "stat") else []

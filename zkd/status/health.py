@@ -14,6 +14,8 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.status.answers import STALE
+
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.status.answers import Gathered
@@ -51,9 +53,7 @@ def _processes(gathered: Gathered, config: Config) -> str:
 
 def _quorum(gathered: Gathered, config: Config) -> str:
     peer = gathered.peer
-    if peer is None or not config.distributed:
-        return ""
-    if peer.get("accepting", peer["serving"]) and not peer["read_only"]:
+    if peer is None or not config.distributed or (peer["serving"] and not peer["read_only"]):
         return ""
     state = peer.get("state", "") or "beginning"
     return f"the server has no quorum: its state is {state}"
@@ -61,8 +61,9 @@ def _quorum(gathered: Gathered, config: Config) -> str:
 
 def _serving(gathered: Gathered, config: Config) -> str:
     if gathered.peer is not None and not gathered.peer["serving"]:
-        why = gathered.peer.get("hindrance") if gathered.peer.get("accepting") else ""
-        return gathered.old_reads or why or "clients are disconnected"
+        return gathered.old_reads or "clients are disconnected"
+    if gathered.is_stale:
+        return STALE
     closed = [f["name"] for f in gathered.answered if not f["serving"]]
     return f"{', '.join(closed)} is not serving yet" if closed else ""
 

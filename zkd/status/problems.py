@@ -13,7 +13,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.units import duration, size
-from zkd.status.answers import OLD_READS
+from zkd.status.answers import OLD_READS, STALE
 from zkd.status.clocks import describe_clock
 from zkd.status.contacts import contacts_in
 from zkd.status.health import LAG_MAX
@@ -158,6 +158,10 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         action = "Start a majority of the voting servers, and check the network between them."
         since_ms = contacts_in(seen.events, seen.time_ms).leaderless_since_ms
         yield Problem(CRITICAL, "no_leader", _outage(seen), action, "quorum-loss", None, since_ms)
+    elif seen.reason == STALE:
+        text = f"This server refuses all clients{because}"
+        action = "Check the bandwidth of the line to the leader, or raise `observer.maxStaleness`."
+        yield Problem(CRITICAL, "not_serving", text, action, None)
     elif not seen.serving:
         text = f"This server is not serving clients yet{because}"
         action = "Wait while it loads or copies the data; the log shows the progress."

@@ -11,7 +11,7 @@ import yaml
 
 from zkd.metrics.render import monitor
 from zkd.status import problems as rules
-from zkd.status.answers import Gathered
+from zkd.status.answers import STALE, Gathered
 from zkd.status.events import Event
 from zkd.status.health import LAG_MAX
 from zkd.status.problems import Symptoms, problems
@@ -182,3 +182,9 @@ def test_the_console_loads_no_client_for_the_rules() -> None:
     assert "zkd.status.problems" in loaded
     clients = ("click", "rich", "kazoo", "zkd.client.session", "zkd.client.server_status")
     assert [one for one in loaded if one.startswith(clients)] == []
+
+
+def test_a_stale_observer_is_not_taken_for_one_that_starts() -> None:
+    for serving in (True, False):  # by its peer process, and by `srvr`
+        [found] = problems(Symptoms(serving=serving, reason=STALE))
+        assert (found.code, found.runbook) == ("not_serving", None)

@@ -63,6 +63,7 @@ from zkd.server.peer.member.upkeep import Upkeep
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
 from zkd.server.peer.wire.sockets import is_from_canceled_handshake
+from zkd.status.answers import STALE
 from zkd.storage.agreement import MEND_INCOMPLETE
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.zab import inputs as i
@@ -692,7 +693,7 @@ class MemberProcess:
         cut_off = role is not None and role.read_only
         mode = status.mode(core, read_only=cut_off) if core is not None else "looking"
         text = f"{mode} at zxid {self.service.seen_zxid():#x}"
-        if self._serves():
+        if self.service.begun and not self._is_stale():
             return text
         usual = "no leader" if mode == "looking" else "synchronizing"
         return f"{NOT_SERVING}, {text}: {self._hindrance() or usual}"
@@ -714,9 +715,6 @@ class MemberProcess:
         core, limit_s = self.driver.core, staleness_s(self.config)
         observes = core is not None and core.server_state is ServerState.OBSERVING
         return observes and self.service.begun and 0 < limit_s < (self._data_age_s() or 0)
-
-    def _serves(self) -> bool:
-        return self.service.begun and not self._is_stale()
 
     def _on_query(self, message: tuple[Any, ...]) -> None:
         query = unpack(message[2])
@@ -746,7 +744,7 @@ class MemberProcess:
     def _role_statistics(self) -> dict[str, Any]:
         service, core = self.service, self.driver.core
         found: dict[str, Any] = {
-            "accepting": service.begun,
+            "accepting": service.begun and not self._is_stale(),
             "hindrance": self._hindrance(),
             "zxid": service.seen_zxid(),
         }
@@ -758,7 +756,7 @@ class MemberProcess:
             own = {"mode": "looking", "serving": False, "server_id": self.config.my_id}
             return found | own
         cut_off = service.role is not None and service.role.read_only
-        found |= status.statistics(core, read_only=cut_off) | {"serving": self._serves()}
+        found |= status.statistics(core, read_only=cut_off) | {"serving": service.begun}
         if core.serving and core.server_state is not ServerState.LEADING:
             found["fed_by"] = self.network.learner_master
         if service.leads:
@@ -773,7 +771,7 @@ class MemberProcess:
         if self.disk_stall.reason:
             return self.disk_stall.reason
         if self._is_stale():
-            return "its data is older than observer.maxStaleness; it is catching up with the leader"
+            return STALE
         lost = self._looking and monotonic() - self._looking_since > REFUSED_S
         core = self.driver.core
         held_back = "" if core is None or self.service.begun else belonging.reason(core)
