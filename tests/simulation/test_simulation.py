@@ -218,8 +218,9 @@ def test_an_ensemble_is_recovered_after_an_old_volume_has_cost_the_quorum() -> N
     assert run(41530).failure is None
 
 
-def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated() -> None:
-    result = run(101434)
+@pytest.mark.parametrize("seed", [101434, 102694])
+def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed: int) -> None:
+    result = run(seed)
     assert (result.failure, result.counts["emptied observers"]) == (None, 2)
 
 
