@@ -95,7 +95,9 @@ class Volumes:
             return
         for node in group.nodes.values():
             is_same_epoch = node.disk.current == leader.disk.current
-            is_ahead = is_same_epoch and (node.disk.last() or 0) > (leader.disk.last() or 0)
+            is_ahead = (
+                is_same_epoch and max(node.delivered, node.disk.last() or 0) > leader.delivered
+            )
             if is_ahead and node.sid not in group.checks.voters:
                 self._exchange(node, self._empty(node), (), "emptied observers")
 
