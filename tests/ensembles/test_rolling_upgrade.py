@@ -123,7 +123,8 @@ def test_commands_tell_a_server_of_the_previous_release_from_its_copy(tmp_path: 
             until(lambda: "Mode: standalone" in four_letters(port, "srvr"))
             until((tmp_path / "data" / "runtime.dir").exists)
             assert not (tmp_path / "run" / "holds").exists(), "it is the previous release"
-            shutil.copytree(tmp_path / "data", tmp_path / "copy")
+            transient = shutil.ignore_patterns("*.new")  # the running server renames them
+            shutil.copytree(tmp_path / "data", tmp_path / "copy", ignore=transient)
             for name in ("sessions", "status"):
                 assert cli.main([name, str(own)]) == 0
                 assert cli.main([name, str(copied)]) == 2
