@@ -32,6 +32,28 @@ for _ in range(6):
 all_done.wait()
 print(anonymous_mb() - before)
 """
+SMALL_OBJECTS = """
+import gc, random, sys
+from zkd.system.heap import keep_objects_in_heap, return_free_memory
+
+earlier = [bytearray(size) for size in range(2000)]
+if "heap" in sys.argv[1]:
+    keep_objects_in_heap()
+for block in earlier:
+    block += b"grown"
+assert all(block == bytes(size) + b"grown" for size, block in enumerate(earlier))
+del earlier
+return_free_memory()
+before = anonymous_mb()
+task = [(str(number), number * 1000) for number in range(100_000)]
+kept = task[::4000]
+random.Random(1).shuffle(task)
+del task
+if "collect" in sys.argv[1]:
+    gc.collect()
+return_free_memory()
+print(anonymous_mb() - before)
+"""
 MAIN_LOOP = """
 import socket, sys
 from zkd.config import load
@@ -55,6 +77,18 @@ def growth_mb(program: str, argument: object) -> list[int]:
 
 def test_threads_reuse_what_other_threads_have_freed() -> None:
     assert growth_mb(THREADS, "shared")[0] < 16 < 32 < growth_mb(THREADS, "default")[0]
+
+
+def test_a_few_lasting_objects_do_not_keep_the_memory_of_a_task() -> None:
+    both, heap, collected = (
+        growth_mb(SMALL_OBJECTS, rules)[0] for rules in ("heap, collect", "heap", "collect")
+    )
+    assert both < 3 < min(heap, collected)
+
+
+def test_debugging_hooks_keep_their_allocator(monkeypatch) -> None:
+    monkeypatch.setenv("PYTHONMALLOC", "debug")
+    assert growth_mb(SMALL_OBJECTS, "heap, collect")[0] > 3
 
 
 def test_free_pages_are_returned_once_a_minute(tmp_path) -> None:

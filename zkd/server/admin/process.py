@@ -11,6 +11,7 @@ It runs with a low priority: what is left of the machine is enough for it.
 
 from __future__ import annotations
 
+import gc
 import os
 import threading
 import time
@@ -57,6 +58,9 @@ LOG_S: Final = 0.1
 """Beyond that limit: for the log to say what has not ended."""
 WAIT_S: Final = 0.5
 """The longest wait of the main loop."""
+COLLECT_EVERY_S: Final = 10.0
+"""The interval of full garbage collections. Only they empty Python's lists of free objects, which
+are scattered over the memory of the last large task, and Python postpones them without a limit."""
 NICENESS: Final = 10
 FOLDER: Final = "observers"
 """In dataDir: the observers' cursors."""
@@ -152,6 +156,7 @@ class Admin:
             threading.Thread(target=self._authors.run, name="authors", daemon=True).start()
         self._join(child.lives)
         threading.Thread(target=self._load, name="plugins", daemon=True).start()
+        collected = time.monotonic()
         while not child.stopping:
             timeout_s = self.questions.timeout_s(WAIT_S)
             began = time.monotonic()
@@ -163,6 +168,9 @@ class Admin:
                     child.read_control()
                 elif source == wake:
                     os.eventfd_read(wake)
+            if began - collected >= COLLECT_EVERY_S:
+                collected = began
+                gc.collect()
             child.alive()
             self.certificates.look(time.monotonic())
             self.metrics.memory.look(time.monotonic())

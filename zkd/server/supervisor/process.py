@@ -48,7 +48,12 @@ from zkd.server.supervisor.temporary_files import temporary_folder
 from zkd.server.supervisor.workers import Worker, main_of, preload, title
 from zkd.system import rights, syscalls
 from zkd.system.cgroup import ControlGroup
-from zkd.system.heap import keep_freed_memory, keep_no_large_blocks, share_one_heap
+from zkd.system.heap import (
+    keep_freed_memory,
+    keep_no_large_blocks,
+    keep_objects_in_heap,
+    share_one_heap,
+)
 from zkd.system.network import Place
 from zkd.system.ownership import give_to_owner
 from zkd.system.parent import SupervisorGone, die_with_parent
@@ -248,6 +253,7 @@ class Supervisor:
         if worker.kind == "admin":
             share_one_heap()
             keep_no_large_blocks()
+            keep_objects_in_heap()
             child.trim_interval_s = ALIVE_INTERVAL_S  # its tasks are large, short and rare
         else:
             quiet_collector()
