@@ -171,7 +171,15 @@ class Expired(AuthFailed):
     Clients send all their earlier credentials again when they reconnect, and AUTHFAILED would close
     them for good. Therefore the client port reports success and grants no identity. HTTP callers
     get status 401.
+
+    Set `retry_s` if the same credentials may become valid, as a token does whose key is published
+    late. The server then calls `authenticate` again at that interval while the connection lasts.
+    These calls must be cheap, and must not lock an account.
     """
+
+    def __init__(self, *args: object, retry_s: float | None = None) -> None:
+        super().__init__(*args)
+        self.retry_s = retry_s
 
 
 @dataclass(frozen=True, slots=True)
@@ -343,6 +351,20 @@ class AuthProvider(ABC):
         """Return the provider's counters and gauges. Must not block. Names start with `zkd_`.
 
         The server adds up the values of its processes.
+        """
+        return ()
+
+    def trouble(self) -> str:
+        """Return why logins fail or are at risk now, or "" if all is well. Must not block.
+
+        The console and `zkd doctor` show the sentence, so it must contain no secret.
+        """
+        return ""
+
+    def probe(self) -> Sequence[str]:
+        """Ask the back end whether the settings work, and return a sentence for each fault.
+
+        Only `zkd config check --connect` calls this method. May block.
         """
         return ()
 
