@@ -24,7 +24,7 @@ from zkd.config.gate import CONSOLE_WRITES, Need
 from zkd.config.servers import parse_membership
 from zkd.server.admin.console.members import Members
 from zkd.server.admin.console.routes import PREFIX, ROUTES
-from zkd.server.admin.web.logins import GUESSES_MAX
+from zkd.server.admin.web.guesses import GUESSES_MAX
 from zkd.testing import ensemble, server
 from zkd.testing.throwaway import Server
 

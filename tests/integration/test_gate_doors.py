@@ -13,7 +13,7 @@ from tests.harness.admin import ON, ask, ask_all, port_of
 from tests.harness.console_api import Api
 from tests.harness.waiting import until
 from zkd.sasl import users
-from zkd.server.admin.web.logins import GUESSES_MAX
+from zkd.server.admin.web.guesses import GUESSES_MAX
 from zkd.testing import server
 
 PASSWORDS = {"ann": "a b", "bob": "b", "cid": "c", "dee": "d"}

@@ -24,7 +24,7 @@ from tests.harness.admin import ON, Answer, ask, port_of
 from tests.harness.passes import LABEL, RECHECK_S, Passes
 from tests.harness.waiting import until
 from zkd import testing
-from zkd.server.admin.web.logins import GUESSES_MAX
+from zkd.server.admin.web.guesses import GUESSES_MAX
 
 GROUPS = {"ann": ["@staff"], "mon": ["@watch"], "bak": [], "adm": [], "bob": []}
 SCRAPER = make_digest_acl_credential("scraper", "long secret")

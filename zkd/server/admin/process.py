@@ -185,7 +185,7 @@ class Admin:
         """The admin server; what it needs is imported only where it is wanted."""
         if self.config.admin_enable_server:
             from zkd.server.admin.web.handlers import Site
-            from zkd.server.admin.web.logins import Schemes
+            from zkd.server.admin.web.schemes import Schemes
             from zkd.server.admin.web.server import WebServer
             from zkd.server.admin.web.trail import Trail
 

@@ -19,16 +19,11 @@ from zkd.config.gate import UNKNOWN, Denied, Need, Requester, admit
 from zkd.plugins.api import SUPER, AuthFailed, Login, Origin, Unavailable
 from zkd.server.admin.web import logins
 from zkd.server.admin.web.answers import IndexHandler
+from zkd.server.admin.web.guesses import GUESS_EVERY_S, GUESSES_MAX, Guesses
 from zkd.server.admin.web.handlers import Route, Site
-from zkd.server.admin.web.logins import (
-    GUESS_EVERY_S,
-    GUESSES_MAX,
-    Credentials,
-    Guesses,
-    Logins,
-    Schemes,
-)
+from zkd.server.admin.web.logins import Logins
 from zkd.server.admin.web.routes import Paths, routes
+from zkd.server.admin.web.schemes import Credentials, Schemes
 from zkd.tree import acl as acls
 
 CERTIFICATE = {"secureClientPort": "2281", "ssl.clientAuth": "need"}

@@ -27,7 +27,7 @@ from zkd.server.admin.console.routes import LOGIN, LOGOUT, PREFIX, REDIRECT, Rou
 from zkd.server.admin.console.state import THREADS, Console
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.web.handlers import json_of
-from zkd.server.admin.web.logins import Cookies, Credentials, Login
+from zkd.server.admin.web.logins import Cookies, Login
 from zkd.server.admin.web.redirects import (
     BEGIN_PATH,
     CONSOLE_FROM_RETURN,
@@ -35,6 +35,7 @@ from zkd.server.admin.web.redirects import (
     WITHIN_S,
     ConsolePage,
 )
+from zkd.server.admin.web.schemes import Credentials
 from zkd.server.admin.web.trail import Done
 
 BODY_BYTES: Final = 16 << 10

@@ -10,7 +10,7 @@ from zkd.config.logins import client_schemes, login_required, proves
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
-from zkd.server.admin.web.logins import ALWAYS_ACCEPTS, BY_CONNECTION
+from zkd.server.admin.web.schemes import ALWAYS_ACCEPTS, BY_CONNECTION
 from zkd.tree import acl as acls
 
 

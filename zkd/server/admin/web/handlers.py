@@ -29,8 +29,10 @@ from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import SLACK_S, ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.web.commands import NOT_SERVING
-from zkd.server.admin.web.logins import GUESS_EVERY_S, Credentials, Login, Logins, Schemes
+from zkd.server.admin.web.guesses import GUESS_EVERY_S
+from zkd.server.admin.web.logins import Login, Logins
 from zkd.server.admin.web.proxies import client_address
+from zkd.server.admin.web.schemes import Credentials, Schemes
 from zkd.server.admin.web.trail import Done, Trail
 from zkd.status.answers import Gathered
 

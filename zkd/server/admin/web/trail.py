@@ -22,7 +22,7 @@ from zkd.plugins.api import AuditEvent, Identity
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.logs import Log
-    from zkd.server.admin.web.logins import Schemes
+    from zkd.server.admin.web.schemes import Schemes
 
 STOP_LIMIT_S: Final = 0.2
 CODES: Final = {401: int(Err.AUTH_FAILED), 403: int(Err.NO_AUTH)}
