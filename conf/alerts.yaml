@@ -321,7 +321,15 @@ groups:
           action: "raise the size in history.retain, lower its duration, or free disk space"
           runbook: docs/history.md#retention
 
-      # --- certificates and files ---
+      # --- logins, certificates and files ---
+      - alert: ZkdLoginTrouble
+        expr: zkd_auth_trouble > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scheme }} logins on {{ $labels.instance }} fail or are at risk"
+          action: "run zkd config check CONFIG --connect on that host: it asks the directory or the provider"
+          runbook: docs/runbooks/logins-fail.md
       - alert: ZkdCertificateEnds
         expr: zkd_certificate_expiry_seconds < 14 * 86400
         labels: {severity: warning}

@@ -26,6 +26,7 @@ from tests.harness import wire
 from tests.harness.certificates import Authority
 from tests.harness.control_group import Group
 from tests.harness.ensemble import Ensemble, go_back
+from tests.harness.plugin_packages import installed
 from tests.harness.ports import free_port
 from tests.harness.process_tree import still
 from tests.harness.small_disk import fill
@@ -614,6 +615,15 @@ def short_certificate(lab: Lab) -> None:
     own.chmod(0o600)
     stores = {"ssl.keyStore.location": own, "ssl.trustStore.location": authority.trusted}
     lab.server({"secureClientPort": free_port(), **stores})
+    lab.monitor()
+
+
+@fault("LoginTrouble")
+def no_provider(lab: Lab) -> None:
+    """nothing listens at the address of the OpenID provider"""
+    issuer = f"http://127.0.0.1:{free_port()}"
+    with mock.patch.dict(os.environ, PYTHONPATH=str(installed("zkd-auth-oidc"))):
+        lab.server({"plugin.auth.oidc.issuer": issuer, "plugin.auth.oidc.audience": "zkd"})
     lab.monitor()
 
 

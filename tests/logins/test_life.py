@@ -24,7 +24,7 @@ from zkd.jute.protocol import Err
 
 PLUGIN = """
     import asyncio, json, pathlib, time
-    from zkd.plugins.api import AuthFailed, AuthProvider, Login, hookimpl
+    from zkd.plugins.api import AuthFailed, AuthProvider, Expired, Login, hookimpl
 
     class Ticket(AuthProvider):
         "A ticket names a file, which is the directory's entry of the user."
@@ -48,6 +48,10 @@ PLUGIN = """
             names = ticket["names"] or pathlib.Path(ticket["file"]).read_text()
             if not names:
                 raise AuthFailed("no such user")
+            if names == "locked":
+                with open(ticket["file"] + ".asked", "a") as asked:
+                    asked.write(".")
+                raise Expired("the account is locked", retry_s=0.05)
             identities = [("ticket", name) for name in names.split()]
             return Login(identities, ticket["ends"], ticket["recheck_s"], ticket)
 
@@ -285,6 +289,39 @@ def test_expired_credentials_give_no_access_where_a_login_is_required(
         audit = strict.data_dir / "zookeeper_audit.log"
         until(lambda: "operation=authenticate" in audit.read_text())
         assert expired.call(wire.PING)[0] == expired.call(wire.CLOSE_SESSION)[0] == 0
+
+
+@pytest.mark.parametrize("which", ["server", "strict"])
+def test_credentials_that_become_valid_give_their_rights(
+    request: pytest.FixtureRequest, which: str, ann: User, path: str
+) -> None:
+    started = request.getfixturevalue(which)
+    started.client(auth_data=[("ticket", ann.ticket(names="bob"))]).create(path, acl=KAZOO_OPS)
+    ann.set("locked")
+    client = started.client(auth_data=[("ticket", ann.ticket())])
+    session = client.client_id
+    until(lambda: len(ann.file.with_suffix(".asked").read_text()) > 3)
+    assert may_read(client, path) is False
+    ann.set("ann @ops")
+    until(lambda: may_read(client, path))
+    assert client.client_id == session
+
+
+def test_retries_end_with_the_connection(server: testing.Server, ann: User, tmp_path: Path) -> None:
+    (tmp_path / "bob").mkdir()
+    bob = User(tmp_path / "bob")
+
+    def asked(user: User) -> int:
+        return len(user.file.with_suffix(".asked").read_text())
+
+    for user in (ann, bob):
+        user.set("locked")
+    with logged_in(server, bob.ticket()):
+        with logged_in(server, ann.ticket()) as leaving:
+            leaving.call(wire.CLOSE_SESSION)
+        then = asked(ann), asked(bob)
+        until(lambda: asked(bob) > then[1] + 10)
+    assert asked(ann) <= then[0] + 2
 
 
 def test_a_client_whose_watches_were_refused_has_to_reconnect(

@@ -130,7 +130,8 @@ STATES: dict[str, Callable[[Machine], None]] = {
 
 def test_every_page_has_its_state() -> None:
     pages = {path.stem for path in (ROOT / "docs" / "runbooks").glob("*.md")}
-    assert pages - {"README", "on-call"} == set(STATES)
+    elsewhere = {"logins-fail"}  # tests/logins/test_trouble.py has its directory
+    assert pages - {"README", "on-call"} - elsewhere == set(STATES)
 
 
 SECTIONS = {

@@ -22,6 +22,7 @@ from zkd.config.findings import Finding, Level
 from zkd.config.loader import Examination
 from zkd.config.model import Config
 from zkd.diagnosis.config_check import examine_here
+from zkd.plugins.checking import probe_back_ends
 
 INDENT = 4
 _STYLES = {
@@ -49,12 +50,16 @@ def config() -> None:
     help="Connect to the other servers, measure the tree, and recommend tickTime, initLimit "
          "and syncLimit.",
 )  # fmt: skip
+@click.option(
+    "--connect", is_flag=True,
+    help="Ask the LDAP directory or the identity provider whether the settings work.",
+)  # fmt: skip
 @options.as_json()
 @click.option("-q", "--quiet", is_flag=True, help="Print only the problems and the result.")
 @options.settings("Override a key, as with `zkd serve`; may be repeated.")
 def check(
-    target: Target, strict: bool, everything: bool, security: bool, measured: bool, as_json: bool,
-    quiet: bool, settings: dict[str, str],
+    target: Target, strict: bool, everything: bool, security: bool, measured: bool, connect: bool,
+    as_json: bool, quiet: bool, settings: dict[str, str],
 ) -> None:  # fmt: skip
     """Check a server's CONFIG and explain each key.
 
@@ -70,6 +75,9 @@ def check(
     examined = examine_here(file, settings, strict=strict, measured=measured)
     if examined.config is not None:
         examined = replace(examined, findings=_with_dry_run(examined.config, examined))
+    if connect and examined.config is not None and not examined.errors:
+        probed = probe_back_ends(examined.config.raw)
+        examined = replace(examined, findings=(*examined.findings, *probed))
     listed = rows(examined, everything=everything)
     if as_json:
         options.print_json(_report(file, examined, listed), indent=2)

@@ -15,6 +15,7 @@ before it calls the hook, and the hook gets their values from `read_settings`.
 
 from __future__ import annotations
 
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -174,11 +175,16 @@ class Expired(AuthFailed):
 
     Set `retry_s` if the same credentials may become valid, as a token does whose key is published
     late. The server then calls `authenticate` again at that interval while the connection lasts.
-    These calls must be cheap, and must not lock an account.
+    These calls must be cheap, and must not lock an account. When one succeeds, the server closes
+    the connection, so that the client logs in again and catches up on its watches.
     """
+
+    retry_s: float | None = None
 
     def __init__(self, *args: object, retry_s: float | None = None) -> None:
         super().__init__(*args)
+        if retry_s is not None and not 0 < retry_s < math.inf:
+            raise ValueError("retry_s must be positive and finite")
         self.retry_s = retry_s
 
 

@@ -17,15 +17,19 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zkd.config import default_acls
+from zkd.config.concealed import CONCEALED
 from zkd.config.findings import Finding, Level
 from zkd.config.loader import PluginKey
 from zkd.config.roles import unknown_schemes
 from zkd.plugins import declared, loader
-from zkd.plugins.api import ENTRY_POINT_GROUP, KINDS, Config, settings
+from zkd.plugins.api import ENTRY_POINT_GROUP, KINDS, AuthProvider, Config, settings
 from zkd.plugins.auth import AuthRegistry
+from zkd.plugins.guard import Late, described, run_limited
 from zkd.plugins.imports import Imports
 from zkd.tree import acl as acls
 from zkd.tree.errors import Undecided
+
+PROBE_LIMIT_S = 120.0
 
 
 class NamedFile(NamedTuple):
@@ -73,6 +77,30 @@ def check_plugins(config: Config) -> Checked:
             checked.keys[f"plugin.{name}.{key}"] = PluginKey(one.help, is_secret, name in reloading)
     checked.files += [(one.key, one.path) for one in _files(config, plugins)]
     return checked
+
+
+def probe_back_ends(config: Config) -> Iterator[Finding]:
+    """An error for each fault that an auth provider finds when it asks its back end, and a note
+    for each provider that finds none."""
+    with closing(loader.gather(config, ("auth",))) as plugins:
+        probing = [one for one in plugins.auth if loader.overrides(one.item, "probe")]
+        for one in probing:
+            key = f"plugin.{one.source.plugin}"
+            faults = _probe(one.item)
+            yield from (Finding(Level.ERROR, key, CONCEALED.text(what), key) for what in faults)
+            if not faults:
+                yield Finding(Level.NOTE, key, "the back end accepts the settings", key)
+    if not probing:
+        yield Finding(Level.WARNING, "authProvider", "no auth plugin has a back end to ask")
+
+
+def _probe(provider: AuthProvider) -> list[str]:
+    try:
+        return run_limited("probe", lambda: list(map(str, provider.probe())), PROBE_LIMIT_S)
+    except Late as late:
+        return [f"the plugin {late} when it asked its back end"]
+    except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
+        return [f"the plugin failed when it asked its back end: {described(error)}"]
 
 
 def _not_installed(config: Config, installed: set[str]) -> Iterator[Finding]:

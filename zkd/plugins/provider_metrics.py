@@ -2,16 +2,17 @@
 
 They travel in two hidden sets of the metrics table, so that they are added up like zkd's own
 metrics, and so that a counter does not fall when a process restarts. The key of a sample contains
-the name, the help and the label of its family.
+the name, the help and the label of its family. A provider's `trouble` travels in a third set.
 """
 
 from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from zkd.config.concealed import CONCEALED
 from zkd.plugins.api import AuthProvider, MetricFamily, MetricKind, Number, Value
 from zkd.plugins.families import is_countable
 from zkd.plugins.guard import Faults, Late, Limited
@@ -25,12 +26,15 @@ LIMIT_S: Final = 0.05
 PAUSE_S: Final = 60.0
 """How long a provider is not asked after a timeout, because clients wait meanwhile."""
 SAMPLES_MAX: Final = 1000
+TROUBLE_MAX: Final = 500
+"""The characters of a provider's `trouble` that are shown."""
 
 
 class _Source:
-    """One provider that has metrics."""
+    """One provider that has metrics or reports trouble."""
 
     def __init__(self, loaded: Loaded[AuthProvider], faults: Faults) -> None:
+        self.scheme = loaded.item.scheme
         self._loaded = loaded
         self._faults = faults
         self._helper = Limited(f"{loaded.item.scheme} metrics")
@@ -39,22 +43,30 @@ class _Source:
 
     def samples(self, kind: MetricKind) -> dict[str, Number]:
         """Without an answer, gauges are omitted, and counters keep their last values."""
-        found = self._ask(kind)
+        found = self._ask("metrics", lambda: self._read(kind))
         if kind == "counter":
             found = self._counts = found or self._counts
         return found
 
-    def _ask(self, kind: MetricKind) -> dict[str, Number]:
+    def troubles(self) -> dict[str, Number]:
+        """The provider's sentence after its scheme, with the value 1; empty if all is well."""
+        return self._ask("trouble", self._read_trouble)
+
+    def _read_trouble(self) -> dict[str, Number]:
+        sentence = self._loaded.item.trouble()
+        return {f"{self.scheme}: {CONCEALED.text(sentence)[:TROUBLE_MAX]}": 1} if sentence else {}
+
+    def _ask(self, method: str, read: Callable[[], dict[str, Number]]) -> dict[str, Number]:
         if time.monotonic() < self._paused_until or self._helper.left:
             return {}
         source = self._loaded.source
         try:
-            return self._helper.run(lambda: self._read(kind), LIMIT_S)
+            return self._helper.run(read, LIMIT_S)
         except Late as late:
             self._paused_until = time.monotonic() + PAUSE_S
-            self._faults.report(source, "late", f"{late} in metrics")
+            self._faults.report(source, "late", f"{late} in {method}")
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._faults.report(source, "raised", "raised an exception in metrics", error)
+            self._faults.report(source, "raised", f"raised an exception in {method}", error)
         return {}
 
     def _read(self, kind: MetricKind) -> dict[str, Number]:
@@ -86,16 +98,27 @@ class ProviderMetrics:
 
     def __init__(self) -> None:
         self._sources: list[_Source] = []
+        self._watched: list[_Source] = []
 
     def add(self, plugins: PluginSet) -> None:
         """Include the providers of these plugins."""
         counting = (one for one in plugins.auth if overrides(one.item, "metrics"))
         self._sources += [_Source(one, plugins.faults) for one in counting]
+        watching = (one for one in plugins.auth if overrides(one.item, "trouble"))
+        self._watched += [_Source(one, plugins.faults) for one in watching]
 
     def register(self, read_set: Any) -> None:
         """Feed the process's metrics. `read_set` is the method of its `Metrics`."""
         for kind, name in SETS.items():
             read_set(name, lambda kind=kind: self.samples(kind))
+        read_set("zkd_auth_trouble", self._troubled)
+        read_set("zkd_provider_troubles", self._troubles)
+
+    def _troubled(self) -> dict[str, Number]:
+        return {source.scheme: len(source.troubles()) for source in self._watched}
+
+    def _troubles(self) -> dict[str, Number]:
+        return {text: 1 for source in self._watched for text in source.troubles()}
 
     def samples(self, kind: MetricKind) -> dict[str, Number]:
         """Return the present samples of one kind, by their keys in the hidden set."""

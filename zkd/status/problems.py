@@ -143,7 +143,8 @@ class Symptoms:
 
 def problems(symptoms: Symptoms) -> list[Problem]:
     """Return all problems that the symptoms show, the critical ones first."""
-    rules = (_of_service, _of_data, _of_members, _of_resources, _of_backups, _of_limits, _of_load)
+    rules = (_of_service, _of_data, _of_members, _of_logins, _of_resources, _of_backups,
+             _of_limits, _of_load)  # fmt: skip
     found = [problem for rule in rules for problem in rule(symptoms)]
     return sorted(found, key=lambda problem: problem.severity != CRITICAL)
 
@@ -262,6 +263,16 @@ def _of_disk(name: str, free: float | None, member: int | None) -> Iterator[Prob
     if free is not None and free < DISK_LOW_BYTES:
         text = f"{name} has only {size(free)} of free disk space."
         yield Problem(WARNING, "disk_low", text, "Free up space on its disk.", "disk-full", member)
+
+
+def _of_logins(seen: Symptoms) -> Iterator[Problem]:
+    reasons = sorted(_by_label(seen, "zkd_provider_troubles"))  # `mntr` has no sentences
+    for scheme, failing in _by_label(seen, "zkd_auth_trouble").items():
+        if failing:
+            said = next((one for one in reasons if one.startswith(f"{scheme}: ")), scheme)
+            text = f"Logins fail or are at risk with the scheme {said.rstrip('.')}."
+            action = "Run `zkd config check --connect`, and check the log."
+            yield Problem(WARNING, "login_trouble", text, action, "logins-fail")
 
 
 def _of_resources(seen: Symptoms) -> Iterator[Problem]:

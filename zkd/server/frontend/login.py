@@ -38,7 +38,13 @@ def start(shared: Shared, client: Client, xid: int, scheme: str, data: bytes | N
         return shared.auth.login(scheme, data or b"", origin, timeout_s)
 
     named = scheme == ENSEMBLE and bool(data and shared.config.ensemble_auth_names)
-    done = partial(_authenticated, shared, client, xid, scheme, monotonic(), named=named)
+    asked = monotonic()
+
+    def done(result: Login | AuthFailed | Disconnect) -> None:
+        if isinstance(result, Expired) and result.retry_s is not None:
+            shared.logins.retry_later(client, scheme, data or b"", result.retry_s)
+        _authenticated(shared, client, xid, scheme, asked, result, named=named)
+
     _begin(shared, client, scheme, work, done)
 
 

@@ -6,7 +6,7 @@ The rules and their arguments are in docs/development/logins.md.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from zkd.plugins.api import Identity, Login
@@ -40,6 +40,14 @@ class Entry:
         if login.expires_at != self.login.expires_at:
             self.ends = ends
         self.login = login
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Retry:
+    """Credentials that have given a connection no identity, but may do so later."""
+
+    scheme: str
+    data: bytes = field(repr=False)
 
 
 class Book:

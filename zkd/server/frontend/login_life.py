@@ -21,7 +21,7 @@ from zkd.plugins import logins as calls
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Identity, Login, Unavailable
 from zkd.server.frontend import login_book, states
 from zkd.server.frontend.client import Client
-from zkd.server.frontend.login_book import Book, Entry
+from zkd.server.frontend.login_book import Book, Entry, Retry
 from zkd.server.frontend.login_queue import Call, CallQueue
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.tenants import Tenants
@@ -37,6 +37,7 @@ RECHECKS_MAX: Final = 8
 TIMER_MAX_S: Final = 86_400.0
 """A timer for a later end is set again after this time."""
 TIMER_MIN_S: Final = 0.001
+Owner = Client | Entry | Retry
 
 
 class Logins:
@@ -67,8 +68,9 @@ class Logins:
         self._required = required
         self._books: dict[Client, Book] = {}
         self._queues: dict[tuple[str, str], CallQueue] = {}
-        self._next: dict[Client | Entry, Callable[[], None]] = {}
-        """Cancels the call that a connection waits for, or the next recheck of a login."""
+        self._retries: dict[Client, list[Retry]] = {}
+        self._next: dict[Owner, Callable[[], None]] = {}
+        """Cancels the call that a connection waits for, the next recheck, or the next retry."""
         self._end_timers: dict[Client, asyncio.TimerHandle] = {}
 
     def remove(self, client: Client) -> None:
@@ -78,6 +80,8 @@ class Logins:
         if book := self._books.pop(client, None):
             for entry in book.entries:
                 self._cancel(entry)
+        for retry in self._retries.pop(client, ()):
+            self._cancel(retry)
         if timer := self._end_timers.pop(client, None):
             timer.cancel()
 
@@ -116,7 +120,7 @@ class Logins:
     def _call(
         self,
         client: Client,
-        owner: Client | Entry,
+        owner: Owner,
         queue: CallQueue,
         work: Callable[[], object],
         done: Callable[[Any], None],
@@ -140,7 +144,7 @@ class Logins:
         self._next[owner] = partial(queue.drop, call)
         queue.add(call)
 
-    def _cancel(self, owner: Client | Entry) -> None:
+    def _cancel(self, owner: Owner) -> None:
         if cancel := self._next.pop(owner, None):
             cancel()
 
@@ -266,6 +270,47 @@ class Logins:
             self._follow(client, entry, asked)
             if client.state != states.CLOSED and self.proven(client) != was_proven:
                 self._end(client, entry, revoked="the recheck changed a required identity")
+
+    # -- retries -------------------------------------------------------------------------------
+
+    def retry_later(self, client: Client, scheme: str, data: bytes, interval_s: float) -> None:
+        """Try credentials again that have given the client no identity."""
+        retries = self._retries.setdefault(client, [])
+        is_known = any((one.scheme, one.data) == (scheme, data) for one in retries)
+        if not is_known and len(retries) < login_book.LOGINS_MAX:
+            retries.append(Retry(scheme, data))
+            self._plan_retry(client, retries[-1], interval_s)
+
+    def _plan_retry(self, client: Client, retry: Retry, interval_s: float) -> None:
+        delay_s = max(login_book.recheck_at(0.0, interval_s, random.random()), TIMER_MIN_S)
+        timer = self._loop.call_later(delay_s, self._retry, client, retry, interval_s)
+        self._next[retry] = timer.cancel
+
+    def _retry(self, client: Client, retry: Retry, interval_s: float) -> None:
+        timeout_s = self._config.auth_timeout / 1000
+        work = partial(self._auth.login, retry.scheme, retry.data, client.origin, timeout_s)
+        done = partial(self._retried, client, retry, interval_s, time.monotonic())
+        self._call(client, retry, self._queue(retry.scheme, "recheck"), work, done)
+
+    def _retried(
+        self,
+        client: Client,
+        retry: Retry,
+        interval_s: float,
+        asked: float,
+        result: Login | AuthFailed | Disconnect,
+    ) -> None:
+        if isinstance(result, Unavailable):
+            self._plan_retry(client, retry, interval_s)
+        elif isinstance(result, Expired) and result.retry_s is not None:
+            self._plan_retry(client, retry, result.retry_s)
+        elif isinstance(result, Login) and not set(result.identities) <= set(client.identities):
+            self._log.info("login.valid", client=client.peer, scheme=retry.scheme)
+            client.close("the client has to log in again")
+        else:
+            self._retries[client].remove(retry)
+            if isinstance(result, Login):
+                self.grant(client, retry.scheme, result, asked)
 
 
 def _end_of(login: Login) -> float:
