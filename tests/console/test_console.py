@@ -382,6 +382,7 @@ def views(alice: KazooClient) -> list[tuple[str, dict[str, str], str]]:
         ("backups", {}, "No backup is set up"),
         ("runbooks", {}, "Disk full"),
         ("runbooks", {"name": "disk-full"}, "Symptoms"),
+        ("access", {"path": "/app/config", "operation": "set"}, "Allowed"),
     ]
 
 

@@ -87,13 +87,16 @@ CONSOLE_WRITES: Final = (Need.WRITE, Need.CLOSE)
 
 class Denied(Exception):
     """A refused caller. `code` is a key of STATUSES. `hint` is the part of the text that explains
-    why a login did not count."""
+    why a login did not count. `lacks`: the path and the permissions that an ACL has refused."""
 
-    def __init__(self, code: str, text: str, hint: str = "") -> None:
+    def __init__(
+        self, code: str, text: str, hint: str = "", lacks: tuple[str, int] | None = None
+    ) -> None:
         super().__init__(f"{text} {hint}".strip())
         self.code = code
         self.status = STATUSES[code]
         self.hint = hint
+        self.lacks = lacks
 
 
 def letters(perms: int) -> str:
@@ -210,7 +213,7 @@ class Requester:
                 "does not apply. Add the user to the ACL, or see admin.weak.schemes."
             )
         text = f"This requires the permissions `{letters(perms)}` in the ACL of {path}."
-        raise Denied("no_auth", text, hint)
+        raise Denied("no_auth", text, hint, (child or path, perms))
 
 
 def is_open(config: Config, need: Need | None) -> bool:

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from tornado.web import stream_request_body
 
+from zkd.client.explanation import operation_needing
 from zkd.config.gate import CONSOLE_WRITES, Denied, Need, Requester
 from zkd.jute.codec import wrap_long
 from zkd.server.admin.console.call import Call
@@ -190,6 +191,13 @@ class ApiHandler(CookieHandler):
         self.set_status(status)
         self.set_header("Content-Type", "application/json")
         self.finish(json.dumps(answer) + "\n")
+
+    def send_refusal(self, denied: Denied) -> None:
+        """The refusal by an ACL also has the arguments with which GET /why explains it."""
+        answer: Json = {"error": str(denied), "code": denied.code}
+        if denied.lacks is not None and (operation := operation_needing(denied.lacks[1])):
+            answer["why"] = {"path": denied.lacks[0], "operation": operation}
+        self.reply(denied.status, answer)
 
     def _fail(self, error: ApiError) -> None:
         if self._route.need in CONSOLE_WRITES:

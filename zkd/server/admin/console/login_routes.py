@@ -31,6 +31,7 @@ def me(call: Call) -> Json:
     return {
         "signed_in": bool(caller.signed),
         **who,
+        **_other_identities(call),
         "role": caller.role,
         "verified": _is_verified(call) if caller.signed else None,
         "expires_ms": call.expires_ms,
@@ -51,6 +52,19 @@ def me(call: Call) -> Json:
         "may_close_sessions": may_close,
         "server_id": config.my_id or 0,
         "version": __version__,
+    }
+
+
+def _other_identities(call: Call) -> Json:
+    """The groups among the identities of the login, and the identities that need no login."""
+    caller = call.caller
+    own = set(call.console.site.schemes.without_groups(caller.signed))
+    groups = (one for one in caller.signed if one not in own)
+    signed = set(caller.signed)
+    unsigned = (one for one in caller.identities if one not in signed)
+    return {
+        "groups": call.described(groups)["identities"],
+        "connection_identities": call.described(unsigned)["identities"],
     }
 
 

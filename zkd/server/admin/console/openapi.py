@@ -16,6 +16,7 @@ FIELDS: Final = {
     "acl": ("array", "Entries with `scheme`, `id`, `perms` and, for digest, perhaps `password`."),
     "aversion": ("integer", "The expected version of the ACL."),
     "force": ("boolean", "Set the ACL even if the caller loses READ or ADMIN."),
+    "operation": ("string", "An operation of `zkd shell why`, such as get (the default) or set."),
     "to": ("string", "The path of the copy."),
     "q": ("string", "The text to search for (case-insensitive)."),
     "cursor": ("string", "The `next` field of the previous response."),

@@ -21,6 +21,7 @@ from zkd.server.admin.console import (
     subtree_routes,
     tenant_routes,
     tree_routes,
+    why_routes,
     write_routes,
 )
 from zkd.server.admin.console.call import Call
@@ -78,6 +79,7 @@ ROUTES: Final = (
           threads="long"),
     Route("GET", "/search/values", "search_values", tree_routes.search_values, Need.ACLS,
           "q! path cursor limit", threads="long"),
+    Route("GET", "/why", "why", why_routes.why, Need.ACLS, "path! operation"),
     Route("GET", "/acl", "acl", acl_routes.acl, Need.ACLS, "path!"),
     Route("PUT", "/acl", "set_acl", acl_routes.set_acl, Need.WRITE, "path! czxid",
           "acl! aversion! force", "write"),

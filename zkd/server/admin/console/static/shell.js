@@ -6,6 +6,7 @@ import { html, useErrorBoundary, useLayoutEffect, useRef } from "./lib/libraries
 import { useApi } from "./lib/load.js";
 import { link, useRoute } from "./lib/router.js";
 import { chooseTheme, useTheme } from "./lib/theme.js";
+import { Access } from "./pages/access.js";
 import { Backups } from "./pages/backups.js";
 import { Charts } from "./pages/charts.js";
 import { Ensemble } from "./pages/ensemble/page.js";
@@ -33,6 +34,7 @@ const PAGES = [
   { name: "tenants", title: "Tenants", view: Tenants },
   { name: "backups", title: "Backups", view: Backups },
   { name: "runbooks", title: "Runbooks", view: Runbooks },
+  { name: "access", title: "Access", view: Access },
 ];
 
 function Unknown() {

@@ -6,11 +6,11 @@ const TIMEOUT_MS = 15000;
 /** Emits "answer" for each answer, "away" if there is none, "login" if a sign-in is required. */
 export const server = new EventTarget();
 
-/** A request that failed. `code` is that of the API, or "away" if the server did not answer. */
+/** A request that failed. `code` and `why` are those of the API. `code` is "away" if the server did not answer. */
 export class ApiError extends Error {
-  constructor(status, code, message) {
+  constructor(status, code, message, why) {
     super(message);
-    Object.assign(this, { status, code });
+    Object.assign(this, { status, code, why });
   }
 
   /** Whether the same request may succeed later. */
@@ -46,7 +46,7 @@ export async function send(method, route, parameters = {}, body = undefined, tim
   server.dispatchEvent(new Event("answer"));
   if (response.ok) return answer;
   if (answer.code === "login_required") server.dispatchEvent(new Event("login"));
-  throw new ApiError(response.status, answer.code, answer.error ?? `Status ${response.status}.`);
+  throw new ApiError(response.status, answer.code, answer.error ?? `Status ${response.status}.`, answer.why);
 }
 
 export const get = (route, parameters) => send("GET", route, parameters);

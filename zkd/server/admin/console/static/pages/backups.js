@@ -9,7 +9,7 @@ import { Badge, Card, Notice, Page } from "../parts/layout.js";
 import { Silent } from "../parts/silent.js";
 import { Loaded } from "../parts/states.js";
 import { Table } from "../parts/table.js";
-import { Text } from "../parts/text.js";
+import { Message, Text } from "../parts/text.js";
 
 const SETUP = `install -d -m 700 -o zkd /srv/backup/zkd
 echo backup.to=/srv/backup/zkd >> /etc/zkd/zoo.cfg
@@ -81,7 +81,7 @@ function faults(member) {
   const who = name(member);
   const why = ({ error }, command) =>
     error
-      ? html`<span class="fault"><${Text} value=${error} lines /></span>`
+      ? html`<span class="fault"><${Message} value=${error} lines /></span>`
       : html`Run <code>${command}</code> there to see why, or sign in with <code>role.backup</code>.`;
   const lacks = ({ shortfall_seconds }) => `${seconds(shortfall_seconds)} of its period cannot be restored.`;
   return [

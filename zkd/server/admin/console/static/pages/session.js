@@ -29,7 +29,7 @@ function Paths({ title, paths, total, none }) {
 
 function Details({ session }) {
   const identity = ({ scheme, id }) =>
-    html`<div><span class="muted"><${Text} value=${scheme} /></span> <${Text} value=${id} /></div>`;
+    scheme === "super" ? html`<div>superuser</div>` : html`<div><span class="muted"><${Text} value=${scheme} /></span> <${Text} value=${id} /></div>`;
   const facts = [
     ["Address", html`<${Text} value=${session.address} />${session.secure && ", over TLS"}`],
     !session.standalone && ["Server", session.server],

@@ -6,7 +6,7 @@ import { usePages } from "../lib/load.js";
 import { amend } from "../lib/router.js";
 import { Search } from "../parts/controls.js";
 import { Badge, Card, Page } from "../parts/layout.js";
-import { SessionLink } from "../parts/links.js";
+import { SessionLink, UserName } from "../parts/links.js";
 import { Scope, scopeOf, serverColumn } from "../parts/scope.js";
 import { Silent } from "../parts/silent.js";
 import { Empty, Loaded, Pager } from "../parts/states.js";
@@ -26,8 +26,8 @@ const WHO = [
   {
     title: "Identity",
     field: "user",
-    kind: "free",
-    cell: ({ user }) => (user ? html`<${Text} value=${user} />` : html`<span class="muted">anonymous</span>`),
+    kind: "double free",
+    cell: ({ user }) => (user ? html`<span class="client"><${UserName} user=${user} /></span>` : html`<span class="muted">anonymous</span>`),
   },
 ];
 const FIGURES = [
@@ -44,8 +44,7 @@ const FIGURES = [
 ];
 
 function columnsOf(data) {
-  const who = data.standalone ? WHO.with(-1, { ...WHO.at(-1), kind: "double free" }) : WHO;
-  return [...who, ...serverColumn(data, { field: "server" }), ...FIGURES];
+  return [...WHO, ...serverColumn(data, { field: "server" }), ...FIGURES];
 }
 
 function List({ q, sort = "id", members }) {

@@ -3,7 +3,7 @@
 import { send } from "../lib/api.js";
 import { html, useLayoutEffect, useRef, useState } from "../lib/libraries.js";
 import { Notice } from "../parts/layout.js";
-import { Text } from "../parts/text.js";
+import { Message, Text } from "../parts/text.js";
 
 const WITHOUT_PASSWORD = {
   ip: "You will be identified by your IP address.",
@@ -98,7 +98,7 @@ export function SignIn({ me, onDone, onCancel }) {
         ${!scheme && html`<${Notice} tone="warning">This server has no auth provider that supports signing in from a browser.<//>`}
         ${scheme && !scheme.password && html`<p class="muted">${WITHOUT_PASSWORD[scheme.name]}</p>`}
         ${scheme?.weak && me.login_required && html`<${Weak} me=${me} scheme=${scheme} />`}
-        ${error && html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`}
+        ${error && html`<${Notice} tone="critical" role="alert"><${Message} value=${error.message} /><//>`}
         ${scheme && html`<button class=${elsewhere.length ? "button" : "button primary"}>Sign in</button>`}
         ${onCancel && html`<button type="button" class="button" onClick=${onCancel}>Cancel</button>`}
       </form>

@@ -50,6 +50,9 @@ const LISTS = [
   },
 ];
 
+/** The entries of a list, without those that would read 0. */
+const ranked = ({ field, by }, data) => (data[field] ?? []).filter((entry) => rate(entry[by]) !== "0");
+
 function Ranking({ list: { field, title, about, name, value, by, none }, entries, standalone }) {
   const [all, setAll] = useState(false);
   const most = Math.max(...entries.map((entry) => entry[by]));
@@ -76,7 +79,7 @@ export function Top({ parameters: { members } }) {
   const result = useApi("top", { members: scopeOf(members) }, { every: 3000, keep: true });
   const lists = (data) =>
     LISTS.map(
-      (list) => html`<${Ranking} key=${list.field} list=${list} entries=${data[list.field] ?? []} standalone=${data.standalone} />`,
+      (list) => html`<${Ranking} key=${list.field} list=${list} entries=${ranked(list, data)} standalone=${data.standalone} />`,
     );
   return html`
     <${Page} title="Top lists" about="Where the load comes from. Rates are estimated from sampled requests."

@@ -2,7 +2,7 @@
 
 import { html, useId, useLayoutEffect, useRef, useState } from "../lib/libraries.js";
 import { Notice } from "./layout.js";
-import { Text } from "./text.js";
+import { Message } from "./text.js";
 
 /** A key that is held down must not answer a second question that the user has not read. */
 function ignoreHeldEnter(event) {
@@ -38,7 +38,7 @@ export function Confirm({ title, verb, tone = "danger", kind, disabled = false, 
       <form onSubmit=${confirm} onKeyDown=${ignoreHeldEnter}>
         <h2 id=${id}>${title}</h2>
         ${children}
-        ${error && html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`}
+        ${error && html`<${Notice} tone="critical" role="alert"><${Message} value=${error.message} /><//>`}
         <div class="actions">
           <button type="button" class="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
           <button class="button ${tone}" aria-disabled=${busy || disabled}>${verb}</button>

@@ -15,6 +15,7 @@ const PATHS = {
   tenants: "M4 4h7v7H4zM13 4h7v7h-7zM4 13h7v7H4zM13 13h7v7h-7z",
   backups: "M3.5 4.5h17V9h-17zM5 9v10.5h14V9M10 13h4",
   runbooks: "M12 6.5C10 5 7 4.5 3.5 5v13.5C7 18 10 18.5 12 20c2-1.5 5-2 8.5-1.5V5C17 4.5 14 5 12 6.5V20",
+  access: `${circle(8, 15.5, 4.5)}M11.2 12.3 20 3.5M16.5 7l3 3M14 9.5l2 2`,
   good: `${RING}M8 12.3l2.8 2.8 5.2-5.6`,
   warning: "M12 4 2.8 20h18.4zM12 10v4.5M12 17.2v.1",
   critical: `${RING}M12 7.5V13M12 16.3v.1`,

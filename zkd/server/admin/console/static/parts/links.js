@@ -20,12 +20,24 @@ export function SessionLink({ id }) {
   return id ? html`<a class="mono" href=${link("sessions", { id })}>${id}</a>` : MISSING;
 }
 
+// In "CN=app,O=Example,bob", the pieces with "=" are the subject of a certificate.
+const isSubject = (piece) => piece.includes("=");
+
+/** The API's comma-separated `user`: the logins, then less prominently a certificate and the superuser's mark. */
+export function UserName({ user }) {
+  const pieces = user.split(/(?<!\\),/);
+  const logins = pieces.filter((one) => !isSubject(one) && one !== "super:").join(", ");
+  const subject = pieces.filter(isSubject).join(",");
+  const [first, ...rest] = [logins, subject, pieces.includes("super:") && "superuser"].filter(Boolean);
+  return html`<b><${Text} value=${first} /></b>${rest.length > 0 && html` <span class="muted">(<${Text} value=${rest.join("; ")} />)</span>`}`;
+}
+
 /** A client by its user and address, as far as they are known. */
 export function Client({ user, address }) {
   if (!user && !address) return MISSING;
   return html`
     <span class="client">
-      ${user && html`<b><${Text} value=${user} /></b> `}${address && html`<span class="muted"><${Text} value=${address} /></span>`}
+      ${user && html`<${UserName} user=${user} /> `}${address && html`<span class="muted"><${Text} value=${address} /></span>`}
     </span>
   `;
 }

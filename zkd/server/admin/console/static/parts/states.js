@@ -2,9 +2,10 @@
 
 import { count } from "../lib/format.js";
 import { html } from "../lib/libraries.js";
+import { link } from "../lib/router.js";
 import { Icon } from "./icon.js";
 import { Notice } from "./layout.js";
-import { Text } from "./text.js";
+import { Message } from "./text.js";
 
 /** Emits "open" when the user asks for the sign-in form. */
 export const signInForm = new EventTarget();
@@ -29,12 +30,11 @@ export function Loading() {
 }
 
 export function Failure({ error, reload }) {
-  const message = html`<${Text} value=${error.message} />`;
+  const message = html`<${Message} value=${error.message} />`;
   if (error.status === 401 || error.status === 403) {
+    const why = html`<a class="button" href=${link("access", error.why)}>Why?</a>`;
     return html`
-      <${Empty} icon="locks" title="Access denied" action=${html`<${SignInButton} />`}>
-        ${message} If you expected access, sign in again: the digest scheme does not reject a wrong password.
-      <//>
+      <${Empty} icon="locks" title="Access denied" action=${html`<div class="actions">${why}<${SignInButton} /></div>`}>${message}<//>
     `;
   }
   if (error.status === 404) return html`<${Empty} icon="search" title="Not found">${message}<//>`;
@@ -49,7 +49,7 @@ export function Loaded({ result, children }) {
     return error ? html`<${Failure} error=${error} reload=${reload} />` : html`<${Loading} />`;
   const stale = error && error.code !== "away";
   return html`
-    ${stale && html`<${Notice} tone="warning" title="This is not up to date"><${Text} value=${error.message} /><//>`}
+    ${stale && html`<${Notice} tone="warning" title="This is not up to date"><${Message} value=${error.message} /><//>`}
     ${children(data)}
   `;
 }

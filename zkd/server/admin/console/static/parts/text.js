@@ -26,3 +26,12 @@ export function Text({ value, lines = false }) {
   const mark = (piece, index) => (index % 2 ? html`<span class="code-point">${piece}</span>` : piece);
   return html`<bdi dir="ltr">${pieces.length > 2 * MAX_MARKS ? pieces.join("") : pieces.map(mark)}</bdi>`;
 }
+
+const QUOTED = /(?<=^|[\s(])`([^`]+)`(?=$|[\s.,;:)])/;
+
+/** Shows a message of the server, which writes commands and settings between backticks. */
+export function Message({ value, lines = false }) {
+  const piece = (text, index) =>
+    index % 2 ? html`<code><${Text} value=${text} /></code>` : html`<${Text} value=${text} lines=${lines} />`;
+  return (value ?? "").split(QUOTED).map(piece);
+}

@@ -9,7 +9,7 @@ import { Choice } from "../../parts/controls.js";
 import { Card } from "../../parts/layout.js";
 import { Silent } from "../../parts/silent.js";
 import { Loaded } from "../../parts/states.js";
-import { Text, visible } from "../../parts/text.js";
+import { Message, visible } from "../../parts/text.js";
 
 const MINUTES = new Map([
   ["10m", 10],
@@ -52,7 +52,7 @@ function Events({ events, truncated, standalone }) {
   const [all, setAll] = useState(false);
   const line = (event) => html`
     <li><time>${moment(event.time_ms)}</time><span class="mark lane-${laneOf(event)}"></span>
-      <span>${!standalone && html`<span class="muted">Server ${event.server}: </span>`}<${Text} value=${standalone ? capital(event.text) : event.text} />${event.misdated && html`<span class="muted"> (dated in the future: the clock was set back)</span>`}</span>
+      <span>${!standalone && html`<span class="muted">Server ${event.server}: </span>`}<${Message} value=${standalone ? capital(event.text) : event.text} />${event.misdated && html`<span class="muted"> (dated in the future: the clock was set back)</span>`}</span>
     </li>
   `;
   if (!events.length) return html`<p class="card-foot">No events in this time range.</p>`;

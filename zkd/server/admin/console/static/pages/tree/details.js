@@ -5,7 +5,7 @@ import { html } from "../../lib/libraries.js";
 import { useApi } from "../../lib/load.js";
 import { Bar, Facts } from "../../parts/layout.js";
 import { PathLink, SessionLink } from "../../parts/links.js";
-import { Text } from "../../parts/text.js";
+import { Message } from "../../parts/text.js";
 import { AclTable, EditAcl, PERMISSIONS } from "./acl.js";
 
 const mono = (text) => html`<span class="mono">${text}</span>`;
@@ -13,7 +13,7 @@ const mono = (text) => html`<span class="mono">${text}</span>`;
 function Subtree({ path }) {
   const { data, error } = useApi("subtree", { path });
   if (!data)
-    return html`<span class="muted">${error ? html`<${Text} value=${error.message} />` : "counting…"}</span>`;
+    return html`<span class="muted">${error ? html`<${Message} value=${error.message} />` : "counting…"}</span>`;
   return `${data.complete ? "" : "at least "}${plural(data.znodes, "znode")}, ${bytes(data.bytes)}`;
 }
 

@@ -18,7 +18,7 @@ import { Diff } from "../../parts/diff.js";
 import { Notice } from "../../parts/layout.js";
 import { Client } from "../../parts/links.js";
 import { Loaded } from "../../parts/states.js";
-import { Text } from "../../parts/text.js";
+import { Message } from "../../parts/text.js";
 
 const MAX_BYTES = 4194304;
 
@@ -106,7 +106,7 @@ function Form({ base, onDone }) {
         Data of version ${base.stat.version}, as ${form.name}
         <textarea ref=${field} class="mono" rows=${current ? 8 : 14} value=${text} onInput=${input} autocapitalize="off" spellcheck=${false}></textarea>
       </label>
-      ${error && html`<${Notice} tone="critical" role="alert" title="Saving failed"><${Text} value=${error.message} /><//>`}
+      ${error && html`<${Notice} tone="critical" role="alert" title="Saving failed"><${Message} value=${error.message} /><//>`}
       <div class="actions">
         <span class="note" role="status">${wasJson && !isJson(text) && "This is no longer valid JSON."}</span>
         <button class="button ${current ? "danger" : "primary"}" aria-disabled=${busy}>

@@ -9,7 +9,7 @@ import { Diff } from "../../parts/diff.js";
 import { Icon } from "../../parts/icon.js";
 import { Client, SessionLink } from "../../parts/links.js";
 import { Empty, Loaded, More } from "../../parts/states.js";
-import { Text, visible } from "../../parts/text.js";
+import { Message, Text, visible } from "../../parts/text.js";
 import { useRestore, zxidBefore } from "./restore.js";
 
 export const OPERATIONS = {
@@ -101,7 +101,7 @@ function Change({ path, change, changes, open, onToggle, onRestore }) {
         html`
         <div class="change-body">
           <${change.op === "setAcl" ? AclComparison : Comparison} path=${path} change=${change} others=${others} />
-          ${change.author_unknown && html`<p class="note"><${Text} value=${change.author_unknown} /></p>`}
+          ${change.author_unknown && html`<p class="note"><${Message} value=${change.author_unknown} /></p>`}
           <p class="note">zxid <span class="mono">${change.zxid}</span>${change.session && html` · session <${SessionLink} id=${change.session} />`}${change.server && ` · through server ${change.server}`}</p>
           ${onRestore && !change.omitted && change.op !== "reconfig" && html`<div><button type="button" class="button" onClick=${restore}>${isDeletion ? "Restore this znode…" : "Restore this version…"}</button></div>`}
         </div>
@@ -141,7 +141,7 @@ export function History({ path, revision, me, onChange }) {
         : html`<${Empty} icon="slow" title="No changes recorded">No changes to this znode were found in the history${scan.more && " so far"}.<//>`
     }
     <${More} scan=${scan} title="Show older changes" />
-    ${scan.page?.earlier_changes && html`<div class="remarks"><p class="note"><${Text} value=${scan.page.earlier_changes} /></p></div>`}
+    ${scan.page?.earlier_changes && html`<div class="remarks"><p class="note"><${Message} value=${scan.page.earlier_changes} /></p></div>`}
   `;
   return html`${view}<${Loaded} result=${scan}>${list}<//>`;
 }

@@ -9,7 +9,7 @@ import { Choice, Search } from "../../parts/controls.js";
 import { Icon } from "../../parts/icon.js";
 import { Empty, Loaded, More, Pager } from "../../parts/states.js";
 import { directionOf, orderOf, SortButton } from "../../parts/table.js";
-import { Text, visible } from "../../parts/text.js";
+import { Message, Text, visible } from "../../parts/text.js";
 
 const PAGE = 100;
 const SEARCHES = [
@@ -142,7 +142,7 @@ export function Children({ folder, chosen, tab, changes, focusInList }) {
     <${Sorting} sort=${sort} onSort=${setSort} />
     ${
       pages.error?.code === "too_large"
-        ? html`<${Empty} icon="folder" title="Too many children for this order">${pages.error.message}<//>`
+        ? html`<${Empty} icon="folder" title="Too many children for this order"><${Message} value=${pages.error.message} /><//>`
         : html`<${Loaded} result=${pages}>${list}<//>`
     }
   `;

@@ -8,7 +8,7 @@ import { Choice } from "../../parts/controls.js";
 import { Confirm } from "../../parts/dialog.js";
 import { Badge, Notice } from "../../parts/layout.js";
 import { Loading } from "../../parts/states.js";
-import { Text } from "../../parts/text.js";
+import { Message, Text } from "../../parts/text.js";
 
 // The server takes up to 20 s for a plan, and 60 s for the writes.
 const PATIENCE_MS = 120000;
@@ -89,7 +89,7 @@ function Plan({ plan }) {
     `
     }
     <${Consequences} plan=${plan} />
-    ${plan.refusals.map((text) => html`<${Notice} tone="critical" title="This would be refused"><${Text} value=${text} /><//>`)}
+    ${plan.refusals.map((text) => html`<${Notice} tone="critical" title="This would be refused"><${Message} value=${text} /><//>`)}
     ${created + changed + deleted === 0 && html`<p>There is nothing to restore.</p>`}
     ${!plan.shows_deleted && html`<p class="note">Deleted znodes are restored only for users with the admin permission on /.</p>`}
   `;
@@ -123,7 +123,7 @@ function Restore({ path, zxid, scope: first, op, onDone, onClose }) {
       </p>
       ${scope !== "znode" && !op && html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`}
       ${!data && html`<${Loading} />`}
-      ${data?.error && html`<${Notice} tone="warning" role="alert" title="There is no plan"><${Text} value=${data.error.message} /><//>`}
+      ${data?.error && html`<${Notice} tone="warning" role="alert" title="There is no plan"><${Message} value=${data.error.message} /><//>`}
       ${data?.plan && html`<${Plan} plan=${data} />`}
     <//>
   `;

@@ -7,7 +7,7 @@ import { link } from "../../lib/router.js";
 import { Choice } from "../../parts/controls.js";
 import { Badge } from "../../parts/layout.js";
 import { Empty, Loaded, More } from "../../parts/states.js";
-import { Text } from "../../parts/text.js";
+import { Message, Text } from "../../parts/text.js";
 import { Author, OPERATIONS } from "./history.js";
 import { UNDOABLE, useRestore, zxidBefore } from "./restore.js";
 
@@ -78,7 +78,7 @@ export function SubtreeChanges({ path, me, onChange }) {
         : html`<${Empty} icon="slow" title=${op ? "No deletions recorded" : "No changes recorded"}>None were found for this subtree in the history${scan.more && " so far"}.<//>`
     }
     <${More} scan=${scan} title="Show older changes" />
-    ${notes.length > 0 && html`<div class="remarks">${notes.map((text) => html`<p class="note"><${Text} value=${text} /></p>`)}</div>`}
+    ${notes.length > 0 && html`<div class="remarks">${notes.map((text) => html`<p class="note"><${Message} value=${text} /></p>`)}</div>`}
   `;
   return html`
     ${view}

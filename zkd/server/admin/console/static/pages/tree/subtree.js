@@ -9,7 +9,7 @@ import { go } from "../../lib/router.js";
 import { Confirm } from "../../parts/dialog.js";
 import { Notice } from "../../parts/layout.js";
 import { Loaded } from "../../parts/states.js";
-import { Text, visible } from "../../parts/text.js";
+import { Message, Text, visible } from "../../parts/text.js";
 import { RepairAcl } from "./acl.js";
 
 const NAMED = 5;
@@ -37,7 +37,7 @@ function Some({ some, tone = "warning", title, children }) {
 function Planned({ result, children }) {
   const { error } = result;
   if (!error || error.temporary) return html`<${Loaded} result=${result}>${children}<//>`;
-  return html`<${Notice} tone="critical" role="alert"><${Text} value=${error.message} /><//>`;
+  return html`<${Notice} tone="critical" role="alert"><${Message} value=${error.message} /><//>`;
 }
 
 function Export({ path, onClose }) {
