@@ -30,13 +30,18 @@ CLIENT = "zkd-console"
 class IdentityProvider:
     """Publishes keys, mints tokens, and signs every browser in as ann.
 
-    `fault` is "", "down" (status 503), "trickle" (an endless answer) or "huge".
+    `fault` is "", "down" (status 503), "busy" (429), "trickle" (an endless answer) or "huge".
     """
 
     def __init__(self, certificate: Path | None = None, client_secret: str | None = None) -> None:
         self.fault = ""
         self.fetches = 0
+        self.refusals = 0
+        self.reader: str | None = None
+        """If set, only this bearer token opens discovery and the keys, as in Kubernetes."""
         self.client_secret = client_secret
+        self.header: dict[str, Any] = {}
+        """Replaces fields in the header of tokens. None leaves a field out."""
         self.published: dict[str, dict[str, Any]] = {}
         self.metadata: dict[str, Any] = {}
         """Replaces fields of the discovery document."""
@@ -67,14 +72,14 @@ class IdentityProvider:
         own = {"issuer": self.issuer, "audience": AUDIENCE, "groupsClaim": "groups"} | others
         return {f"plugin.auth.oidc.{name}": str(value) for name, value in own.items()}
 
-    def rotate(self, algorithm: str = "ES256") -> str:
+    def rotate(self, algorithm: str = "ES256", bits: int = 2048) -> str:
         """Publish a new key and sign with it from now on. Return its ID."""
         if algorithm == "ES256":
             key = ec.generate_private_key(ec.SECP256R1())
         elif algorithm == "EdDSA":
             key = ed25519.Ed25519PrivateKey.generate()
         else:
-            key = rsa.generate_private_key(65537, 2048)
+            key = rsa.generate_private_key(65537, bits)
         self.key_id = secrets.token_hex(8)
         self._private[self.key_id] = key, algorithm
         jwk = jwt.get_algorithm_by_name(algorithm).to_jwk(key.public_key(), as_dict=True)
@@ -92,7 +97,9 @@ class IdentityProvider:
         own |= {"exp": time.time() + lasts_s} | claims
         payload = json.dumps({name: value for name, value in own.items() if value is not None})
         key, algorithm = self._private[self.key_id]
-        return jwt.PyJWS().encode(payload.encode(), key, algorithm, {"kid": self.key_id})
+        header = {"kid": self.key_id} | self.header
+        given = {name: value for name, value in header.items() if value is not None}
+        return jwt.PyJWS().encode(payload.encode(), key, algorithm, given)
 
     def authorize(self, url: str) -> dict[str, str]:
         """Return the query with which a browser comes back from the sign-in page at `url`."""
@@ -127,6 +134,13 @@ class _Handler(BaseHTTPRequestHandler):
                 while provider.fault == "trickle":
                     self.wfile.write(b" ")
                     time.sleep(0.02)
+        elif provider.fault == "busy":
+            provider.refusals += 1
+            self._send(429, {}, **{"Retry-After": "120"})
+        elif provider.reader and self.headers["Authorization"] != f"Bearer {provider.reader}":
+            self._send(401 if "Authorization" in self.headers else 403, {})
+        elif self.path == "/keys" and "application/jwk-set+json" not in self.headers["Accept"]:
+            self._send(406, {})
         elif provider.fault:
             self._send(*((200, {"x": "x" * (2 << 20)}) if provider.fault == "huge" else (503, {})))
         elif self.path == "/.well-known/openid-configuration":

@@ -143,7 +143,7 @@ def test_only_the_signature_of_a_strong_public_key_counts(idp, load):
     idp.rotate()
     provider = load(idp)
     assert outcome(log_in, provider, encrypting) is Expired
-    assert list(provider._issuer.published.keys) == [idp.key_id]
+    assert [key.id for key in provider._issuer.published.keys if not key.is_weak] == [idp.key_id]
     changed = f"{idp.token('root').rpartition('.')[0]}.{idp.token().rpartition('.')[2]}"
     unsigned = jwt.encode(claims, None, "none", {"kid": idp.key_id})
     symmetric = jwt.encode(claims, "x" * 33, "HS256", {"kid": "shared"})
@@ -320,3 +320,6 @@ def test_an_address_that_drops_packets_does_not_hide_the_next(idp, plugin, monke
         monkeypatch.setattr(socket, "getaddrinfo", lambda *a, **k: first + resolve(*a, **k))
         url = f"{idp.issuer}/.well-known/openid-configuration"
         assert web.get(url, None, time.monotonic() + 4)["issuer"] == idp.issuer
+        began = time.monotonic()
+        assert web.get(url, None, began + 60)
+        assert time.monotonic() - began < 25, "the address that has answered comes first"

@@ -7,50 +7,21 @@ import math
 import threading
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, Final
 
 from zkd.plugins.api import Expired, Unavailable
 from zkd_auth_oidc import web
 from zkd_auth_oidc.options import Options
-from zkd_auth_oidc.tokens import Key, read_key
+from zkd_auth_oidc.published import NO_KEY, PREFIX, Published, endpoint, fetch
+from zkd_auth_oidc.tokens import Key, Token
+
+__all__ = ["Issuer", "endpoint"]
 
 ASKED_MAX: Final = 64
 ABSENT_MAX: Final = 1024
 """Anyone can send key IDs, so only this many are kept: for the next fetch, and as absent."""
 
 log = logging.getLogger("zkd.auth_oidc")
-
-
-@dataclass(frozen=True, slots=True)
-class Published:
-    """The discovery document and the signing keys by ID."""
-
-    metadata: Mapping[str, Any]
-    keys: Mapping[str, Key]
-
-
-def endpoint(metadata: Mapping[str, Any], name: str) -> str:
-    """Return a URL from the discovery document. Raises Unavailable if it is not safe to use."""
-    url = metadata.get(name)
-    schemes = ("https:", "http:") if metadata["issuer"].startswith("http:") else ("https:",)
-    if isinstance(url, str) and url.startswith(schemes) and web.is_safe_url(url):
-        return url
-    raise Unavailable(f"the provider's discovery document has no https URL in {name}")
-
-
-def fetch(options: Options) -> Published:
-    """Fetch the discovery document and the keys within the timeout. Raises Unavailable."""
-    deadline = time.monotonic() + options.timeout_s
-    url = f"{options.issuer.rstrip('/')}/.well-known/openid-configuration"
-    metadata = web.get(url, options.tls, deadline)
-    if (named := metadata.get("issuer")) != options.issuer:
-        raise Unavailable(f"{url} names the issuer {named!r:.200}: check plugin.auth.oidc.issuer")
-    url = endpoint(metadata, "jwks_uri")
-    members = web.get(url, options.tls, deadline).get("keys")
-    if not isinstance(members, list):
-        raise Unavailable(f"{url}: the answer is not a key set")
-    return Published(metadata, {key.id: key for key in map(read_key, members) if key})
 
 
 class Issuer:
@@ -71,32 +42,32 @@ class Issuer:
         self._demanded_at = -math.inf
         self._asked: set[str] = set()
         self._absent: dict[str, None] = {}
-        """Key IDs that were not in a key set which was fetched after they had been seen."""
+        """Keys, by `Token.key_name`, that were not in a key set fetched after they were seen."""
+        self._interval_s = options.refresh_s
+        """The time between fetches. It is short after a key was missed, and then doubles."""
         self._closed = False
         threading.Thread(target=self._run, name="oidc keys", daemon=True).start()
 
-    def key(self, key_id: str) -> Key:
-        """Return a key, after a fetch if it is unknown. Raises Expired or Unavailable.
+    def signer(self, token: Token) -> Key:
+        """Return the key that has signed a token, after a fetch if the key is unknown. Raises
+        AuthFailed, Expired or Unavailable.
 
-        A key that the provider does not publish gives Expired, not AuthFailed: it may be a
-        withdrawn key, whose tokens a client sends again along with its good token.
+        A key that the provider does not publish gives Expired, not AuthFailed. It may be a
+        withdrawn key, whose tokens a client sends again along with its good token. It may also be
+        a new key that a cache or a lagging node hides, so the server has to try the token again.
         """
         with self._changed:
             if self.published is None:
                 self._wait_for(1)
-            absent = key_id in self._absent
-            if self._find(key_id) is None:
-                if len(self._asked) < ASKED_MAX:
-                    self._asked.add(key_id)
-                self._demand()
-                begun = self._begun
-                self._wait_for(self._demanded)
-                absent |= self._ended > begun and not self.problem
-            if (key := self._find(key_id)) is not None:
-                return key
-            if absent or key_id in self._absent:
-                raise Expired("the provider does not publish the token's key")
-            raise Unavailable(self.problem or "the token's key is not known yet")
+        if key := token.signer(keys := self._keys()):
+            return key
+        is_absent = self._look_for(token.key_name)
+        if (now := self._keys()) != keys and (key := token.signer(now)):
+            return key
+        if is_absent:
+            retry_s = min(self._interval_s, self.options.refresh_s)
+            raise Expired("the provider does not publish the token's key", retry_s=retry_s)
+        raise Unavailable(self.problem or "the token's key is not known yet")
 
     def metadata(self) -> Mapping[str, Any]:
         """Return the discovery document. Raises Unavailable."""
@@ -108,7 +79,14 @@ class Issuer:
 
     def holds(self, key: Key) -> bool:
         """Return whether the provider published `key` when it last answered."""
-        return self._find(key.id) == key
+        return key in self._keys()
+
+    def trouble(self) -> str:
+        """Return why logins fail or are at risk, or ""."""
+        if problem := self.problem:
+            effect = "known keys stay in use" if self.published else "no token logs in"
+            return f"cannot fetch the OIDC provider's keys, so {effect}: {problem}"
+        return NO_KEY if self.published and not self.published.has_usable_key else ""
 
     def use(self, options: Options) -> None:
         """Change the options, and fetch at once."""
@@ -123,8 +101,20 @@ class Issuer:
             self._closed = True
             self._changed.notify_all()
 
-    def _find(self, key_id: str) -> Key | None:
-        return self.published.keys.get(key_id) if self.published else None
+    def _keys(self) -> tuple[Key, ...]:
+        return self.published.keys if self.published else ()
+
+    def _look_for(self, name: str) -> bool:
+        """Have a missing key fetched. Return whether the provider is known not to publish it."""
+        with self._changed:
+            if name in self._absent:
+                return True
+            if len(self._asked) < ASKED_MAX:
+                self._asked.add(name)
+            self._demand()
+            begun = self._begun
+            self._wait_for(self._demanded)
+            return name in self._absent or (self._ended > begun and not self.problem)
 
     def _demand(self) -> None:
         """Have the keys fetched, unless the rate limit forbids it."""
@@ -153,30 +143,37 @@ class Issuer:
                 asked, self._asked = self._asked, set()
             try:
                 self._succeeded(fetch(self.options), asked)
+            except web.Unexpected as error:
+                self._failed(str(error), error.pause_s)
             except Exception as error:  # noqa: BLE001  without this thread, no key is ever withdrawn
-                self._failed(str(error) or repr(error))
+                self._failed(str(error) or repr(error), 0.0)
 
     def _succeeded(self, published: Published, asked: set[str]) -> None:
         with self._changed:
-            earlier = self.published.keys if self.published else {}
-            seen = dict.fromkeys([*self._absent, *asked, *earlier])
-            absent = [key_id for key_id in seen if key_id not in published.keys]
+            earlier, present = self._keys(), {key.id for key in published.keys}
+            seen = dict.fromkeys([*self._absent, *asked, *(key.id for key in earlier)])
+            absent = [name for name in seen if name not in present]
             self._absent = dict.fromkeys(absent[-ABSENT_MAX:])
-            changed = self.problem or (self.published and earlier != published.keys)
+            longer_s = min(2 * self._interval_s, self.options.refresh_s)
+            self._interval_s = self.options.fetch_pause_s if asked - present else longer_s
+            self._due = min(self._due, time.monotonic() + self._interval_s)
+            changed = self.problem or (self.published and set(earlier) != set(published.keys))
+            is_new = changed or not self.published
             self.published = published
             self._end("ok", "")
         if changed:
-            log.info("the OIDC provider publishes the keys %.1000r", sorted(published.keys))
+            log.info("the OIDC provider publishes the keys %.1000r", sorted(present))
+        if is_new and not published.has_usable_key:
+            log.warning("%s", NO_KEY)
 
-    def _failed(self, problem: str) -> None:
+    def _failed(self, problem: str, pause_s: float) -> None:
         with self._changed:
-            first = not self.problem
-            self._due = min(self._due, time.monotonic() + self.options.fetch_pause_s)
+            is_new = problem != self.problem and (not self.problem or PREFIX in problem)
+            due = time.monotonic() + max(self.options.fetch_pause_s, pause_s)
+            self._due = min(self._due, due)
             self._end("failed", problem)
-        if first:
-            log.warning(
-                "cannot fetch the OIDC provider's keys; known keys stay in use: %s", problem
-            )
+        if is_new:  # an outage is logged once, and so is each fault of the settings
+            log.warning("%s", self.trouble())
 
     def _end(self, result: str, problem: str) -> None:
         self.problem = problem

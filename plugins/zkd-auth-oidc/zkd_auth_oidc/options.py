@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -14,6 +15,8 @@ SETTINGS = (
     Setting("audience", "A token's claim aud must contain one of these.", "list", required=True),
     Setting("userClaim", "Claim that names the user.", default="sub"),
     Setting("groupsClaim", "Claim that lists the groups, such as realm_access.roles."),
+    Setting("keys", "URL or file of the provider's key set, in place of discovery."),
+    Setting("keysTokenFile", "File with a bearer token for the URL in keys.", "file", secret=True),
     Setting("caFile", "PEM file of the authorities to trust in place of the system's.", "file"),
     Setting("timeout", "Time limit for an answer of the provider.", "duration", "3s"),
     Setting("refresh", "Interval of fetching the keys and checking logins.", "duration", "30s"),
@@ -34,6 +37,9 @@ class Options:
     audiences: tuple[str, ...]
     user_claim: str
     groups_claim: str | None
+    keys: str | Path | None
+    """The URL or file of the key set, or None if the discovery document names it."""
+    keys_token_file: Path | None
     tls: ssl.SSLContext
     timeout_s: float
     refresh_s: float
@@ -48,8 +54,11 @@ class Options:
 def read_options(config: Config) -> Options:
     """Read the settings and their files. Raises SettingError."""
     values = read_settings(config, "auth.oidc", SETTINGS)
-    issuer = values["issuer"]
-    if not is_safe_url(issuer) or "?" in issuer:
+    issuer, keys = values["issuer"], _keys(values["keys"])
+    if values["keysTokenFile"] and not isinstance(keys, str):
+        raise SettingError("keysTokenFile", "needs a URL in keys", "set keys, or remove the line")
+    discovers = keys is None or values["clientId"]
+    if discovers and (not is_safe_url(issuer) or "?" in issuer):
         raise SettingError(
             "issuer", "must be an https URL, or an http URL on loopback, without user and query"
         )
@@ -69,6 +78,8 @@ def read_options(config: Config) -> Options:
         audiences=values["audience"],
         user_claim=values["userClaim"],
         groups_claim=values["groupsClaim"],
+        keys=keys,
+        keys_token_file=values["keysTokenFile"],
         tls=tls,
         timeout_s=values["timeout"],
         refresh_s=values["refresh"],
@@ -79,6 +90,14 @@ def read_options(config: Config) -> Options:
         scopes=values["scopes"] or (),
         label=values["label"],
     )
+
+
+def _keys(text: str | None) -> str | Path | None:
+    if not text or is_safe_url(text):
+        return text or None
+    if "://" in text or not os.path.isfile(text):  # noqa: PTH113  it raises no error
+        raise SettingError("keys", "must be an https URL, an http URL on loopback, or a file")
+    return Path(text).absolute()
 
 
 def _tls(ca_file: Path | None) -> ssl.SSLContext:

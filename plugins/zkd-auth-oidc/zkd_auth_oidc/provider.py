@@ -21,6 +21,7 @@ from zkd.plugins.api import (
 )
 from zkd_auth_oidc.issuer import Issuer
 from zkd_auth_oidc.options import Options, read_options
+from zkd_auth_oidc.published import faults
 from zkd_auth_oidc.sign_in import Attempt
 from zkd_auth_oidc.tokens import GROUP, SCHEME, Key, Token, identities, is_name, read_token
 
@@ -40,7 +41,9 @@ class OidcProvider(AuthProvider):
 
     def authenticate(self, data: bytes, origin: Origin) -> Login:
         with self._counted():
-            return self._login(self._read(data, self._issuer.options.audiences))
+            token = self._read(data, self._issuer.options.audiences)
+            token.check_holder(origin.certificate)
+            return self._login(token)
 
     def recheck(self, login: Login) -> Login:
         if isinstance(login.state, Key) and self._issuer.holds(login.state):
@@ -95,6 +98,12 @@ class OidcProvider(AuthProvider):
             ),
         )
 
+    def trouble(self) -> str:
+        return self._issuer.trouble()
+
+    def probe(self) -> Sequence[str]:
+        return list(faults(self._issuer.options))
+
     def close(self) -> None:
         self._issuer.close()
 
@@ -104,8 +113,7 @@ class OidcProvider(AuthProvider):
 
     def _login(self, token: Token) -> Login:
         options = self._issuer.options
-        key = self._issuer.key(token.key_id)
-        token.verify(key)
+        key = self._issuer.signer(token)
         found = identities(token.claims, options.user_claim, options.groups_claim)
         return Login(found, token.expires_at, options.refresh_s, key)
 

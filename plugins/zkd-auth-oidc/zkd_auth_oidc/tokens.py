@@ -5,7 +5,9 @@ Error messages never contain parts of a token, because clients choose these.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import base64
+import hashlib
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -21,6 +23,10 @@ RSA_BITS_MIN: Final = 2048
 TIME_MAX: Final = 1e11
 """The limit of a time claim. A larger value is in milliseconds by mistake."""
 
+LOGIN_TYPES: Final = ("at+jwt", "id_token+jwt")
+"""The explicit types (RFC 8725, 3.11) of tokens that may log in. Most providers send just JWT."""
+LOGOUT_EVENT: Final = "http://schemas.openid.net/event/backchannel-logout"
+
 ALGORITHMS: Final = {
     ("RSA", "None"): ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     ("EC", "P-256"): ("ES256",),
@@ -34,19 +40,23 @@ ALGORITHMS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """A public signing key. Two keys are equal if they accept the same signatures."""
+    """A public signing key, whose `id` may be "". Equal keys accept the same signatures."""
 
     id: str
     algorithms: tuple[str, ...]
     numbers: tuple[object, ...] = field(repr=False)
     public: Any = field(repr=False, compare=False)
+    is_weak: bool
 
 
 def read_key(jwk: object) -> Key | None:
-    """Return a member of a key set (RFC 7517), or None if it is not a usable signing key."""
-    if not isinstance(jwk, dict) or not isinstance(jwk.get("kid"), str):
+    """Return a member of a key set (RFC 7517), or None if it is not a public signing key."""
+    if not isinstance(jwk, dict) or not isinstance(key_id := jwk.get("kid") or "", str):
         return None
     if jwk.get("use", "sig") != "sig" or "d" in jwk:
+        return None
+    operations = jwk.get("key_ops") or ["verify"]
+    if isinstance(operations, list) and "verify" not in operations and "sign" not in operations:
         return None
     possible = ALGORITHMS.get((str(jwk.get("kty")), str(jwk.get("crv"))), ())
     algorithms = tuple(name for name in possible if jwk.get("alg", name) == name)
@@ -56,26 +66,59 @@ def read_key(jwk: object) -> Key | None:
         public = jwt.PyJWK(jwk, algorithms[0]).key
     except (jwt.PyJWTError, ValueError, TypeError):
         return None
-    if jwk["kty"] == "RSA" and public.key_size < RSA_BITS_MIN:
-        return None
-    return Key(jwk["kid"], algorithms, tuple(map(jwk.get, "nexy")), public)
+    is_weak = jwk["kty"] == "RSA" and public.key_size < RSA_BITS_MIN
+    return Key(key_id, algorithms, tuple(str(jwk.get(name)) for name in "nexy"), public, is_weak)
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A well-formed token. Its claims are not to be trusted before `verify` has returned."""
+    """A well-formed token. Its claims are not to be trusted before `signer` finds a key."""
 
     data: bytes = field(repr=False)
     key_id: str
     claims: Mapping[str, Any] = field(repr=False)
     expires_at: float
 
-    def verify(self, key: Key) -> None:
-        """Raise AuthFailed unless `key` has signed the token."""
+    @property
+    def key_name(self) -> str:
+        """The name of the token's key in the search for it: `kid`, or else the token's digest."""
+        return self.key_id or hashlib.sha256(self.data).hexdigest()
+
+    def signer(self, keys: Sequence[Key]) -> Key | None:
+        """Return the key that has signed the token, or None if `keys` may lack that key. Raises
+        AuthFailed.
+
+        Several keys may have one ID (RFC 7517, 4.5). If the token or a key has no ID (Core 10.1),
+        only the signature shows whether they belong together.
+        """
+        named = [key for key in keys if key.id and key.id == self.key_id]
+        possible = named or [key for key in keys if not key.id or not self.key_id]
+        strong = [key for key in possible if not key.is_weak]
+        if not strong and (named or (possible and not self.key_id)):
+            raise AuthFailed(f"the token's RSA key has fewer than {RSA_BITS_MIN} bits")
+        found = next(filter(self._is_signed_by, strong), None)
+        if named and found is None:
+            raise AuthFailed("the token's signature is wrong")
+        return found
+
+    def check_holder(self, certificate: bytes | None) -> None:
+        """Raise AuthFailed if the token is bound to a key (RFC 7800) that the client has not
+        proved. The only proof that a client can give is its TLS certificate (RFC 8705, 3)."""
+        if not (bound := self.claims.get("cnf")):
+            return
+        digest = base64.urlsafe_b64encode(hashlib.sha256(certificate or b"").digest())
+        if not certificate or bound != {"x5t#S256": digest.rstrip(b"=").decode()}:
+            raise AuthFailed(
+                "the token's claim cnf binds it to a key other than the client's certificate: "
+                "request a bearer token, without DPoP"
+            )
+
+    def _is_signed_by(self, key: Key) -> bool:
         try:
             jwt.PyJWS().decode(self.data, key.public, list(key.algorithms))
         except jwt.PyJWTError:
-            raise AuthFailed("the token's signature is wrong") from None
+            return False
+        return True
 
 
 def read_token(
@@ -100,9 +143,10 @@ def read_token(
         raise Expired("the token has expired")
     if not any(header.get("alg") in names for names in ALGORITHMS.values()):
         raise AuthFailed("the token's algorithm is not accepted: sign with RSA, ECDSA or EdDSA")
-    key_id = header.get("kid")
+    key_id = header.get("kid", "")
     if not isinstance(key_id, str) or len(key_id) > NAME_CHARS_MAX:
-        raise AuthFailed("the token's header has no valid kid")
+        raise AuthFailed("the token's header has an invalid kid")
+    _check_purpose(header, claims)
     if claims.get("iss") != issuer:
         raise AuthFailed(f"the token's claim iss is not {issuer}")
     audience = claims.get("aud")
@@ -114,6 +158,18 @@ def read_token(
         # This server's clock may be wrong, so the client should try another server, or try later.
         raise Unavailable("the token is not valid yet: compare the clocks of server and provider")
     return Token(data, key_id, claims, expires_at)
+
+
+def _check_purpose(header: Mapping[str, Any], claims: Mapping[str, Any]) -> None:
+    """Raise AuthFailed for a token that the provider has signed for something other than access."""
+    if "crit" in header:  # RFC 7515, 4.1.11
+        raise AuthFailed("the token's header requires an extension in crit")
+    kind = header.get("typ") or "JWT"
+    name = kind.lower().removeprefix("application/") if isinstance(kind, str) else None
+    if name is None or (name.endswith("+jwt") and name not in LOGIN_TYPES):
+        raise AuthFailed("the token's typ says that it is neither an access token nor an ID token")
+    if isinstance(events := claims.get("events"), dict) and LOGOUT_EVENT in events:
+        raise AuthFailed("the token is a logout token")
 
 
 def _time(value: object, name: str) -> float:
@@ -145,10 +201,23 @@ def identities(
     if user_claim == "email" and claims.get("email_verified") is not True:
         raise AuthFailed("the token's claim email_verified is not true")
     groups = _claim(claims, groups_claim) if groups_claim else None
+    if groups_claim and groups is None and _is_left_out(claims, groups_claim):
+        raise AuthFailed(
+            f"the provider has left out the claim {groups_claim}, as Entra ID does for more than "
+            "200 groups: let it send only the groups that are assigned to the application"
+        )
     if not isinstance(groups, list | str | None):
         raise AuthFailed(f"the token's claim {groups_claim} is not a list of names")
     names = filter(is_name, groups if isinstance(groups, list) else [groups])
     return ((SCHEME, user), *((SCHEME, GROUP + name) for name in dict.fromkeys(names)))
+
+
+def _is_left_out(claims: Mapping[str, Any], path: str) -> bool:
+    """Return whether a claim exists outside the token (Core 5.6.2; Entra ID's `hasgroups`)."""
+    names = claims.get("_claim_names")
+    if isinstance(names, dict) and any(f"{path}.".startswith(f"{name}.") for name in names):
+        return True
+    return path == "groups" and claims.get("hasgroups") in (True, "true")
 
 
 def _claim(claims: object, path: str) -> Any:

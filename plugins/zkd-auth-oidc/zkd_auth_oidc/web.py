@@ -11,14 +11,24 @@ import ssl
 import threading
 import time
 from collections.abc import Mapping
+from email.utils import parsedate_to_datetime
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
 
 from zkd.plugins.api import Unavailable
+from zkd_auth_oidc.connecting import connect, left_s
 
 ANSWER_BYTES_MAX: Final = 1 << 20
-ADDRESSES_MAX: Final = 4
-"""The number of a host's addresses among which the time for connecting is divided."""
+JSON: Final = "application/json"
+
+
+class Unexpected(Unavailable):
+    """Raised for an answer without the document. `pause_s` is its Retry-After, or 0."""
+
+    def __init__(self, message: str, status: int, pause_s: float) -> None:
+        super().__init__(message)
+        self.status = status
+        self.pause_s = pause_s
 
 
 def is_safe_url(url: str) -> bool:
@@ -45,31 +55,70 @@ def request(
 
     Raises Unavailable if there is no whole answer by the monotonic time `deadline`.
     """
+    status, _, document = _exchange(url, tls, deadline, form, authorization, JSON)
+    return status, document
+
+
+def get(
+    url: str,
+    tls: ssl.SSLContext,
+    deadline: float,
+    authorization: str | None = None,
+    accept: str = JSON,
+) -> dict[str, Any]:
+    """Return the JSON object at `url`. Raises Unavailable, or its subclass Unexpected.
+
+    The answer's media type is not checked, because static sites send keys with any type.
+    """
+    status, headers, document = _exchange(url, tls, deadline, None, authorization, accept)
+    if status == 200 and document:
+        return document
+    message = f"{url}: expected status 200 with a JSON object, got status {status}"
+    if "Location" in headers:
+        message += f" with a redirect to {headers['Location'].partition('?')[0]!r:.200}"
+    raise Unexpected(message, status, _pause_s(headers.get("Retry-After", "")))
+
+
+def read_object(data: bytes) -> dict[str, Any]:
+    """Return the JSON object in `data`, or {} if there is none."""
+    try:
+        document = json.loads(data)
+    except (ValueError, RecursionError):
+        return {}
+    return document if isinstance(document, dict) else {}
+
+
+def _exchange(
+    url: str,
+    tls: ssl.SSLContext,
+    deadline: float,
+    form: Mapping[str, str] | None,
+    authorization: str | None,
+    accept: str,
+) -> tuple[int, http.client.HTTPMessage, dict[str, Any]]:
     parts = urlsplit(url)
-    headers = {"Accept": "application/json", "User-Agent": "zkd-auth-oidc"}
+    headers = {"Accept": accept, "Cache-Control": "no-cache", "User-Agent": "zkd-auth-oidc"}
     if form is not None:
         headers["Content-Type"] = "application/x-www-form-urlencoded"
     if authorization is not None:
+        if not (authorization.isascii() and authorization.isprintable()):
+            raise Unavailable(f"{url}: the token for this request has invalid characters")
         headers["Authorization"] = authorization
     try:
         with contextlib.ExitStack() as stack:
-            left_s = max(deadline - time.monotonic(), 0.001)
-            # Each address gets its share, so that one that drops packets does not hide the others.
-            addresses = socket.getaddrinfo(parts.hostname, parts.port, type=socket.SOCK_STREAM)
-            share_s = left_s / min(len(addresses), ADDRESSES_MAX)
-            connection = (
-                http.client.HTTPSConnection(parts.netloc, timeout=share_s, context=tls)
-                if parts.scheme == "https"
-                else http.client.HTTPConnection(parts.netloc, timeout=share_s)
-            )
-            stack.callback(connection.close)
-            connection.connect()
-            connection.sock.settimeout(left_s)
+            host, is_secure = parts.hostname or "", parts.scheme == "https"
+            port = parts.port or (443 if is_secure else 80)
+            link = stack.enter_context(connect(host, port, deadline))
+            link.settimeout(left_s(deadline))
+            if is_secure:
+                link = stack.enter_context(tls.wrap_socket(link, server_hostname=host))
             # A socket's timeout applies to each read, so it does not end an answer that trickles.
-            timer = threading.Timer(deadline - time.monotonic(), _cut, [connection.sock])
+            timer = threading.Timer(left_s(deadline), _cut, [link])
             timer.daemon = True
             timer.start()
             stack.callback(timer.cancel)
+            connection = http.client.HTTPConnection(parts.netloc)
+            connection.sock = link
             target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
             if form is None:
                 connection.request("GET", target, None, headers)
@@ -77,26 +126,27 @@ def request(
                 connection.request("POST", target, urlencode(form), headers)
             response = stack.enter_context(connection.getresponse())
             body = response.read(ANSWER_BYTES_MAX + 1)
+            left_s(deadline)
+    except ssl.SSLCertVerificationError as error:
+        raise Unavailable(
+            f"{url}: CERTIFICATE_VERIFY_FAILED, {error.verify_message.rstrip('.')}; check "
+            "plugin.auth.oidc.caFile and the host name"
+        ) from None
     except (OSError, ValueError, http.client.HTTPException) as error:
         late = time.monotonic() >= deadline
         raise Unavailable(f"{url}: {'timed out' if late else repr(error)[:300]}") from None
-    if time.monotonic() >= deadline:
-        raise Unavailable(f"{url}: timed out")
     if len(body) > ANSWER_BYTES_MAX:
         raise Unavailable(f"{url}: the answer has more than {ANSWER_BYTES_MAX} bytes")
-    try:
-        document = json.loads(body)
-    except (ValueError, RecursionError):
-        document = None
-    return response.status, document if isinstance(document, dict) else {}
+    return response.status, response.headers, read_object(body)
 
 
-def get(url: str, tls: ssl.SSLContext, deadline: float) -> dict[str, Any]:
-    """Return the JSON object at `url`. Raises Unavailable."""
-    status, document = request(url, tls, deadline)
-    if status != 200 or not document:
-        raise Unavailable(f"{url}: expected status 200 with a JSON object, got status {status}")
-    return document
+def _pause_s(retry_after: str) -> float:
+    """Return the seconds that a Retry-After asks for, as a number or a date (RFC 9110, 10.2.3)."""
+    with contextlib.suppress(ValueError, OverflowError):
+        if retry_after.strip().isdecimal():
+            return float(retry_after)
+        return max(parsedate_to_datetime(retry_after).timestamp() - time.time(), 0.0)
+    return 0.0
 
 
 def _cut(connection: socket.socket) -> None:
