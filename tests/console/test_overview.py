@@ -187,7 +187,7 @@ def test_a_certificate_is_offered_first_where_clients_need_one(
 ) -> None:
     authority = Authority(tmp_path)
     https: dict[str, object] = {"admin.forceHttps": "true", "admin.needClientAuth": "true"}
-    with secure_sample(authority, tmp_path, https) as port:
+    with secure_sample(authority, tmp_path, https | {"role.admin": "x509:CN=ops,O=zkd"}) as port:
         origin, pem = f"https://127.0.0.1:{port}", authority.issue("ops")
         own = [{"origin": origin, "certPath": pem, "keyPath": pem}]
         tab = Tab(browser, port, client_certificates=own, ignore_https_errors=True)

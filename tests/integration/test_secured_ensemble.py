@@ -9,10 +9,12 @@ import socket
 import ssl
 import subprocess
 import urllib.request
+from pathlib import Path
 
 import pytest
 
 from tests.harness import apache, monitoring, stranger
+from tests.harness.admin import ask
 from tests.harness.secured import secured, zkd
 from tests.harness.servers import ROOT
 from tests.harness.tls_server import is_cut_off
@@ -127,6 +129,26 @@ def test_only_the_certificate_of_prometheus_gets_names_without_a_login(ensemble)
     for answer in (scrape("users/app/app.pem"), words.decode()):
         assert "znode_count" in answer
         assert "nameQ" not in answer
+
+
+def test_an_application_gets_no_view_of_an_operator(ensemble):
+    def status(route, login):
+        header = f"sasl {login.stem}:{(ensemble.directory / login).read_text().strip()}"
+        return ask(ensemble.ports["admin"], route, authorization=header).status
+
+    def words(certificate):
+        context = ssl.create_default_context(cafile=ensemble.directory / "ca.pem")
+        context.load_cert_chain(ensemble.directory / certificate)
+        return stranger.words(ensemble.ports["client"], context, ["conf", "cons", "stat"])
+
+    app, operator = Path("users/app/app.password"), Path("operator.password")
+    commands = ("initial_configuration", "conf", "stat_reset", "set_trace_mask?traceMask=306")
+    for route in ("/api/v1/sessions", *(f"/commands/{name}" for name in commands)):
+        assert (status(route, app), status(route, operator)) == (403, 200), route
+    assert status("/api/v1/children?path=/app", app) == 200
+    assert words("users/app/app.pem").count(b"4lw.operators") == 3
+    for certificate in ("operator.pem", "127.0.0.2/server.pem"):
+        assert b"not executed" not in words(certificate)
 
 
 def test_the_java_client_connects(ensemble):

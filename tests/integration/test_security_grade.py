@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -30,6 +31,7 @@ Leaks = Callable[[], dict[str, set[str]]]
 
 SECURE = Path(__file__).parents[2] / "conf" / "secure.cfg"
 SAMPLE = {entry.key: entry.value for entry in parse(SECURE.read_text())[0]}
+ROLES = {"roles.required": "true", "4lw.operators": plants.OTHER}
 ENSEMBLE = {
     "initLimit": "10",
     "syncLimit": "10",
@@ -99,7 +101,8 @@ def planted(kind: Kind, folder: Path) -> Iterator[tuple[Guarded, Leaks]]:
     "name", [*CLOSED, *(pytest.param(name, marks=pytest.mark.slow) for name in MORE_CLOSED)]
 )
 def test_a_stranger_gets_nothing_at_grade_a(tmp_path: Path, name: str) -> None:
-    with planted((CLOSED | MORE_CLOSED)[name], tmp_path) as (servers, leaks):
+    kind = (CLOSED | MORE_CLOSED)[name]
+    with planted(replace(kind, settings=kind.settings | ROLES), tmp_path) as (servers, leaks):
         assert servers.grade() == "A"
         assert leaks() == {}
         if servers.kind.has_tls and servers.kind.settings.get("ssl.clientAuth") == "want":

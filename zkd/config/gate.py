@@ -4,6 +4,7 @@ Every route declares a `Need`, and `admit` compares it with the `Requester`. A r
 znodes also asks the requester about each ACL. One rule underlies both: `world:anyone` means the
 clients of this server, so it counts only for a requester that the client port would accept.
 A role replaces the permissions on the root that a need asks for, and never an ACL of a znode.
+With `roles.required`, those permissions count for nothing: only the role and the superuser pass.
 (`Commands.handleAuthorization`; CVE-2025-58457 was that nobody looked)
 """
 
@@ -167,6 +168,16 @@ class Requester:
         order = list(Role)
         return wanted is not None and self.role in order[order.index(wanted) :]
 
+    def acts_as(self, role: Role) -> bool:
+        """Whether the caller has this role, or is signed in as a superuser."""
+        return self.has_role(role) or (bool(self.signed) and self._each(UNKNOWN, Perm.READ, ROOT))
+
+    def sees_clients(self) -> bool:
+        """Whether the caller may learn who has changed a znode or holds a lock."""
+        if self._config.roles_required:
+            return self.acts_as(Role.MONITOR)
+        return self.may(self.root_acl(), Perm.READ, ROOT)
+
     def may(self, acl: bytes | None, perms: int, path: str) -> bool:
         """Whether an ACL grants all of `perms` in a request for `path`."""
         if self._remembered(acl, perms, NO_PATH):
@@ -218,6 +229,8 @@ class Requester:
 
 def is_open(config: Config, need: Need | None) -> bool:
     """Whether every caller meets a need, whatever the ACLs are."""
+    if config.roles_required and need in ROLES:
+        return False
     if need is Need.NUMBERS:
         return not config.admin_reading_auth
     if need in (Need.STATUS, Need.RESET, Need.ACLS):
@@ -234,12 +247,19 @@ def admit(config: Config, need: Need | None, caller: Requester) -> None:
         )
     if is_open(config, need):
         return
-    if not caller.signed and (login_required(config) or need in (Need.SNAPSHOT, Need.ALL)):
+    role = ROLES.get(need)
+    required = role if config.roles_required else None
+    needs_login = required or login_required(config) or need in (Need.SNAPSHOT, Need.ALL)
+    if needs_login and not caller.signed:
         raise Denied("login_required", "Sign in: this server requires authentication.")
     if need in CONSOLE_WRITES and not config.console_write:
         raise Denied("read_only", "The console is read-only: see console.write.")
     if need in CONSOLE_WRITES and not caller.signed:
         raise Denied("login_required", "Sign in to make changes.")
+    if required:
+        if caller.acts_as(required):
+            return
+        raise Denied("no_auth", f"This requires role.{required}.")
     checks_acls = need in (Need.ACLS, Need.WRITE)
     if checks_acls and (client_port_accepts(config, caller.schemes) or caller.is_proved):
         return
@@ -247,7 +267,6 @@ def admit(config: Config, need: Need | None, caller: Requester) -> None:
     try:
         caller.demand(caller.root_acl(), perms, "/")
     except Denied as denied:
-        role = ROLES.get(need)
         if caller.has_role(role):
             return
         if role is None or denied.code != "no_auth":

@@ -10,7 +10,8 @@ proves no identity, also on the server's own machine.
     F  whoever reaches a port can take everything
     D  strangers can use the server, or others on the machine read its secrets
     C  strangers read names, any client lists paths, or one client can be taken over
-    B  other machines read numbers, there is no audit log, or one client can be a burden
+    B  other machines read numbers, accounts without a role see sessions, there is no audit log, or
+       one client can be a burden
 """
 
 from __future__ import annotations
@@ -24,12 +25,14 @@ from zkd.config import exposures, keys
 from zkd.config.logins import (
     UNPROVED,
     callers_show_certificates,
+    login_required,
     strangers_are_refused,
     weak_schemes,
 )
 from zkd.config.model import Config
 from zkd.config.pending import is_pending
 from zkd.config.redaction import is_secret
+from zkd.config.roles import REQUIRE_ROLES
 from zkd.config.sections.security import StoreSettings
 from zkd.config.words import (
     CHANGING_WORDS,
@@ -250,7 +253,8 @@ def _trees(config: Config) -> Iterator[Risk]:
     reached = _open(config.admin_server_address)
     who = "any program that can reach the admin server" if reached else "any user on this machine"
     named = "admin.weak.schemes=ip,digest, and an ACL of / that lists the authorized users"
-    if config.admin_snapshot_enabled or config.admin_restore_enabled:
+    by_root = not config.roles_required
+    if by_root and (config.admin_snapshot_enabled or config.admin_restore_enabled):
         what = f"{who} can copy or replace the whole tree over HTTP while / is open to world:anyone"
         mend = f"admin.snapshot.enabled=false and admin.restore.enabled=false; or {named}"
         yield Risk("F" if reached else "D", "admin.restore.enabled", what, mend)
@@ -260,9 +264,20 @@ def _trees(config: Config) -> Iterator[Risk]:
             "authenticate"
         )
         yield Risk("D", "admin.weak.schemes", what, "admin.weak.schemes=ip,digest")
-    else:
+    elif by_root:
         what = f"{who} can close client connections over HTTP while / is open to world:anyone"
         yield Risk("C" if reached else "B", "admin.weak.schemes", what, named)
+
+
+def _roles(config: Config) -> Iterator[Risk]:
+    """What an account without a role may do while it can read `/`, as it can in a new tree. Where
+    nobody logs in and no role has members, the other checks report more."""
+    words = config.four_letter_whitelist | config.four_letter_loopback_whitelist
+    is_shown = config.admin_enable_server or bool(words - NUMBER_WORDS)
+    has_roles = config.role_monitor or config.role_backup or config.role_admin
+    if is_shown and (has_roles or login_required(config)) and not config.roles_required:
+        what = "an account without a role can list sessions and read settings"
+        yield Risk("B", "roles.required", what, REQUIRE_ROLES)
 
 
 def _digests(config: Config) -> Iterator[Risk]:
@@ -300,5 +315,5 @@ def _after(config: Config) -> Iterator[Risk]:
 
 
 CHECKS: tuple[Callable[[Config], Iterator[Risk]], ...] = (
-    _acls, _clients, _members, _words, _metrics, _http, _trees, _digests, _files, _after,
+    _acls, _clients, _members, _words, _metrics, _http, _trees, _roles, _digests, _files, _after,
 )  # fmt: skip

@@ -26,6 +26,10 @@ DIGEST_ID: Final = re.compile(r"[^\s:]+:[A-Za-z0-9+/]{22,}={0,2}")
 _NOBODY: Final = frozenset({"world", "auth", "super", "undecided", "ensemble"})
 """Schemes that name no user."""
 _BUILT_IN: Final = frozenset({"digest", "ip", "sasl", "x509"})
+REQUIRE_ROLES: Final = (
+    "roles.required=true, with the operators in role.monitor or role.admin, and their certificates "
+    "in 4lw.operators"
+)
 
 
 class Role(StrEnum):

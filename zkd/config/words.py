@@ -5,6 +5,8 @@ A word comes before any login, so only a client certificate can prove who sends 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Final
 
 from zkd.config.logins import client_port_accepts, strangers_are_refused
@@ -27,6 +29,15 @@ def is_stranger(config: Config, *, has_certificate: bool) -> bool:
     """
     is_client = has_certificate and client_port_accepts(config, {config.ssl_auth_provider})
     return not is_client and strangers_are_refused(config)
+
+
+def lacks_role(config: Config, common_names: Iterable[str]) -> bool:
+    """Whether `roles.required` limits the sender of a word to NUMBER_WORDS, without names.
+    `common_names`: those of the sender's verified certificate."""
+    listed = config.four_letter_operators
+    return config.roles_required and not any(
+        fnmatchcase(name, pattern) for name in common_names for pattern in listed
+    )
 
 
 def withheld_from_strangers(config: Config) -> frozenset[str]:

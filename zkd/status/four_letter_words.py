@@ -108,9 +108,9 @@ def allowed(word: str, config: Config, peer_address: str, *, stranger: bool = Fa
     return config.four_letter_allowed(word, peer_address)
 
 
-def refusal(word: str) -> bytes:
-    """The answer to a word that is known and not allowed."""
-    return f"{word} is not executed because it is not in the whitelist.\n".encode()
+def refusal(word: str, why: str = "") -> bytes:
+    """The answer to a word that is known and not allowed. Tools recognize its first sentence."""
+    return f"{word} is not executed because it is not in the whitelist.{why}\n".encode()
 
 
 # -- the answers ---------------------------------------------------------------------------------

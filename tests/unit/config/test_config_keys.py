@@ -120,7 +120,7 @@ ACTED_ON_HERE = frozenset(
     txn_log_size_limit_bytes autopurge_purge_interval peer_type dynamic_config_file
     standalone_enabled multi_address_enabled four_letter_loopback_whitelist
     four_letter_loopback_networks plugin_settings protocol key_store_type
-    metrics_top_public metrics_counter_names
+    metrics_top_public metrics_counter_names four_letter_operators
     trust_store_type""".split()  # noqa: SIM905
 )
 """Attributes that `zkd.config` itself turns into what the server reads."""

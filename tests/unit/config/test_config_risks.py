@@ -66,6 +66,8 @@ def keys_of(found: list[risks.Risk]) -> dict[str, str]:
             "C",
         ),
         ("clientPort=1", "audit.enable", "B"),
+        ("clientPort=1\nsessionRequireClientSASLAuth=true", "roles.required", "B"),
+        ("clientPort=1\nrole.monitor=ldap:@ops", "roles.required", "B"),
         ("clientPort=1\nmaxClientCnxns=0", "maxClientCnxns", "B"),
     ],
 )
@@ -114,6 +116,7 @@ HTTPS = f"{PROMETHEUS}metricsProvider.httpPort=-1\nmetricsProvider.httpsPort=2\n
         (f"{LOOPBACK}admin.weak.schemes=ip,digest", {"clientPort": "D"}),
         (f"{LOOPBACK}admin.forceHttps=true\nadmin.needClientAuth=true", {"clientPort": "D"}),
         (LOOPBACK + NO_TREES, {"clientPort": "D", "admin.weak.schemes": "B"}),
+        (f"{LOOPBACK}roles.required=true", {"clientPort": "D"}),
         (LOOPBACK + SASL, {}),
         (f"{LOOPBACK}enforce.auth.enabled=true\nenforce.auth.schemes=ldap", {}),
         (f"{LOOPBACK}{SASL}4lw.commands.whitelist=*", {"4lw.commands.whitelist": "C"}),
@@ -144,7 +147,8 @@ def test_the_best_grade_needs_every_port_closed_to_strangers(
     tmp_path: Path, text: str, found: dict[str, str]
 ) -> None:
     """A user of the server's own machine is a stranger too."""
-    assert keys_of(risks.risks(read(tmp_path, text))) == found
+    roles = "" if "clientPort" in found else "roles.required=true\n"
+    assert keys_of(risks.risks(read(tmp_path, roles + text))) == found
 
 
 @pytest.mark.parametrize("shared", [False, True])

@@ -178,8 +178,25 @@ class AdminSettings:
         "role.admin",
         MEMBERS,
         (),
-        "As role.backup; they may also restore, reset statistics, and close connections and "
-        "sessions.",
+        "As role.backup; they may also restore, reset statistics, set the trace mask, and close "
+        "connections and sessions.",
+        default_text="none",
+        reloadable=True,
+    )
+    roles_required: bool = own(
+        "roles.required",
+        FLAG,
+        False,
+        "Allow what a role allows only to its members and the superuser, whatever the ACL of / "
+        "grants. Four-letter commands that show more than numbers then require 4lw.operators.",
+        reloadable=True,
+    )
+    four_letter_operators: tuple[str, ...] = own(
+        "4lw.operators",
+        WORDS,
+        (),
+        "With roles.required, the common names of the certificates that may send every whitelisted "
+        "four-letter command; * is a wildcard.",
         default_text="none",
         reloadable=True,
     )

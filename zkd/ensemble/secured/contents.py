@@ -85,7 +85,7 @@ class Contents:
         files = {
             names.CONFIG: texts.member_config(self.template, members, line).encode(),
             names.MYID: f"{line.id}\n".encode(),
-            names.SERVER_CERTIFICATE: self._certificate(f"server.{line.id}", [host]),
+            names.SERVER_CERTIFICATE: self._certificate(f"{names.MEMBER_PREFIX}{line.id}", [host]),
             names.CA_CERTIFICATE: self.secrets.ca.certificate_pem(),
             names.SESSION_KEY: self.secrets.session_key,
             names.USERS_FILE: self.secrets.users_file(),

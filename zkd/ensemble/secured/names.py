@@ -21,6 +21,8 @@ PROFILE: Final = "profile"
 OPERATOR: Final = "operator"
 """The SASL user to whom no ACL applies."""
 OPERATOR_PASSWORD: Final = f"{OPERATOR}.password"
+MEMBER_PREFIX: Final = "server."
+"""The beginning of the common name in a member's certificate."""
 PROMETHEUS: Final = "prometheus"
 """The directory with the scraper's certificate and targets."""
 USERS: Final = "users"
@@ -42,6 +44,7 @@ _RESERVED_USERS: Final = {
     "zookeeper": "the znode /zookeeper belongs to the servers",
     "ca": f"its certificate would have the file name {CA_CERTIFICATE}",
 }
+_MEMBERS_NAME: Final = f"the names in the members' certificates start with {MEMBER_PREFIX}"
 
 
 def host_name(text: str) -> str:
@@ -77,7 +80,8 @@ def user_name(text: str) -> str:
     if not _USER.fullmatch(text):
         mend = "use at most 64 letters, digits, dots, hyphens and underscores"
         raise OperatorError("this is not a valid user name", repr(text), mend)
-    if reason := _RESERVED_USERS.get(text.lower()):
+    is_member = text.startswith(MEMBER_PREFIX)
+    if reason := _MEMBERS_NAME if is_member else _RESERVED_USERS.get(text.lower()):
         raise OperatorError(f"this user name is reserved: {reason}", text, "choose another name")
     return text
 

@@ -51,7 +51,11 @@ metricsProvider.httpsPort={metrics_port}
 metricsProvider.ssl.keyStore.location={config}/server.pem
 metricsProvider.ssl.trustStore.location={config}/ca.pem
 
-# Four-letter commands need a certificate, but not SASL. None of these returns a znode.
+# Sessions, authors and settings are only for the superuser and for the members of role.monitor,
+# role.backup and role.admin. Four-letter commands come before any login, so those that show clients
+# or settings are only for the certificates of the operator and the members.
+roles.required=true
+4lw.operators=operator,server.*
 4lw.commands.whitelist=srvr,mntr,ruok,isro,conf,cons,stat,dirs,envi,hash,lead,wchs
 admin.serverPort={admin_port}
 admin.reading.auth=true

@@ -12,13 +12,14 @@ from typing import Final
 
 from zkd.bus.messages import NEW_SESSION, READ_ONLY, REATTACH
 from zkd.bus.queries import Query, Reset, SetTraceMask, Statistics
-from zkd.config.words import CHANGING_WORDS, is_stranger
+from zkd.config.words import CHANGING_WORDS, NUMBER_WORDS, is_stranger, lacks_role
 from zkd.server.frontend import answering
 from zkd.server.frontend.client import Client
 from zkd.server.frontend.shared import Shared
 from zkd.server.frontend.states import CLOSED, SENT, STARTING, WORD
 from zkd.status import four_letter_words
 from zkd.status.four_letter_words import Gathered
+from zkd.tls.names import common_names
 from zkd.zab.sessions import clamp_timeout
 
 _HELLO: Final = Struct(">iqiq")
@@ -29,6 +30,7 @@ LINES_MAX: Final = 100_000
 """The answer to a four-letter command has no more lines."""
 PACKET_BYTES: Final = 8192
 """Apache ZooKeeper sends an answer in packets of this size, and counts them."""
+_ONLY_OPERATORS: Final = " With roles.required, it needs a certificate that 4lw.operators lists."
 
 
 def begin(shared: Shared, client: Client, data: bytes) -> None:
@@ -153,6 +155,12 @@ def _answer_word(shared: Shared, client: Client, word: str, rest: bytes) -> None
     if not four_letter_words.allowed(word, shared.config, client.address[0], stranger=stranger):
         _send(client, four_letter_words.refusal(word))
         return
+    tls = client.transport.get_extra_info("ssl_object")
+    if lacks_role(shared.config, common_names((tls and tls.getpeercert()) or {})):
+        stranger = True
+        if word not in NUMBER_WORDS:
+            _send(client, four_letter_words.refusal(word, _ONLY_OPERATORS))
+            return
     if word in four_letter_words.WITHOUT_GATHERING:
         nobody = Gathered([], None, None, [])
         _send(client, four_letter_words.render(word, nobody, shared.config))

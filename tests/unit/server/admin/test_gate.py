@@ -16,6 +16,7 @@ from tornado.web import Application
 from tests.harness.admin import ask
 from zkd.config import load
 from zkd.config.gate import UNKNOWN, Denied, Need, Requester, admit
+from zkd.config.roles import Role
 from zkd.plugins.api import SUPER, AuthFailed, Login, Origin, Unavailable
 from zkd.server.admin.web import logins
 from zkd.server.admin.web.answers import IndexHandler
@@ -115,6 +116,28 @@ def test_a_role_counts_as_an_entry_that_names_the_caller_and_proves_nothing(sett
     assert verdict(weak, Need.ALL, ("badge", "b")) == "no_auth"
     assert verdict(weak, Need.CLOSE, ("badge", "a")) == "read_only"
     assert not caller(weak, ("badge", "a")).is_proved
+
+
+@pytest.mark.parametrize("settings", [{}, SASL, SASL | READING, SASL | {"skipACL": "yes"}])
+def test_required_roles_are_not_replaced_by_the_acl_of_the_root(settings):
+    roles = {f"role.{role}": f"sasl:{role}" for role in Role}
+    config = load(None, settings | roles | {"roles.required": "true", "console.write": "true"})
+    monitor = {Need.NUMBERS, Need.STATUS, Need.ROOT}
+    anyone = {Need.NOTHING, Need.ACLS, Need.WRITE}
+    for root in (None, acls.encode([(31, "sasl", "eve")])):
+        for signed, wanted in (
+            (("sasl", "eve"), anyone),
+            (("sasl", "monitor"), anyone | monitor),
+            (("sasl", "backup"), anyone | monitor | {Need.SNAPSHOT}),
+            (("sasl", "admin"), set(Need)),
+        ):
+            assert {
+                one for one in Need if verdict(config, one, signed, root=root) == "ok"
+            } == wanted
+            assert caller(config, signed, root=root).sees_clients() == (wanted > anyone)
+    for need in set(Need) - anyone:
+        assert verdict(config, need) == "login_required"
+        assert verdict(config, need, ("sasl", "root"), SUPER) == "ok"
 
 
 def test_a_role_for_an_address_needs_a_login():

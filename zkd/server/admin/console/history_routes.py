@@ -135,7 +135,7 @@ def _change(change: HistoryEntry) -> Json:
 
 def authors(call: Call, changes: list[HistoryEntry]) -> list[Json]:
     """The fields that say who made each change."""
-    shows_callers = call.may_on_root(Perm.READ)
+    shows_callers = call.caller.sees_clients()
     if shows_callers:
         changes = list(with_authors(changes, call.config))
     return [_author(one, shows_callers=shows_callers) for one in changes]

@@ -9,7 +9,6 @@ from typing import Final
 
 from zkd.base.units import hexadecimal
 from zkd.jute.codec import int_at, long_at
-from zkd.jute.protocol import Perm
 from zkd.local import views
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.asking import all_members, member_fields, this_member
@@ -59,7 +58,7 @@ def locks(call: Call) -> Json:
     nodes = call.console.frontends.znodes((one.path for one in shown), IDENTITY_MAX)
     readable = {at: one.data for at, one in nodes.items() if call.caller.may_read(one.acl, path=at)}
     sessions = {one.session for one in shown if one.path in readable} - {0}
-    clients = _clients(call, sessions if sessions and call.may_on_root(Perm.READ) else set())
+    clients = _clients(call, sessions if sessions and call.caller.sees_clients() else set())
     return {
         "truncated": finder.is_cut,
         "locks": [_lock(lock, clients.by_session, readable) for lock in found],
