@@ -144,6 +144,22 @@ def test_a_back_end_that_does_not_answer_costs_no_guess_and_no_sign_in(
     assert ask(port, "/commands/stat", authorization="pass ann:new").status == 401
 
 
+def test_expired_tokens_of_one_address_keep_no_valid_token_out(port: int) -> None:
+    for end in range(2, 2 + 2 * GUESSES_MAX):
+        assert ask(port, "/commands/stat", authorization=bearer("ann", end)).status == 401
+    new = bearer("ann", time.time() + 60)
+    assert ask(port, "/api/v1/me", authorization=new).json["user"] == "ann"
+
+
+def test_the_form_takes_a_token_that_the_header_takes(port: int) -> None:
+    token = "pass.ann." + "0" * 60_000
+    assert ask(port, "/api/v1/me", authorization=f"Bearer {token}").json["user"] == "ann"
+    signed = post(port, "/login", {"scheme": "pass", "password": token})
+    assert me(port, cookie_of(signed))["user"] == "ann"
+    assert post(port, "/login", {"scheme": "digest", "password": token}).status == 413
+    assert post(port, "/login", {"scheme": "pass", "password": token + "0" * 9000}).status == 413
+
+
 def test_a_sign_in_and_a_silent_stream_end_with_their_token(port: int) -> None:
     end = time.time() + 4
     signed = post(port, "/login", {"scheme": "pass", "password": f"pass.ann.{end}"})

@@ -15,7 +15,7 @@ from enum import Enum, auto
 from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Final
 
-from zkd.config.logins import client_port_accepts, login_required, proves
+from zkd.config.logins import client_port_accepts, distrusting_key, login_required, proves
 from zkd.config.roles import Role
 from zkd.jute.protocol import Perm
 from zkd.tree import acl as acls
@@ -221,7 +221,8 @@ class Requester:
         elif not self.is_proved and self._as_client(acl, perms, child or path):
             hint = (
                 f"The scheme {self.signed[0][0]} does not prove an identity here, so world:anyone "
-                "does not apply. Add the user to the ACL, or see admin.weak.schemes."
+                "does not apply. Add the user to the ACL, or see "
+                f"{distrusting_key(self._config, self.schemes)}."
             )
         text = f"This requires the permissions `{letters(perms)}` in the ACL of {path}."
         raise Denied("no_auth", text, hint, (child or path, perms))

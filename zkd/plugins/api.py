@@ -282,6 +282,13 @@ class AuthProvider(ABC):
         """
         raise AuthFailed(f"scheme {self.scheme} has no sign-in by redirect")
 
+    def begin_fresh_sign_in(self, return_url: str, state: str) -> Redirect:
+        """Begin a sign-in by redirect in a browser that has signed out of the console.
+
+        The identity provider should ask for credentials, even if it remembers the user.
+        """
+        return self.begin_sign_in(return_url, state)
+
     def finish_sign_in(self, query: Mapping[str, str], context: object, origin: Origin) -> Login:
         """Return the login of a browser that has come back with the parameters in `query`.
 

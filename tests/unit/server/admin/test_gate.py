@@ -16,8 +16,9 @@ from tornado.web import Application
 from tests.harness.admin import ask
 from zkd.config import load
 from zkd.config.gate import UNKNOWN, Denied, Need, Requester, admit
+from zkd.config.logins import useless_schemes
 from zkd.config.roles import Role
-from zkd.plugins.api import SUPER, AuthFailed, Login, Origin, Unavailable
+from zkd.plugins.api import SUPER, AuthFailed, Expired, Login, Origin, Unavailable
 from zkd.server.admin.web import logins
 from zkd.server.admin.web.answers import IndexHandler
 from zkd.server.admin.web.guesses import GUESS_EVERY_S, GUESSES_MAX, Guesses
@@ -140,6 +141,41 @@ def test_required_roles_are_not_replaced_by_the_acl_of_the_root(settings):
         assert verdict(config, need, ("sasl", "root"), SUPER) == "ok"
 
 
+@pytest.mark.parametrize(
+    ("settings", "scheme", "key"),
+    [
+        (SASL | enforced("sasl,badge"), "badge", "sessionRequireClientSASLAuth"),
+        (enforced("sasl"), "badge", "enforce.auth.schemes"),
+        (CERTIFICATE, "badge", "ssl.clientAuth"),
+        (READING, "digest", "admin.reading.auth"),
+        (SASL | {"admin.weak.schemes": "badge,ip"}, "badge", "admin.weak.schemes"),
+    ],
+)
+def test_a_login_that_does_not_count_names_the_key_that_says_so(settings, scheme, key):
+    config = load(None, overrides=settings)
+    with pytest.raises(Denied, match=f"The scheme {scheme} does not prove") as denied:
+        caller(config, (scheme, "a")).demand(None, 1, "/")
+    assert denied.value.hint.endswith(f"or see {key}.")
+
+
+@pytest.mark.parametrize(
+    ("settings", "root", "useless"),
+    [
+        ({}, None, set()),
+        (READING, None, set()),
+        (enforced("badge"), None, {"digest", "ip"}),
+        (SASL, None, {"digest", "ip"}),
+        (SASL, acls.encode([(1, "ip", "10.0.0.1")]), {"digest"}),
+        (SASL | {"role.backup": "ip:10.0.0.1"}, None, {"digest"}),
+        (SASL | {"DigestAuthenticationProvider.superDigest": "a:b"}, None, {"ip"}),
+        (SASL | {"admin.weak.schemes": "ip"}, None, {"ip"}),
+    ],
+)
+def test_which_schemes_open_nothing(settings, root, useless):
+    named = {scheme for _, scheme, _ in acls.parse(root)}
+    assert useless_schemes(load(None, overrides=settings), {"ip"}, named) == useless
+
+
 def test_a_role_for_an_address_needs_a_login():
     config = load(None, {"role.backup": "ip:10.0.0.1"})
     here = (("ip", "10.0.0.1"),)
@@ -236,6 +272,22 @@ def test_a_login_without_a_password_is_no_guess():
         for number in range(GUESSES_MAX):
             await kept.log_in(Credentials("digest", b"ann:%d" % number), HERE)
         assert (await kept.log_in(Credentials("ip", b""), HERE)).identities
+
+    asyncio.run(run())
+
+
+def test_an_expired_password_is_a_guess():
+    class Expiring:
+        async def authenticate(self, shown, origin):
+            raise Expired
+
+    async def run():
+        kept, codes = Logins(load(None), Expiring()), set()
+        for number in range(2 * GUESSES_MAX):
+            with pytest.raises(Denied) as denied:
+                await kept.log_in(Credentials("Bearer", b"ann:%d" % number), HERE)
+            codes.add(denied.value.code)
+        assert codes == {"login_failed", "slow_down"}
 
     asyncio.run(run())
 

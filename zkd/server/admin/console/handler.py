@@ -41,6 +41,10 @@ from zkd.server.admin.web.trail import Done
 
 BODY_BYTES: Final = 16 << 10
 """The longest body, not counting the data of a znode."""
+TOKEN_BODY_BYTES: Final = 65 << 10
+"""The longest body of a sign-in with a token. Tornado takes 64 KiB of headers."""
+SIGNED_OUT_S: Final = 365 * 86400
+"""How long a browser remembers a sign-out. An identity provider can remember a user for months."""
 WAITING_MAX: Final = 8
 """The most requests for each thread; further ones are refused."""
 ADMIT_S: Final = 60.0
@@ -72,12 +76,16 @@ class CookieHandler(ConsoleHandler):
         """The name of the cookie that binds a sign-in by redirect to its browser."""
         return f"{self.cookie_name()}_redirect"
 
+    def signed_out_cookie_name(self) -> str:
+        """The name of the cookie that exists from a sign-out until a sign-in by redirect."""
+        return f"{self.cookie_name()}_out"
+
     def send_cookie(
         self, pair: str, lasts_s: int, path: str, *, same_site: str = "Strict", is_https: bool
     ) -> None:
         """Set a cookie that scripts cannot read. `pair`: NAME=VALUE."""
         cookie = f"{pair}; Max-Age={lasts_s}; Path={path}; HttpOnly; SameSite={same_site}"
-        self.set_header("Set-Cookie", cookie + ("; Secure" if is_https or self.origin.tls else ""))
+        self.add_header("Set-Cookie", cookie + ("; Secure" if is_https or self.origin.tls else ""))
 
 
 class ReturnHandler(CookieHandler):
@@ -106,7 +114,10 @@ class ReturnHandler(CookieHandler):
             return
         pair = f"{self.cookie_name()}={logins.sign_in(login, None)}"
         lasts_s = math.ceil(login.lasts_ms / 1000)
-        self.send_cookie(pair, lasts_s, f"{begun.page.prefix}/", is_https=begun.page.is_https)
+        path, is_https = f"{begun.page.prefix}/", begun.page.is_https
+        self.send_cookie(pair, lasts_s, path, is_https=is_https)
+        if begun.fresh:
+            self.send_cookie(f"{self.signed_out_cookie_name()}=", 0, path, is_https=is_https)
         self.report(200, succeeded=True)
         self.redirect(self._back, status=303)
 
@@ -230,6 +241,8 @@ class ApiHandler(CookieHandler):
         most, name = BODY_BYTES, f"{BODY_BYTES} bytes"
         if route.need is Need.WRITE:
             most, name = most + self.site.config.jute_maxbuffer * 3 // 2, "jute.maxbuffer allows"
+        elif route is LOGIN:
+            most, name = TOKEN_BODY_BYTES, f"{TOKEN_BODY_BYTES} bytes"
         length = self.request.headers.get("Content-Length", "0")
         if length.isascii() and length.isdigit() and (len(length) > 18 or int(length) > most):
             raise ApiError("too_large", f"The request body is larger than {name}.")
@@ -259,7 +272,13 @@ class ApiHandler(CookieHandler):
             raise ApiError("bad_request", "`scheme`, `user` and `password` must be strings.")
         data = f"{user}:{password}" if user else password
         self.shown = Credentials(scheme, data.encode(errors="replace"))
-        logins = self.site.logins
+        logins, schemes = self.site.logins, self.site.schemes
+        await schemes.loaded()
+        if len(self._body) > BODY_BYTES and not (
+            self.shown.is_bearer or scheme in schemes.bearers()
+        ):
+            # Credentials are kept with their sign-in, and `digest` accepts anyone's.
+            raise ApiError("too_large", f"The request body is larger than {BODY_BYTES} bytes.")
         self.login = login = await logins.log_in(self.shown, self.origin)
         self._replace_cookie(logins.sign_in(login, self.shown), math.ceil(login.lasts_ms / 1000))
         self.report(200, succeeded=True)
@@ -277,7 +296,8 @@ class ApiHandler(CookieHandler):
         name, api = self.browser_cookie_name(), page.prefix + PREFIX
         if not _BROWSER.fullmatch(browser := self.get_cookie(name, "")):
             browser = secrets.token_urlsafe(32)
-        cookies = Cookies(browser, self.get_cookie(self.cookie_name(), ""))
+        signed_out = bool(self.get_cookie(self.signed_out_cookie_name()))
+        cookies = Cookies(browser, self.get_cookie(self.cookie_name(), ""), signed_out)
         return_url = page.origin + api + RETURN_PATH
         url = await self.site.logins.begin_redirect(scheme, page, return_url, self.origin, cookies)
         pair = f"{name}={browser}"
@@ -289,15 +309,22 @@ class ApiHandler(CookieHandler):
             self.report(200, succeeded=True)
         self._replace_cookie("", 0)
         self.login = None
+        if self.site.schemes.has_redirect():
+            self._send_page_cookie(f"{self.signed_out_cookie_name()}=1", SIGNED_OUT_S)
 
     def _replace_cookie(self, token: str, lasts_s: int) -> None:
         """End the sign-in of the present cookie, and set another."""
-        name, headers = self.cookie_name(), self.request.headers
+        name = self.cookie_name()
         self.site.logins.sign_out(self.get_cookie(name, ""))
+        self._send_page_cookie(f"{name}={token}", lasts_s)
+
+    def _send_page_cookie(self, pair: str, lasts_s: int) -> None:
+        """Set a cookie for the console from which the request comes."""
+        headers = self.request.headers
         page = ConsolePage.of(headers.get("Referer", ""))
         is_https = headers.get("Origin", "").startswith("https:")
         path = f"{page.prefix}/" if page else "/"
-        self.send_cookie(f"{name}={token}", lasts_s, path, is_https=is_https)
+        self.send_cookie(pair, lasts_s, path, is_https=is_https)
 
     # -- the route -----------------------------------------------------------------------------
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from zkd import __version__
 from zkd.config.gate import Need, meets
-from zkd.config.logins import client_schemes, login_required, proves
+from zkd.config.logins import client_schemes, login_required, proves, useless_schemes
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
@@ -22,6 +22,7 @@ def me(call: Call) -> Json:
         one.item.scheme: one.item for one in call.console.site.schemes.registry().providers()
     }
     schemes = providers.keys() - unusable
+    offered = schemes - _useless(call) or schemes  # if none is of use, the form explains why
     who = call.described(caller.signed)
     if caller.signed and who["user"] is None:
         who["user"] = who["identities"][0]["id"]
@@ -42,6 +43,7 @@ def me(call: Call) -> Json:
                 "name": name,
                 "password": name not in BY_CONNECTION,
                 "weak": not proves(config, {name}),
+                "offered": name in offered,
                 "token": bool(providers[name].bearer),
                 "sign_in_label": str(providers[name].sign_in_label or "") or None,
             }
@@ -66,6 +68,17 @@ def _other_identities(call: Call) -> Json:
         "groups": call.described(groups)["identities"],
         "connection_identities": call.described(unsigned)["identities"],
     }
+
+
+def _useless(call: Call) -> frozenset[str]:
+    """The schemes with which a sign-in opens nothing for this caller."""
+    config = call.config
+    connection = {"ip", config.ssl_auth_provider} if call.origin.certificate else {"ip"}
+    with suppress(ApiError):
+        if useless_schemes(config, connection, set()):
+            in_root = {scheme for _, scheme, _ in acls.parse(call.caller.root_acl())}
+            return useless_schemes(config, connection, in_root)
+    return frozenset()
 
 
 def _is_verified(call: Call) -> bool | None:

@@ -42,10 +42,12 @@ NO_ANSWER: Final = "The service that checks logins does not answer. Try again."
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Cookies:
-    """The values of the cookie that binds redirects to a browser, and of its sign-in's cookie."""
+    """The values of the cookie that binds redirects to a browser, and of its sign-in's cookie.
+    `signed_out`: whether the browser has signed out since its last sign-in by redirect."""
 
     browser: str
     sign_in: str
+    signed_out: bool
 
 
 @dataclass(slots=True)
@@ -113,7 +115,11 @@ class Logins:
                 take_back()
             raise Denied("unavailable", NO_ANSWER) from None
         except AuthFailed as refusal:
-            self._guesses.end(*attempt, accepted=False)
+            # An expired token says nothing about a secret. An expired password may.
+            if isinstance(refusal, Expired) and b":" not in shown.data and take_back is not None:
+                take_back()
+            else:
+                self._guesses.end(*attempt, accepted=False)
             if isinstance(refusal, Expired):
                 raise Denied("login_failed", "Login refused.", EXPIRED) from None
             await asyncio.sleep(FAILURE_DELAY_S)
@@ -158,12 +164,13 @@ class Logins:
         self, scheme: str, page: ConsolePage, return_url: str, origin: Origin, cookies: Cookies
     ) -> str:
         """Begin a sign-in by redirect, and return the provider's URL. Raises Denied."""
-        state, schemes = secrets.token_urlsafe(32), self._schemes
+        state, schemes, fresh = secrets.token_urlsafe(32), self._schemes, cookies.signed_out
         with _explained():
-            begin = partial(schemes.begin_sign_in, scheme, return_url, state)
+            begin = partial(schemes.begin_sign_in, scheme, return_url, state, fresh=fresh)
             redirect = await schemes.call(scheme, begin)
         hashes = _hashed(cookies.browser), _hashed(cookies.sign_in)
-        begun = Begun(scheme, page, origin.address, time.monotonic(), *hashes, redirect.context)
+        now = time.monotonic()
+        begun = Begun(scheme, page, origin.address, now, *hashes, redirect.context, fresh)
         self._redirects.add(state, begun)
         return redirect.url
 
@@ -236,7 +243,7 @@ def _masked(data: bytes, token: str) -> bytes:
     """Encrypt or decrypt credentials with a key stream from their cookie. A cookie is random, masks
     only one value, and is not stored in the server."""
     stream = hashlib.shake_256(token.encode(errors="replace")).digest(len(data))
-    return bytes(one ^ other for one, other in zip(data, stream, strict=True))
+    return (int.from_bytes(data) ^ int.from_bytes(stream)).to_bytes(len(data))
 
 
 def _hashed(token: str) -> bytes:

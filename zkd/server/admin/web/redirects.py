@@ -62,7 +62,7 @@ class ConsolePage:
 class Begun:
     """A sign-in whose browser is at the identity provider. `browser`: the hash of the cookie that
     binds the sign-in to its browser. `replaces`: the hash of the cookie of the browser's earlier
-    sign-in. `at`: seconds of the monotonic clock."""
+    sign-in. `at`: seconds of the monotonic clock. `fresh`: whether it follows a sign-out."""
 
     scheme: str
     page: ConsolePage
@@ -71,6 +71,7 @@ class Begun:
     browser: bytes = field(repr=False)
     replaces: bytes = field(repr=False)
     context: object = field(repr=False)
+    fresh: bool = False
 
 
 class Redirects:

@@ -153,6 +153,12 @@ class Schemes:
         providers = self._registry.providers() if self._registry is not None else ()
         return [one.item.scheme for one in providers if one.item.bearer]
 
+    def has_redirect(self) -> bool:
+        """Whether a scheme has a sign-in by redirect; False until the plugins are imported. This
+        method does not block."""
+        providers = self._registry.providers() if self._registry is not None else ()
+        return any(one.item.sign_in_label for one in providers)
+
     async def loaded(self) -> AuthRegistry:
         """The registry, which is made outside the event loop."""
         if self._registry is not None:
@@ -211,15 +217,19 @@ class Schemes:
         registry.step(exchange, response or b"", origin)
         return api.Login(tuple(exchange.identities or ()))
 
-    def begin_sign_in(self, scheme: str, return_url: str, state: str) -> api.Redirect:
-        """Ask a provider where the browser must go. Raises AuthFailed or Disconnect."""
+    def begin_sign_in(
+        self, scheme: str, return_url: str, state: str, *, fresh: bool
+    ) -> api.Redirect:
+        """Ask a provider where the browser must go. `fresh`: whether the user must authenticate
+        there again. Raises AuthFailed or Disconnect."""
         loaded = next(
             (one for one in self.registry().providers() if one.item.scheme == scheme), None
         )
         if loaded is None or not loaded.item.sign_in_label:
             raise AuthFailed("this scheme has no sign-in by redirect")
+        method = "begin_fresh_sign_in" if fresh else "begin_sign_in"
         try:
-            redirect = loaded.item.begin_sign_in(return_url, state)
+            redirect: api.Redirect = getattr(loaded.item, method)(return_url, state)
             if not redirect.url.lower().startswith(("https://", "http://")):
                 raise ValueError("the URL of a Redirect must begin with https:// or http://")
         except (AuthFailed, Disconnect):
@@ -227,7 +237,7 @@ class Schemes:
         except TimeoutError:
             raise Unavailable from None
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self.plugins().faults.report(loaded.source, "raised", "failed in begin_sign_in", error)
+            self.plugins().faults.report(loaded.source, "raised", f"failed in {method}", error)
             raise AuthFailed(f"the provider of scheme {scheme} failed") from None
         return redirect
 

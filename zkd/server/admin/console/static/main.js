@@ -1,7 +1,8 @@
 // Starts the console: asks who the user is, then shows the sign-in form or the pages.
 
 import { server } from "./lib/api.js";
-import { html, render, useEffect, useState } from "./lib/libraries.js";
+import { drafts, keepDraftsOf, userOf } from "./lib/drafts.js";
+import { html, render, useEffect, useLayoutEffect, useState } from "./lib/libraries.js";
 import { useApi } from "./lib/load.js";
 import { SignIn } from "./pages/sign-in.js";
 import { Loaded, signInForm } from "./parts/states.js";
@@ -24,10 +25,16 @@ function Console() {
   useEvent(signInForm, "open", () => setSigningIn(true));
 
   const me = result.data;
+  const user = me && userOf(me);
+  useLayoutEffect(() => {
+    // The form opens when a sign-in ends with unsaved text, and closes when another tab signs in.
+    setSigningIn(user === null && drafts.size > 0);
+  }, [user]);
   if (!me)
     return html`<main class="alone"><h1 class="unseen">zkd console</h1><${Loaded} result=${result} /></main>`;
+  keepDraftsOf(user);
   const required = me.login_required && !me.signed_in;
-  if (!required && !signingIn) return html`<${Shell} key=${me.user} me=${me} away=${away} />`;
+  if (!required && !signingIn) return html`<${Shell} key=${user} me=${me} away=${away} />`;
   const close = () => setSigningIn(false);
   const done = () => {
     close();

@@ -1,6 +1,7 @@
 // The sign-in form.
 
 import { send } from "../lib/api.js";
+import { drafts, leaveFor } from "../lib/drafts.js";
 import { html, useLayoutEffect, useRef, useState } from "../lib/libraries.js";
 import { Notice } from "../parts/layout.js";
 import { Message, Text } from "../parts/text.js";
@@ -13,8 +14,10 @@ const WITHOUT_PASSWORD = {
 /** The credentials of other schemes may be a token without a user. */
 const WITH_USER = ["digest", "sasl"];
 
-/** Returns the scheme that is most likely to give access. */
-function preferred({ schemes, login_required }) {
+/** Returns the scheme that people most likely use: a plugin with passwords, such as LDAP, is there for them. */
+function preferred(schemes, { login_required }) {
+  const forPeople = schemes.find(({ name, password, token }) => password && !token && !WITH_USER.includes(name));
+  if (forPeople) return forPeople;
   const strong = login_required ? schemes.filter(({ weak }) => !weak) : [];
   const withPassword = ({ password }) => password;
   return (
@@ -37,7 +40,8 @@ function Weak({ me, scheme }) {
 }
 
 export function SignIn({ me, onDone, onCancel }) {
-  const [scheme, setScheme] = useState(preferred(me));
+  const schemes = me.schemes.filter(({ offered }) => offered);
+  const [scheme, setScheme] = useState(preferred(schemes, me));
   const [error, setError] = useState(null);
   const form = useRef();
   useLayoutEffect(() => {
@@ -56,13 +60,13 @@ export function SignIn({ me, onDone, onCancel }) {
   function redirect({ name }) {
     setError(null);
     send("POST", "sign-in", {}, { scheme: name, page: location.href }).then(
-      ({ url }) => location.assign(url),
+      ({ url }) => leaveFor(url),
       setError,
     );
   }
 
   const elsewhere = me.schemes.filter(({ sign_in_label }) => sign_in_label);
-  const choose = ({ target }) => setScheme(me.schemes[target.selectedIndex]);
+  const choose = ({ target }) => setScheme(schemes[target.selectedIndex]);
   return html`
     <main class="alone">
       <form class="card sign-in" method="post" ref=${form} onSubmit=${submit}>
@@ -71,6 +75,11 @@ export function SignIn({ me, onDone, onCancel }) {
           <h1>Sign in to zkd</h1>
           <p class="muted">Use the credentials of a ZooKeeper client. ACLs determine what you can see and change.</p>
         </div>
+        ${
+          !me.signed_in &&
+          drafts.size > 0 &&
+          html`<${Notice} title="Your sign-in has ended">Sign in again as the same user to get your unsaved text back.<//>`
+        }
         ${elsewhere.map(
           (one) => html`
           <button type="button" class="button primary" onClick=${() => redirect(one)}><${Text} value=${one.sign_in_label} /></button>
@@ -90,9 +99,9 @@ export function SignIn({ me, onDone, onCancel }) {
         `
         }
         ${
-          me.schemes.length > 1 &&
+          schemes.length > 1 &&
           html`
-          <label>Scheme<select value=${scheme.name} onChange=${choose}>${me.schemes.map(({ name }) => html`<option>${name}</option>`)}</select></label>
+          <label>Scheme<select value=${scheme.name} onChange=${choose}>${schemes.map(({ name }) => html`<option>${name}</option>`)}</select></label>
         `
         }
         ${!scheme && html`<${Notice} tone="warning">This server has no auth provider that supports signing in from a browser.<//>`}

@@ -2,6 +2,7 @@
 
 import { send } from "../../lib/api.js";
 import { fromText, toBase64 } from "../../lib/bytes.js";
+import { drafts, newChildOf } from "../../lib/drafts.js";
 import { html, useRef } from "../../lib/libraries.js";
 import { childOf, parentOf } from "../../lib/paths.js";
 import { go } from "../../lib/router.js";
@@ -11,20 +12,29 @@ import { Text } from "../../parts/text.js";
 export function Create({ znode, onDone, onClose }) {
   const name = useRef();
   const data = useRef();
+  const key = newChildOf(znode.path);
+  const draft = drafts.get(key);
+  const keep = () => drafts.set(key, { name: name.current.value, text: data.current.value });
+
+  function close() {
+    drafts.delete(key);
+    onClose();
+  }
 
   async function create() {
     if (!/^[^/]+$/.test(name.current.value)) throw new Error("Enter a name without a slash.");
     const path = childOf(znode.path, name.current.value);
     await send("POST", "znode", { path }, { data: toBase64(fromText(data.current.value)) });
+    drafts.delete(key);
     onDone();
     go("tree", { path });
   }
 
   return html`
-    <${Confirm} title="New child" verb="Create" tone="primary" onConfirm=${create} onClose=${onClose}>
+    <${Confirm} title="New child" verb="Create" tone="primary" onConfirm=${create} onClose=${close}>
       <p>Creates a persistent znode under <span class="mono"><${Text} value=${znode.path} /></span>, with the same ACL.</p>
-      <label>Name<input ref=${name} class="mono" autofocus autocomplete="off" autocapitalize="off" spellcheck=${false} /></label>
-      <label>Data<textarea ref=${data} class="mono" rows="5" spellcheck=${false}></textarea></label>
+      <label>Name<input ref=${name} defaultValue=${draft?.name} onInput=${keep} class="mono" autofocus autocomplete="off" autocapitalize="off" spellcheck=${false} /></label>
+      <label>Data<textarea ref=${data} defaultValue=${draft?.text} onInput=${keep} class="mono" rows="5" spellcheck=${false}></textarea></label>
     <//>
   `;
 }

@@ -1,12 +1,13 @@
 // The data of a znode as text, JSON or hex, as they are stored or decompressed.
 
 import { fromBase64, hexDump, jsonTokens, toLossyText, toText } from "../../lib/bytes.js";
+import { drafts } from "../../lib/drafts.js";
 import { bytes as size } from "../../lib/format.js";
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
 import { Choice, Copy } from "../../parts/controls.js";
 import { Empty } from "../../parts/states.js";
 import { Text } from "../../parts/text.js";
-import { drafts, Editor } from "./editor.js";
+import { Editor } from "./editor.js";
 
 const MAX_COLOURED_TOKENS = 10000;
 const narrow = matchMedia("(max-width: 760px)");

@@ -11,6 +11,7 @@ import {
   toHex,
   toText,
 } from "../../lib/bytes.js";
+import { drafts } from "../../lib/drafts.js";
 import { moment } from "../../lib/format.js";
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
 import { useLoad } from "../../lib/load.js";
@@ -21,11 +22,6 @@ import { Loaded } from "../../parts/states.js";
 import { Message } from "../../parts/text.js";
 
 const MAX_BYTES = 4194304;
-
-/** Unsaved edits as { base, text } by path. They outlast a visit to another page and a new sign-in. */
-export const drafts = new Map();
-
-addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
 
 async function loadWhole(path) {
   const znode = await get("znode", { path, limit: MAX_BYTES });

@@ -1,7 +1,8 @@
 // One znode: its data, details and history, and the buttons that change it.
 
+import { drafts, newChildOf } from "../../lib/drafts.js";
 import { ago, bytes, capital, plural } from "../../lib/format.js";
-import { html, useState } from "../../lib/libraries.js";
+import { html, useEffect, useState } from "../../lib/libraries.js";
 import { useApi } from "../../lib/load.js";
 import { nameOf } from "../../lib/paths.js";
 import { amend } from "../../lib/router.js";
@@ -48,6 +49,10 @@ export function Znode({ path, tab, me, onChange }) {
   `;
   const mayCreate = me.may_write && znode?.allowed.includes("c") && znode.kind !== "ephemeral";
   const mayDelete = me.may_write && znode && path !== "/" && znode.stat.num_children === 0;
+
+  useEffect(() => {
+    if (mayCreate && drafts.has(newChildOf(path))) setDialog({ view: Create, znode });
+  }, [path, mayCreate]);
 
   function content() {
     if (shown === "history" && (znode || error))
