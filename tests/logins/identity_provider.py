@@ -25,10 +25,11 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 AUDIENCE = "zkd"
 CLIENT = "zkd-console"
+ACCESS_TOKEN = "opaque"
 
 
 class IdentityProvider:
-    """Publishes keys, mints tokens, and signs every browser in as ann.
+    """Publishes keys, mints tokens, and signs every browser in as `user`.
 
     `fault` is "", "down" (status 503), "busy" (429), "trickle" (an endless answer) or "huge".
     """
@@ -47,6 +48,17 @@ class IdentityProvider:
         """Replaces fields of the discovery document."""
         self.id_claims: dict[str, Any] = {}
         """Replaces claims of ID tokens."""
+        self.user, self.groups, self.lasts_s = "ann", ["ops"], 3600.0
+        """Whom a sign-in is for, and how long its tokens last."""
+        self.asked: list[dict[str, str]] = []
+        """The queries of the sign-in page."""
+        self.answer: dict[str, Any] = {}
+        """Replaces fields in the answers of the token endpoint. None leaves a field out."""
+        self.refresh_tokens: set[str] = set()
+        """The refresh tokens that are valid. Each works once."""
+        self.renewals = 0
+        self.user_info: tuple[int, dict[str, Any] | str] = 404, {}
+        """The answer of UserInfo. A string is a JWT."""
         self._private: dict[str, tuple[Any, str]] = {}
         self._codes: dict[str, dict[str, str]] = {}
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), _Handler)
@@ -106,23 +118,44 @@ class IdentityProvider:
         asked = dict(parse_qsl(urlsplit(url).query))
         code = secrets.token_urlsafe()
         self._codes[code] = asked
+        self.asked.append(asked)
         return {"code": code, "state": asked["state"], "iss": self.issuer}
 
     def redeem(self, form: dict[str, str], authorization: str) -> tuple[int, dict[str, str]]:
         """Answer a request to the token endpoint."""
+        if self.fault:
+            return 503, {}
         client = [form.get("client_id"), form.get("client_secret")]
         if authorization:
             pair = base64.b64decode(authorization.removeprefix("Basic ")).decode()
             client = [unquote_plus(part) for part in pair.split(":")]
         if client != [CLIENT, self.client_secret]:
             return 401, {"error": "invalid_client"}
+        if form["grant_type"] == "refresh_token":
+            if form["refresh_token"] not in self.refresh_tokens:
+                return 400, {"error": "invalid_grant"}
+            self.renewals += 1
+            if self.answer.get("refresh_token", "") is not None:
+                self.refresh_tokens.discard(form["refresh_token"])
+            return 200, self._tokens(None)
         asked = self._codes.pop(form["code"], {})
-        digest = hashlib.sha256(form["code_verifier"].encode()).digest()
-        proof = base64.urlsafe_b64encode(digest).rstrip(b"=").decode(), form["redirect_uri"]
+        digest = hashlib.sha256(form.get("code_verifier", "").encode()).digest()
+        proof = base64.urlsafe_b64encode(digest).rstrip(b"=").decode(), form.get("redirect_uri")
         if proof != (asked.get("code_challenge"), asked.get("redirect_uri")):
             return 400, {"error": "invalid_grant"}
-        claims = {"aud": CLIENT, "nonce": asked["nonce"]} | self.id_claims
-        return 200, {"id_token": self.token("ann", ["ops"], **claims)}
+        return 200, self._tokens(asked["nonce"])
+
+    def _tokens(self, nonce: str | None) -> dict[str, Any]:
+        claims = {"aud": CLIENT, "nonce": nonce, "groups": self.groups} | self.id_claims
+        own = {
+            "id_token": self.token(self.user, lasts_s=self.lasts_s, **claims),
+            "access_token": ACCESS_TOKEN,
+            "token_type": "Bearer",
+            "expires_in": self.lasts_s,
+            "refresh_token": secrets.token_urlsafe(),
+        }
+        self.refresh_tokens.add(own["refresh_token"])
+        return {name: value for name, value in (own | self.answer).items() if value is not None}
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -145,12 +178,15 @@ class _Handler(BaseHTTPRequestHandler):
             self._send(*((200, {"x": "x" * (2 << 20)}) if provider.fault == "huge" else (503, {})))
         elif self.path == "/.well-known/openid-configuration":
             paths = {"issuer": "", "jwks_uri": "/keys", "token_endpoint": "/token"}
-            paths["authorization_endpoint"] = "/authorize"
+            paths |= {"authorization_endpoint": "/authorize", "userinfo_endpoint": "/userinfo"}
             urls = {name: provider.issuer + path for name, path in paths.items()}
             self._send(200, urls | provider.metadata)
         elif self.path == "/keys":
             provider.fetches += 1
             self._send(200, {"keys": list(provider.published.values())})
+        elif self.path == "/userinfo":
+            is_allowed = self.headers["Authorization"] == f"Bearer {ACCESS_TOKEN}"
+            self._send(*(provider.user_info if is_allowed else (401, {})))
         elif self.path.startswith("/authorize?"):
             back = dict(parse_qsl(urlsplit(self.path).query))["redirect_uri"]
             self._send(302, {}, Location=f"{back}?{urlencode(provider.authorize(self.path))}")
@@ -162,7 +198,9 @@ class _Handler(BaseHTTPRequestHandler):
         self._send(*self.server.provider.redeem(form, self.headers.get("Authorization", "")))
 
     def _send(self, status: int, document: object, **headers: str) -> None:
-        body = json.dumps(document).encode()
+        is_jwt = isinstance(document, str)
+        body = (document if is_jwt else json.dumps(document)).encode()
+        headers["Content-Type"] = f"application/{'jwt' if is_jwt else 'json'}; charset=utf-8"
         with contextlib.suppress(OSError):
             self.send_response(status)
             for name, value in (headers | {"Content-Length": str(len(body))}).items():

@@ -260,7 +260,7 @@ def test_a_reload_reads_the_secret_again(idp, load, tmp_path, method):
     (file := tmp_path / "secret").write_text("old secret\n")
     settings = {"clientId": CLIENT, "clientSecret.file": file}
     provider = load(idp, **settings)
-    with pytest.raises(AuthFailed, match="invalid_client"):
+    with pytest.raises(Unavailable, match="invalid_client"):
         sign_in(provider, idp)
     file.write_text(f"{idp.client_secret}\n")
     assert provider.reload(idp.settings(**settings))

@@ -215,3 +215,32 @@ def test_bearer_and_the_sign_in_to_the_console(keycloak, settings, admin_port):
             expect(tab.button("Sign out")).to_be_visible()
             expect(tab.page.locator(".user")).to_have_text("ann")
             tab.shows("only for ops")
+
+            # The next tokens last 10 s, and each refresh token works once.
+            (console,) = keycloak.admin("GET", "/clients?clientId=console")
+            console["attributes"]["access.token.lifespan"] = "10"
+            keycloak.admin("PUT", f"/clients/{console['id']}", console)
+            keycloak.admin("PUT", "", {"revokeRefreshToken": True})
+            tab.button("Sign out").click()
+            tab.button("Sign in").first.click()
+            tab.button("Sign in with OpenID Connect").click()
+            tab.page.locator("#kc-form-login #password").fill(keycloaks.SECRET)  # it asks again
+            tab.page.locator("#kc-login").click()
+            tab.shows("only for ops")
+
+            def me():
+                return tab.page.evaluate("fetch('../api/v1/me').then((answer) => answer.json())")
+
+            first_end_ms = me()["expires_ms"]
+            assert first_end_ms < (time.time() + 11) * 1000
+            while time.time() * 1000 < first_end_ms + 10_000:
+                assert me()["user"] == "ann"
+                tab.page.wait_for_timeout(500)
+            (ann,) = keycloak.admin("GET", "/users?username=ann&exact=true")
+            (ops,) = keycloak.admin("GET", "/groups")
+            keycloak.admin("DELETE", f"/users/{ann['id']}/groups/{ops['id']}")
+            until(lambda: me()["identities"] == [{"scheme": "oidc", "id": "ann"}], 60)
+            keycloak.admin("POST", f"/users/{ann['id']}/logout")
+            until(lambda: not me()["signed_in"], 60)
+            assert "cannot renew" not in server.log.read_text()
+            assert "invalid_grant" in server.log.read_text()

@@ -19,10 +19,11 @@ from zkd.plugins.api import (
     Redirect,
     Unavailable,
 )
+from zkd_auth_oidc.back_channel import BackChannel
 from zkd_auth_oidc.issuer import Issuer
 from zkd_auth_oidc.options import Options, read_options
 from zkd_auth_oidc.published import faults
-from zkd_auth_oidc.sign_in import Attempt
+from zkd_auth_oidc.sign_in import Attempt, Grant, SignIns
 from zkd_auth_oidc.tokens import GROUP, SCHEME, Key, Token, identities, is_name, read_token
 
 
@@ -34,6 +35,8 @@ class OidcProvider(AuthProvider):
 
     def __init__(self, options: Options) -> None:
         self._issuer = Issuer(options)
+        self._channel = BackChannel(self._issuer)
+        self._sign_ins = SignIns(self._issuer, self._channel)
         self._counting = threading.Lock()
         self._logins = dict.fromkeys(("ok", "expired", "refused", "unavailable"), 0)
         self._revoked = 0
@@ -46,6 +49,8 @@ class OidcProvider(AuthProvider):
             return self._login(token)
 
     def recheck(self, login: Login) -> Login:
+        if isinstance(login.state, Grant):
+            return self._sign_ins.recheck(login.state)
         if isinstance(login.state, Key) and self._issuer.holds(login.state):
             return replace(login, recheck_s=self._issuer.options.refresh_s)
         with self._counting:
@@ -53,20 +58,16 @@ class OidcProvider(AuthProvider):
         raise AuthFailed("the provider has withdrawn the token's key")
 
     def begin_sign_in(self, return_url: str, state: str) -> Redirect:
-        options = self._issuer.options
-        if not options.client_id:
-            raise AuthFailed("the sign-in by redirect needs plugin.auth.oidc.clientId")
-        attempt = Attempt(options.client_id, return_url)
-        return attempt.redirect(options, self._issuer.metadata(), state)
+        return self._sign_ins.begin(return_url, state)
+
+    def begin_fresh_sign_in(self, return_url: str, state: str) -> Redirect:
+        return self._sign_ins.begin(return_url, state, prompt="login")  # Core 3.1.2.1
 
     def finish_sign_in(self, query: Mapping[str, str], context: object, origin: Origin) -> Login:
         with self._counted():
             if not isinstance(context, Attempt):
                 raise AuthFailed("no sign-in has begun")
-            data = context.redeem(self._issuer.options, self._issuer.metadata(), query)
-            token = self._read(data, [context.client_id])
-            context.check(token.claims)
-            return self._login(token)
+            return self._sign_ins.finish(query, context)
 
     def is_valid(self, acl_id: str) -> bool:
         return is_name(acl_id.removeprefix(GROUP))
@@ -83,6 +84,7 @@ class OidcProvider(AuthProvider):
         ):
             return False
         self._issuer.use(options)
+        self._channel.problem = ""
         self.sign_in_label = options.label if options.client_id else ""
         return True
 
@@ -99,10 +101,10 @@ class OidcProvider(AuthProvider):
         )
 
     def trouble(self) -> str:
-        return self._issuer.trouble()
+        return self._issuer.trouble() or self._channel.problem
 
     def probe(self) -> Sequence[str]:
-        return list(faults(self._issuer.options))
+        return list(faults(self._issuer.options)) or list(self._channel.faults())
 
     def close(self) -> None:
         self._issuer.close()

@@ -192,7 +192,7 @@ def identities(
     claims: Mapping[str, Any], user_claim: str, groups_claim: str | None
 ) -> tuple[Identity, ...]:
     """Return the user and the groups in verified claims. Raises AuthFailed."""
-    user = _claim(claims, user_claim)
+    user = claim(claims, user_claim)
     if not is_name(user) or user.startswith(GROUP):
         raise AuthFailed(
             f"the token's claim {user_claim} must be a name of 1 to {NAME_CHARS_MAX} printable "
@@ -200,7 +200,7 @@ def identities(
         )
     if user_claim == "email" and claims.get("email_verified") is not True:
         raise AuthFailed("the token's claim email_verified is not true")
-    groups = _claim(claims, groups_claim) if groups_claim else None
+    groups = claim(claims, groups_claim) if groups_claim else None
     if groups_claim and groups is None and _is_left_out(claims, groups_claim):
         raise AuthFailed(
             f"the provider has left out the claim {groups_claim}, as Entra ID does for more than "
@@ -220,7 +220,7 @@ def _is_left_out(claims: Mapping[str, Any], path: str) -> bool:
     return path == "groups" and claims.get("hasgroups") in (True, "true")
 
 
-def _claim(claims: object, path: str) -> Any:
+def claim(claims: object, path: str) -> Any:
     """Return the claim at a dotted path, or None. A claim's own name may contain dots."""
     if not isinstance(claims, Mapping):
         return None
@@ -228,6 +228,6 @@ def _claim(claims: object, path: str) -> Any:
         return claims[path]
     for name, inner in claims.items():
         rest = path.removeprefix(f"{name}.")
-        if rest != path and (found := _claim(inner, rest)) is not None:
+        if rest != path and (found := claim(inner, rest)) is not None:
             return found
     return None

@@ -55,8 +55,8 @@ def request(
 
     Raises Unavailable if there is no whole answer by the monotonic time `deadline`.
     """
-    status, _, document = _exchange(url, tls, deadline, form, authorization, JSON)
-    return status, document
+    status, _, body = exchange(url, tls, deadline, form, authorization, JSON)
+    return status, read_object(body)
 
 
 def get(
@@ -70,8 +70,8 @@ def get(
 
     The answer's media type is not checked, because static sites send keys with any type.
     """
-    status, headers, document = _exchange(url, tls, deadline, None, authorization, accept)
-    if status == 200 and document:
+    status, headers, body = exchange(url, tls, deadline, None, authorization, accept)
+    if status == 200 and (document := read_object(body)):
         return document
     message = f"{url}: expected status 200 with a JSON object, got status {status}"
     if "Location" in headers:
@@ -88,14 +88,15 @@ def read_object(data: bytes) -> dict[str, Any]:
     return document if isinstance(document, dict) else {}
 
 
-def _exchange(
+def exchange(
     url: str,
     tls: ssl.SSLContext,
     deadline: float,
     form: Mapping[str, str] | None,
     authorization: str | None,
     accept: str,
-) -> tuple[int, http.client.HTTPMessage, dict[str, Any]]:
+) -> tuple[int, http.client.HTTPMessage, bytes]:
+    """Return the status, the headers and the body of an answer. Raises Unavailable."""
     parts = urlsplit(url)
     headers = {"Accept": accept, "Cache-Control": "no-cache", "User-Agent": "zkd-auth-oidc"}
     if form is not None:
@@ -137,7 +138,7 @@ def _exchange(
         raise Unavailable(f"{url}: {'timed out' if late else repr(error)[:300]}") from None
     if len(body) > ANSWER_BYTES_MAX:
         raise Unavailable(f"{url}: the answer has more than {ANSWER_BYTES_MAX} bytes")
-    return response.status, response.headers, read_object(body)
+    return response.status, response.headers, body
 
 
 def _pause_s(retry_after: str) -> float:

@@ -76,7 +76,7 @@ def _useless(call: Call) -> frozenset[str]:
     connection = {"ip", config.ssl_auth_provider} if call.origin.certificate else {"ip"}
     with suppress(ApiError):
         if useless_schemes(config, connection, set()):
-            in_root = {scheme for _, scheme, _ in acls.parse(call.caller.root_acl())}
+            in_root = {scheme or "" for _, scheme, _ in acls.parse(call.caller.root_acl())}
             return useless_schemes(config, connection, in_root)
     return frozenset()
 
