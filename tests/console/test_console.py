@@ -422,6 +422,7 @@ def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
     tab.page.keyboard.press("Escape")
     for path, button, text in [
         ("/app", "Edit ACL", "Add entry"),
+        ("/app", "Edit subtree ACLs", "Add entry"),
         ("/app", "Export", "left out"),
         ("/app", "Duplicate", "New path"),
         ("/locks", "Delete subtree", "to confirm"),

@@ -28,6 +28,7 @@ VALUES: Mapping[str, Sequence[object]] = {
     "q": ["Q"],
     "acl": [[{"scheme": "world", "id": "anyone", "perms": "cdrwa"}]],
     "aversion": [0],
+    "mode": ["replace"],
     "to": ["/copied"],
     "members": ["all"],
     "name": ["disk-full"],

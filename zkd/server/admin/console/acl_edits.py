@@ -6,7 +6,7 @@ Errors name an entry by its number, because its ID may be a secret.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from zkd.config.gate import LETTERS, letters
@@ -35,15 +35,13 @@ def entries(
 ) -> list[AclEntry]:
     """The entries for the field `acl`, which is to replace the entries `present`. `digest_of`
     makes an ID of `USER:PASSWORD`. Raises ApiError."""
-    if not isinstance(given, list) or not given:
-        raise ApiError("bad_request", "`acl` must be a list with at least one entry.")
     hashes: dict[str, dict[str, set[int]]] = {}
     for perms, scheme, id_ in present:
         if scheme == DIGEST and id_ is not None:
             user, _, hashed = id_.partition(":")
             hashes.setdefault(user, {}).setdefault(hashed, set()).add(perms)
     found: list[AclEntry] = []
-    for number, fields in enumerate(given, 1):
+    for number, fields in _numbered(given):
         try:
             perms, scheme, id_, password = _fields(fields)
             if password:
@@ -55,6 +53,27 @@ def entries(
             raise refusal(number, str(error)) from None
         found.append((perms, scheme, id_))
     return found
+
+
+def removed_entries(given: object) -> list[AclEntry]:
+    """The entries for the field `acl`, which are to be removed. Their scheme may have no plugin
+    any more, and a digest ID needs no hash. Raises ApiError."""
+    found: list[AclEntry] = []
+    for number, fields in _numbered(given):
+        try:
+            perms, scheme, id_, password = _fields(fields)
+        except ValueError as error:
+            raise refusal(number, str(error)) from None
+        if password or not id_ or scheme == "auth":
+            raise refusal(number, "enter the scheme and the ID as the ACLs have them")
+        found.append((perms, scheme, id_.removesuffix(f":{MASK}") if scheme == DIGEST else id_))
+    return found
+
+
+def _numbered(given: object) -> Iterable[tuple[int, object]]:
+    if not isinstance(given, list) or not given:
+        raise ApiError("bad_request", "`acl` must be a list with at least one entry.")
+    return enumerate(given, 1)
 
 
 def refusal(number: int, text: str) -> ApiError:

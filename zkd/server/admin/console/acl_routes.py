@@ -51,11 +51,8 @@ def set_acl(call: Call) -> Json:
     write_routes.require_czxid(call, path)
     if version != node.stat[AVERSION : AVERSION + len(version)]:
         raise write_routes.refusal(Err.BAD_VERSION)
-    try:
-        new = _stored(call, path, acls.parse(node.acl))
-    except TooLong as error:
-        text = f"This ACL is longer than {error.key} allows ({error.limit})."
-        raise ApiError("too_large", text) from None
+    default = DefaultAcls(call.config.default_acls).of(path)
+    new = given_acl(call, acls.parse(node.acl), default.acl if default else None)
     lost = [
         one for one in LOSSES if caller.may(node.acl, one, path) and not caller.may(new, one, path)
     ]
@@ -66,13 +63,38 @@ def set_acl(call: Call) -> Json:
     return {"path": path, "stat": values.stat_fields(Stat.decode(reply))}
 
 
-def _stored(call: Call, path: str, present: tuple[acls.AclEntry, ...]) -> bytes | None:
-    """The ACL of the request as the leader will store it: with `auth` expanded, and with the
-    default ACL in place of the open one. Raises TooLong and ApiError."""
-    config, identities = call.config, call.caller.identities
+def given_acl(
+    call: Call, present: tuple[acls.AclEntry, ...], default: bytes | None
+) -> bytes | None:
+    """The ACL of the request as the leader will store it: with `auth` expanded, and with `default`
+    in place of the open ACL. Raises ApiError."""
     entries = acl_edits.entries(call.body.get("acl"), present, partial(_digest_of, call))
-    limits = acls.Limits(config.acl_limit_entries, config.acl_limit_bytes)
-    limits.check(len(entries), 0)
+    try:
+        _limits(call).check(len(entries), 0)
+        _require_known(call, entries)
+        is_open = set(entries) == set(acls.parse(None))
+        return stored(call, list(acls.parse(default)) if is_open else entries)
+    except TooLong as error:
+        text = f"This ACL is longer than {error.key} allows ({error.limit})."
+        raise ApiError("too_large", text) from None
+    except ClientRefusal as error:
+        if type(error) is not ClientRefusal:
+            raise
+    text = "The scheme `auth` stands for your login, which cannot be named in an ACL."
+    raise ApiError("bad_request", text)
+
+
+def stored(call: Call, entries: list[acls.AclEntry]) -> bytes | None:
+    """The form in which the leader stores entries for the caller. Raises ClientRefusal."""
+    with call.console.site.schemes.deciding() as registry:
+        return acls.fix_up(entries, call.caller.identities, registry, _limits(call))
+
+
+def _limits(call: Call) -> acls.Limits:
+    return acls.Limits(call.config.acl_limit_entries, call.config.acl_limit_bytes)
+
+
+def _require_known(call: Call, entries: list[acls.AclEntry]) -> None:
     with call.console.site.schemes.deciding() as registry:
         for number, (_, scheme, id_) in enumerate(entries, 1):
             if scheme == "auth":
@@ -81,16 +103,6 @@ def _stored(call: Call, path: str, present: tuple[acls.AclEntry, ...]) -> bytes 
                 raise acl_edits.refusal(number, "no plugin of this server provides its scheme")
             if not registry.is_valid(str(scheme), str(id_)):
                 raise acl_edits.refusal(number, f"this is not a valid ID of the scheme {scheme}")
-        is_open = set(entries) == set(acls.parse(None))
-        if is_open and (default := DefaultAcls(config.default_acls).of(path)):
-            entries = list(acls.parse(default.acl))
-        try:
-            return acls.fix_up(entries, identities, registry, limits)
-        except ClientRefusal as error:
-            if type(error) is not ClientRefusal:
-                raise
-    text = "The scheme `auth` stands for your login, which cannot be named in an ACL."
-    raise ApiError("bad_request", text)
 
 
 def _digest_of(call: Call, login: str) -> str:

@@ -14,6 +14,7 @@ FIELDS: Final = {
     "prefix": ("string", "Return only names that start with this prefix."),
     "sort": ("string", "The order that docs/api.md names; after `-`, the largest come first."),
     "acl": ("array", "Entries with `scheme`, `id`, `perms` and, for digest, perhaps `password`."),
+    "mode": ("string", "What is done with the entries: add, remove or replace."),
     "aversion": ("integer", "The expected version of the ACL."),
     "force": ("boolean", "Set the ACL even if the caller loses READ or ADMIN."),
     "operation": ("string", "An operation of `zkd shell why`, such as get (the default) or set."),

@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from dataclasses import asdict
+from itertools import islice
 from typing import Final
 
 from zkd.base.errors import OperatorError
@@ -18,14 +19,15 @@ from zkd.client import requests as rq
 from zkd.local import rewriting
 from zkd.restore.as_user import SKIP, UserPlan
 from zkd.restore.live import CHANGE, CREATE, DELETE
-from zkd.server.admin.console import batches, restore_plans
-from zkd.server.admin.console.call import Call
+from zkd.server.admin.console import acl_edits, batches, restore_plans, values
+from zkd.server.admin.console.call import DATA_BYTES, Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.restore_plans import Planned, Wish
 from zkd.server.admin.console.values import Json
 
 STEPS_MAX: Final = 50
 """The most listed steps of each kind."""
+DIFFERENCES_MAX: Final = 10
 WRITE_WITHIN_S: Final = 60
 COUNTS: Final = {DELETE: "deleted", CHANGE: "changed", SKIP: "skipped", CREATE: "created"}
 """The field that counts each kind of step. Steps are listed in this order, losses first."""
@@ -41,7 +43,7 @@ def plan(call: Call) -> Json:
             rewriting.Session(call.console.site.runtime_dir()).close()
         except OperatorError as error:
             refusals = [*refusals, batches.counters_refused(error.what)]
-    return _described(wish, planned) | {"refusals": refusals}
+    return _described(wish, planned) | {"refusals": refusals, "differences": _differences(planned)}
 
 
 def restore(call: Call) -> Json:
@@ -74,6 +76,8 @@ def _described(wish: Wish, planned: Planned) -> Json:
         "widened": len(planned.warnings.widened),
         "widened_acls": [asdict(one) for one in planned.warnings.widened[:STEPS_MAX]],
         "gains": [asdict(gain) for gain in dict.fromkeys(gains)],
+        "admitted": len(planned.warnings.admitted),
+        "admitted_to_created": [asdict(gain) for gain in planned.warnings.admitted[:STEPS_MAX]],
         "exceeded_limits": planned.warnings.exceeded,
         "steps": [
             {"op": step.verb, "path": step.path, "detail": step.detail}
@@ -81,6 +85,25 @@ def _described(wish: Wish, planned: Planned) -> Json:
             for step in own
         ],
     }
+
+
+def _differences(planned: Planned) -> list[Json]:
+    """The two sides of the first changed znodes. A plan has only znodes that the caller may read
+    then and now. The znodes share the limit that one read has for its data."""
+    pairs = ((path, old, new) for path, old, new in planned.plan.changes if old and new)
+    some = list(islice(pairs, DIFFERENCES_MAX))
+    found = []
+    for path, old, new in some:
+        data = [values.data_fields(node[0], DATA_BYTES // len(some)) for node in (old, new)]
+        acls = [acl_edits.shown(node[2], may_administer=False) for node in (old, new)]
+        found.append(
+            {
+                "path": path,
+                "data": None if old[0] == new[0] else data,
+                "acl": None if old[2] == new[2] else acls,
+            }
+        )
+    return found
 
 
 def _carry_out(call: Call, wish: Wish, plan: UserPlan) -> None:

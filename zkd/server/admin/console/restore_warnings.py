@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 
-from zkd.config.gate import Need, meets
+from zkd.config.gate import UNKNOWN, Need, meets
 from zkd.jute.protocol import Perm
 from zkd.restore import consequences
 from zkd.restore.as_user import UserPlan
-from zkd.restore.consequences import HARD_QUOTA, TENANT, Change, ExceededLimit, WidenedAcl
+from zkd.restore.consequences import HARD_QUOTA, TENANT, Change, ExceededLimit, Gain, WidenedAcl
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
 from zkd.snapshots.current import CACHE_BYTES, CurrentTree
@@ -26,9 +26,11 @@ from zkd.tree.state import TreeState
 
 @dataclass(frozen=True, slots=True)
 class Warnings:
-    """`exceeded`: as JSON for this caller. `refusals`: why the leader would refuse a write."""
+    """`admitted`: who gets access to the created znodes. `exceeded`: as JSON for this caller.
+    `refusals`: why the leader would refuse a write."""
 
     widened: list[WidenedAcl]
+    admitted: list[Gain]
     exceeded: list[Json]
     refusals: list[str]
 
@@ -50,7 +52,7 @@ def of(call: Call, plan: UserPlan, present: CurrentTree, past: Rows) -> Warnings
     if outside := _outside_tenant(call, plan, present):
         refusals.append(f"Your tenant may not add znodes or data at {outside}.")
     limits = [_shown(call, present, one) for one in exceeded]
-    return Warnings(list(_widened(call, plan, past)), limits, refusals)
+    return Warnings(list(_widened(call, plan, past)), _admitted(call, plan), limits, refusals)
 
 
 def _widened(call: Call, plan: UserPlan, past: Rows) -> Iterator[WidenedAcl]:
@@ -66,6 +68,17 @@ def _widened(call: Call, plan: UserPlan, past: Rows) -> Iterator[WidenedAcl]:
             gains = consequences.gains(before[2], default.acl if default else after[2])
         if gains:
             yield WidenedAcl(path, gains)
+
+
+def _admitted(call: Call, plan: UserPlan) -> list[Gain]:
+    """A deleted znode returns with its ACL, which may name users who were removed since then."""
+    defaults = DefaultAcls(call.config.default_acls)
+    created: dict[bytes | None, None] = {}
+    for path, before, after in plan.changes:
+        if before is None and after is not None:
+            default = defaults.of(path) if after[2] is None else None
+            created[default.acl if default else after[2]] = None
+    return list(dict.fromkeys(gain for acl in created for gain in consequences.gains(UNKNOWN, acl)))
 
 
 def _outside_tenant(call: Call, plan: UserPlan, present: CurrentTree) -> str | None:

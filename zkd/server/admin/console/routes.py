@@ -8,6 +8,7 @@ from typing import Final
 
 from zkd.config.gate import Need
 from zkd.server.admin.console import (
+    acl_plan_routes,
     acl_routes,
     backup_routes,
     change_routes,
@@ -83,6 +84,10 @@ ROUTES: Final = (
     Route("GET", "/acl", "acl", acl_routes.acl, Need.ACLS, "path!"),
     Route("PUT", "/acl", "set_acl", acl_routes.set_acl, Need.WRITE, "path! czxid",
           "acl! aversion! force", "write"),
+    Route("POST", "/subtree/acl/plan", "acl_plan", acl_plan_routes.plan, Need.WRITE, "path!",
+          "mode! acl!", "restore"),
+    Route("POST", "/subtree/acl", "set_acls", acl_plan_routes.carry_out, Need.WRITE, "path!",
+          "mode! acl! plan! force", "restore"),
     Route("GET", "/subtree/export", "export", subtree_routes.export, Need.ACLS, "path!",
           threads="long"),
     Route("GET", "/subtree/deletion", "deletion", subtree_routes.deletion, Need.ACLS, "path!",

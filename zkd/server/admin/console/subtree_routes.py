@@ -163,6 +163,11 @@ def _counter_parts(path: str, counter: int) -> list[bytes]:
 # -- reading -------------------------------------------------------------------------------------
 
 
+def without_data(call: Call, command: str) -> Subtree:
+    """The stats and ACLs of the subtree at the argument `path`. `command` has no such limit."""
+    return _read(call, call.path(), ZNODES_MAX, command, with_data=False)
+
+
 def _read(call: Call, top: str, most: int, command: str, *, with_data: bool) -> Subtree:
     """Read a subtree of at most `most` znodes. `command` can do the same without a limit.
     /zookeeper is no part of the subtree at the root."""

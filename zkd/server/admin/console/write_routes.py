@@ -6,6 +6,7 @@ the caller. So the leader checks the ACL, and the audit log and the history name
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import Final
 
@@ -109,19 +110,29 @@ class Session(ExitStack):
 
     def write(self, op: int, body: bytes) -> Reader:
         """Send a request, and return a reader of its reply. Raises ApiError."""
-        if HEADER_BYTES + len(body) > (limit := self._call.config.jute_maxbuffer):
+        ((err, reply),) = self._exchange([(op, body)])
+        if err:
+            raise refusal(err)
+        return reply
+
+    def write_each(self, requests: Sequence[tuple[int, bytes]]) -> list[int]:
+        """Send independent requests without waiting, and return their error codes. Raises
+        ApiError."""
+        return [err for err, _ in self._exchange(requests)]
+
+    def _exchange(self, requests: Sequence[tuple[int, bytes]]) -> list[tuple[int, Reader]]:
+        limit = self._call.config.jute_maxbuffer
+        if any(HEADER_BYTES + len(body) > limit for _, body in requests):
             text = f"The request is larger than jute.maxbuffer ({limit} bytes)."
             raise ApiError("too_large", text)
         session = self.begin()
         try:
-            session.request(op, body)
-            err, reply = session.reply()
+            for op, body in requests:
+                session.request(op, body)
+            return [session.reply() for _ in requests]
         except (OSError, OperatorError) as error:
             outcome = "The change may have been applied. Read the znode again to find out."
             raise ApiError("unavailable", f"{NO_WRITES} {outcome}") from error
-        if err:
-            raise refusal(err)
-        return reply
 
     def begin(self) -> TrustedSession:
         """Open the session unless it is open. Raises ApiError."""

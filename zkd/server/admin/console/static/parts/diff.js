@@ -30,9 +30,9 @@ function linesOf(before, after) {
   });
 }
 
-export function Diff({ before, after, label }) {
+export function Diff({ before, after, label, same = "The data is identical." }) {
   const lines = useMemo(() => linesOf(before, after), [before, after]);
-  if (before === after) return html`<p class="muted padded">The data is identical.</p>`;
+  if (before === after) return html`<p class="muted padded">${same}</p>`;
   const line = ({ kind, text }) => html`
     <div class=${kind}><span class="sign">${SIGNS[kind] ?? " "}</span><${Text} value=${text} lines /></div>
   `;

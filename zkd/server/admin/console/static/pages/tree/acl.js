@@ -1,6 +1,7 @@
 // Changes the ACL of a znode, if the ACL still has the version that the user began with.
 
 import { get, send } from "../../lib/api.js";
+import { count, plural } from "../../lib/format.js";
 import { html, useRef, useState } from "../../lib/libraries.js";
 import { useApi } from "../../lib/load.js";
 import { Confirm } from "../../parts/dialog.js";
@@ -26,9 +27,32 @@ const COLUMNS = [
 
 export const AclTable = ({ label, acl }) => html`<${Table} label=${label} columns=${COLUMNS} rows=${acl} />`;
 
+/** An ACL with one entry in each line, for a comparison. */
+export const aclText = (acl) => acl.map(({ scheme, id, perms }) => visible(`${scheme}:${id}:${perms}`)).join("\n");
+
+/** Who gains or loses which permissions. `total` counts the grants that the server has not listed too. */
+export function Grants({ grants, total = grants.length, verb }) {
+  const grant = ({ scheme, id, perms, znodes }) => html`
+    <li>
+      <span class="mono"><${Text} value=${`${scheme}:${id}`} /></span> ${verb} ${[...perms].map((letter) => PERMISSIONS[letter]).join(", ")}
+      ${znodes && ` at ${plural(znodes, "znode")}`}
+    </li>
+  `;
+  return html`<ul>${grants.map(grant)}${total > grants.length && html`<li>and ${count(total - grants.length)} more</li>`}</ul>`;
+}
+
 const takesPassword = ({ scheme, id }) => scheme === "digest" && !id.includes(":");
 
-function Entry({ entry, number, schemes, onChange, onRemove }) {
+/** The entries as the API takes them. */
+export const sent = (entries) => entries.map(({ password, ...entry }) => (takesPassword(entry) ? { ...entry, password } : entry));
+
+/** An entry to be filled in, with the scheme of the user's own login. */
+export function newEntry(me, schemes) {
+  const scheme = me.identities.find((one) => schemes.includes(one.scheme))?.scheme ?? "auth";
+  return { scheme, id: "", perms: "r" };
+}
+
+function Entry({ entry, number, schemes, asksPassword, onChange, onRemove }) {
   const { scheme, id, perms, password = "" } = entry;
   const toggle = (letter) =>
     Object.keys(PERMISSIONS)
@@ -52,6 +76,7 @@ function Entry({ entry, number, schemes, onChange, onRemove }) {
           readonly=${Object.hasOwn(FIXED_IDS, scheme)} onInput=${({ target }) => onChange({ id: target.value })}
           autocomplete="off" autocapitalize="off" spellcheck=${false} />
         ${
+          asksPassword &&
           takesPassword(entry) &&
           html`<input type="password" aria-label="Password" placeholder="password" value=${password}
             autocomplete="new-password" onInput=${({ target }) => onChange({ password: target.value })} />`
@@ -66,12 +91,30 @@ function Entry({ entry, number, schemes, onChange, onRemove }) {
   `;
 }
 
-function Editor({ path, onDone, onClose }) {
+/** The fields of some entries, and the button that adds one. */
+export function Entries({ entries, schemes, me, asksPassword = true, onChange }) {
+  const add = useRef();
+
+  function remove(index) {
+    onChange(entries.toSpliced(index, 1));
+    add.current.focus();
+  }
+
+  const fields = (entry, index) => html`
+    <${Entry} entry=${entry} number=${index + 1} schemes=${schemes} asksPassword=${asksPassword} onRemove=${() => remove(index)}
+      onChange=${(change) => onChange(entries.with(index, { ...entry, ...change }))} />
+  `;
+  return html`
+    <div>${entries.map(fields)}</div>
+    <div><button type="button" class="button" ref=${add} onClick=${() => onChange([...entries, newEntry(me, schemes)])}>Add entry</button></div>
+  `;
+}
+
+function Editor({ path, me, onDone, onClose }) {
   const base = useApi("acl", { path });
   const [edited, setEdited] = useState(null);
   const [current, setCurrent] = useState(null);
   const [lockout, setLockout] = useState(null);
-  const add = useRef();
   const entries = edited ?? base.data?.acl;
 
   function edit(changed) {
@@ -80,10 +123,9 @@ function Editor({ path, onDone, onClose }) {
   }
 
   async function save() {
-    const acl = entries.map(({ password, ...entry }) => (takesPassword(entry) ? { ...entry, password } : entry));
     const { aversion, czxid } = current ?? base.data;
     try {
-      await send("PUT", "acl", { path, czxid }, { acl, aversion, force: Boolean(lockout) });
+      await send("PUT", "acl", { path, czxid }, { acl: sent(entries), aversion, force: Boolean(lockout) });
     } catch (error) {
       if (error.code === "lockout") setLockout(error.message);
       else if (error.code === "bad_version") await get("acl", { path }).then(setCurrent);
@@ -91,11 +133,6 @@ function Editor({ path, onDone, onClose }) {
       return false;
     }
     return onDone();
-  }
-
-  function remove(index) {
-    edit(entries.toSpliced(index, 1));
-    add.current.focus();
   }
 
   const form = ({ schemes }) => html`
@@ -108,18 +145,7 @@ function Editor({ path, onDone, onClose }) {
       <${AclTable} label="The present ACL" acl=${current.acl} />
     `
     }
-    <div>
-      ${entries.map(
-        (entry, index) => html`
-        <${Entry} entry=${entry} number=${index + 1} schemes=${schemes} onRemove=${() => remove(index)}
-          onChange=${(change) => edit(entries.with(index, { ...entry, ...change }))} />
-      `,
-      )}
-    </div>
-    <div>
-      <button type="button" class="button" ref=${add}
-        onClick=${() => edit([...entries, { scheme: schemes.includes("digest") ? "digest" : "auth", id: "", perms: "r" }])}>Add entry</button>
-    </div>
+    <${Entries} entries=${entries} schemes=${schemes} me=${me} onChange=${edit} />
     ${lockout && html`<${Notice} tone="warning" role="alert" title="Not saved: you would lock yourself out">${lockout} Only the superuser or a user with the admin permission could undo that.<//>`}
   `;
   const verb = lockout ? "Save anyway" : current ? "Overwrite" : "Save";
@@ -132,15 +158,15 @@ function Editor({ path, onDone, onClose }) {
   `;
 }
 
-export function EditAcl({ path, onChange }) {
+export function EditAcl({ path, me, onChange }) {
   const [open, setOpen] = useState(false);
   return html`
     <button type="button" class="button" onClick=${() => setOpen(true)}>Edit ACL</button>
-    ${open && html`<${Editor} path=${path} onDone=${onChange} onClose=${() => setOpen(false)} />`}
+    ${open && html`<${Editor} path=${path} me=${me} onDone=${onChange} onClose=${() => setOpen(false)} />`}
   `;
 }
 
 /** The same button for a znode that the user may not read, if the user may change its ACL. */
-export function RepairAcl({ path, onChange }) {
-  return useApi("acl", { path }).data?.may_administer && html`<${EditAcl} path=${path} onChange=${onChange} />`;
+export function RepairAcl({ path, me, onChange }) {
+  return useApi("acl", { path }).data?.may_administer && html`<${EditAcl} path=${path} me=${me} onChange=${onChange} />`;
 }

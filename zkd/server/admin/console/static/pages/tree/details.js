@@ -7,6 +7,7 @@ import { Bar, Facts } from "../../parts/layout.js";
 import { PathLink, SessionLink } from "../../parts/links.js";
 import { Message } from "../../parts/text.js";
 import { AclTable, EditAcl, PERMISSIONS } from "./acl.js";
+import { EditSubtreeAcls } from "./subtree-acls.js";
 
 const mono = (text) => html`<span class="mono">${text}</span>`;
 
@@ -40,6 +41,8 @@ function Quota({ quota }) {
 }
 
 export function Details({ znode: { path, stat, acl, quota, ttl_ms, allowed }, me, onChange }) {
+  const editing = { path, me, onChange };
+  const hasSubtree = stat.num_children > 0 && !/^\/zookeeper(\/|$)/.test(path);
   const facts = [
     ["Created", stat.ctime ? dateAndClock(stat.ctime) : MISSING],
     ["Changed", stat.mtime ? dateAndClock(stat.mtime) : MISSING],
@@ -59,7 +62,7 @@ export function Details({ znode: { path, stat, acl, quota, ttl_ms, allowed }, me
     <${Facts} facts=${facts} />
     <div class="section with-action">
       <h3>ACL <span class="about">your permissions: ${[...allowed].map((letter) => PERMISSIONS[letter]).join(", ")}</span></h3>
-      ${me.may_write && allowed.includes("a") && html`<${EditAcl} path=${path} onChange=${onChange} />`}
+      ${me.may_write && allowed.includes("a") && html`<div class="actions"><${EditAcl} ...${editing} />${hasSubtree && html`<${EditSubtreeAcls} ...${editing} />`}</div>`}
     </div>
     <${AclTable} label="ACL" acl=${acl} />
     <h3 class="section">Quota</h3>

@@ -9,7 +9,8 @@ import { Diff } from "../../parts/diff.js";
 import { Icon } from "../../parts/icon.js";
 import { Client, SessionLink } from "../../parts/links.js";
 import { Empty, Loaded, More } from "../../parts/states.js";
-import { Message, Text, visible } from "../../parts/text.js";
+import { Message, Text } from "../../parts/text.js";
+import { aclText } from "./acl.js";
 import { useRestore, zxidBefore } from "./restore.js";
 
 export const OPERATIONS = {
@@ -33,7 +34,7 @@ export function Author({ change }) {
 function AclComparison({ path, change }) {
   const at = (zxid) => get("history/acl", { path, zxid }).catch((error) => (isHidden(error) ? {} : Promise.reject(error)));
   const result = useLoad(change.zxid, () => Promise.all([zxidBefore(change.zxid), change.zxid].map(at)));
-  const text = ({ acl = [] }) => acl.map(({ scheme, id, perms }) => visible(`${scheme}:${id}:${perms}`)).join("\n");
+  const text = ({ acl = [] }) => aclText(acl);
   const diff = ([before, after]) => html`
     ${!(before.acl && after.acl) && html`<p class="note">One of the ACLs is not in the history, or you do not have permission to read it.</p>`}
     ${
@@ -84,9 +85,11 @@ function Comparison({ path, change, others }) {
 function Change({ path, change, changes, open, onToggle, onRestore }) {
   const isDeletion = change.op === "delete";
   // A deleted znode returns with both its data and its ACL.
-  const op = ["setData", "setAcl"].includes(change.op) && changes[0].op !== "delete" ? change.op : undefined;
+  const isWhole = isDeletion || changes[0].op === "delete";
+  const op = isWhole ? undefined : change.op === "setAcl" ? "setAcl" : "setData";
+  const offersParts = !isWhole && change.op === "create";
   const restore = () =>
-    onRestore({ path, zxid: isDeletion ? zxidBefore(change.zxid) : change.zxid, scope: "znode", op });
+    onRestore({ path, zxid: isDeletion ? zxidBefore(change.zxid) : change.zxid, scope: "znode", op, offersParts });
   const others = changes.filter((other) => other.zxid !== change.zxid && hasData(other));
   return html`
     <li>

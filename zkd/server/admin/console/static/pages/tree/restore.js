@@ -1,20 +1,28 @@
 // The dialog that shows the plan of a restore, and carries out exactly that plan.
 
 import { send } from "../../lib/api.js";
+import { readable } from "../../lib/bytes.js";
 import { count, moment, plural } from "../../lib/format.js";
 import { html, useState } from "../../lib/libraries.js";
 import { useLoad } from "../../lib/load.js";
 import { Choice } from "../../parts/controls.js";
 import { Confirm } from "../../parts/dialog.js";
+import { Diff } from "../../parts/diff.js";
 import { Badge, Notice } from "../../parts/layout.js";
 import { Loading } from "../../parts/states.js";
 import { Message, Text } from "../../parts/text.js";
+import { aclText, Grants } from "./acl.js";
 
 // The server takes up to 20 s for a plan, and 60 s for the writes.
 const PATIENCE_MS = 120000;
 const SCOPES = [
   ["missing", "Only missing znodes"],
   ["subtree", "Whole subtree"],
+];
+const PARTS = [
+  ["setData", "Data"],
+  ["setAcl", "ACL"],
+  ["", "Data and ACL"],
 ];
 const STEPS = {
   create: ["Create", "good"],
@@ -53,8 +61,7 @@ const outcome = (plan) =>
     .join(", ");
 
 /** Who gains access, and which limits are exceeded. */
-function Consequences({ plan: { op, widened, widened_acls, gains, exceeded_limits } }) {
-  const gain = ({ scheme, id, perms }) => html`<li><span class="mono"><${Text} value=${`${scheme}:${id}`} /></span> gains ${perms}</li>`;
+function Consequences({ plan: { op, widened, widened_acls, gains, admitted, admitted_to_created, exceeded_limits } }) {
   const limit = ({ kind, name, unit, limit: most, usage }) => html`
     <li>The ${LIMITS[kind]}${name !== null && html` <span class="mono"><${Text} value=${name} /></span>: ${count(usage)} of ${count(most)} ${unit}`}</li>
   `;
@@ -62,8 +69,25 @@ function Consequences({ plan: { op, widened, widened_acls, gains, exceeded_limit
   const where = `At ${paths.join(", ")}${widened > paths.length ? ` and ${count(widened - paths.length)} more` : ""}:`;
   const title = op === "setData" ? "More users can read the earlier data than before" : "This widens access";
   return html`
-    ${widened > 0 && html`<${Notice} tone="warning" title=${title}><${Text} value=${where} /><ul>${gains.map(gain)}</ul><//>`}
+    ${widened > 0 && html`<${Notice} tone="warning" title=${title}><${Text} value=${where} /><${Grants} grants=${gains} verb="gains" /><//>`}
+    ${admitted > 0 && html`<${Notice} title="Deleted znodes return with their ACLs"><${Grants} grants=${admitted_to_created} total=${admitted} verb="gets" /><//>`}
     ${exceeded_limits.length > 0 && html`<${Notice} tone="warning" title="This exceeds limits"><ul>${exceeded_limits.map(limit)}</ul><//>`}
+  `;
+}
+
+/** What the restore does to the data and the ACL of one znode. */
+function Difference({ difference: { path, data, acl }, open }) {
+  const [isOpen, setOpen] = useState(open);
+  const sides = () => html`
+    ${data?.some((side) => (side.decompressed ?? side).truncated) && html`<p class="note">Only the beginning of the data is compared.</p>`}
+    ${data && html`<${Diff} label="Difference of the data" before=${readable(data[0])} after=${readable(data[1])} same="The bytes differ, but not the text that is compared." />`}
+    ${acl && html`<${Diff} label="Difference of the ACL" before=${aclText(acl[0])} after=${aclText(acl[1])} same="The ACLs differ only in password hashes." />`}
+  `;
+  return html`
+    <details class="difference" open=${isOpen} onToggle=${({ target }) => setOpen(target.open)}>
+      <summary>Difference at <span class="mono"><${Text} value=${path} /></span> <span class="note">− now, + afterwards</span></summary>
+      ${isOpen && sides()}
+    </details>
   `;
 }
 
@@ -89,20 +113,23 @@ function Plan({ plan }) {
     `
     }
     <${Consequences} plan=${plan} />
+    ${plan.differences.map((one, index) => html`<${Difference} key=${one.path} difference=${one} open=${index === 0} />`)}
+    ${changed > plan.differences.length && html`<p class="note">For the other differences, see the History of each znode.</p>`}
     ${plan.refusals.map((text) => html`<${Notice} tone="critical" title="This would be refused"><${Message} value=${text} /><//>`)}
     ${created + changed + deleted === 0 && html`<p>There is nothing to restore.</p>`}
     ${!plan.shows_deleted && html`<p class="note">Deleted znodes are restored only for users with the admin permission on /.</p>`}
   `;
 }
 
-function Restore({ path, zxid, scope: first, op, onDone, onClose }) {
+function Restore({ path, zxid, scope: first, op: firstOp, offersParts, onDone, onClose }) {
+  const [op, setOp] = useState(firstOp);
   const [scope, setScope] = useState(first);
   const [round, setRound] = useState(0);
   const parameters = { path, zxid, scope, ...(op && { op }) };
   const [title, kept] = UNDOABLE[op] ?? [scope === "znode" ? "Restore this version?" : "Restore the earlier state?"];
   // An error is part of the result: a plan is too expensive to be repeated unasked.
   const load = () => send("GET", "restore", parameters, undefined, PATIENCE_MS).catch((error) => ({ error }));
-  const { data } = useLoad(`${scope} ${round}`, load);
+  const { data } = useLoad(`${scope} ${op} ${round}`, load);
   const isReady = data?.created + data?.changed + data?.deleted > 0;
 
   async function restore() {
@@ -115,13 +142,14 @@ function Restore({ path, zxid, scope: first, op, onDone, onClose }) {
   }
 
   return html`
-    <${Confirm} title=${title} verb="Restore"
+    <${Confirm} title=${title} verb="Restore" kind="wide"
       tone=${data?.deleted || data?.widened ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore} onClose=${onClose}>
       <p>
         <span class="mono"><${Text} value=${path} /></span> as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}zxid <span class="mono">${zxid}</span>.
         ${scope === "znode" && " Its children stay as they are."}${kept && ` ${kept}`}
       </p>
       ${scope !== "znode" && !op && html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`}
+      ${offersParts && html`<div><${Choice} label="What to restore" options=${PARTS} value=${op} onChange=${setOp} /></div>`}
       ${!data && html`<${Loading} />`}
       ${data?.error && html`<${Notice} tone="warning" role="alert" title="There is no plan"><${Message} value=${data.error.message} /><//>`}
       ${data?.plan && html`<${Plan} plan=${data} />`}
@@ -130,7 +158,7 @@ function Restore({ path, zxid, scope: first, op, onDone, onClose }) {
 }
 
 /**
- * Returns `ask({ path, zxid, scope, op })`, which opens the dialog, and `view`, which has the dialog and
+ * Returns `ask({ path, zxid, scope, op, offersParts })`, which opens the dialog, and `view`, which has the dialog and
  * the result of the last restore. `restores` counts the restores.
  */
 export function useRestore(onChange) {

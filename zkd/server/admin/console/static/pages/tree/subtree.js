@@ -17,7 +17,7 @@ const KEEP_FILE_MS = 60000;
 const mono = (text) => html`<span class="mono"><${Text} value=${text} /></span>`;
 
 /** A notice about the znodes of a { count, paths }, unless there are none. */
-function Some({ some, tone = "warning", title, children }) {
+export function Some({ some, tone = "warning", title, children }) {
   const paths = some.paths.slice(0, NAMED);
   return (
     some.count > 0 &&
@@ -166,7 +166,7 @@ export function SubtreeTools({ path, result: { data: znode, error }, me, onChang
     ${znode && open(Export, "Export")}
     ${mayChange && znode.kind !== "ephemeral" && open(Duplicate, "Duplicate")}
     ${mayChange && znode.stat.num_children > 0 && open(Delete, "Delete subtree", "risky")}
-    ${me.may_write && error?.code === "no_auth" && html`<${RepairAcl} path=${path} onChange=${onChange} />`}
+    ${me.may_write && error?.code === "no_auth" && html`<${RepairAcl} path=${path} me=${me} onChange=${onChange} />`}
     ${dialog && html`<${dialog.view} path=${path} onDone=${onChange} onClose=${() => setDialog(null)} />`}
   `;
 }
