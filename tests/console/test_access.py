@@ -172,6 +172,20 @@ def test_names_read_well_and_idle_paths_are_not_ranked(tab: Tab) -> None:
     tab.page.unroute("**/api/v1/top*")
 
 
+def test_a_name_has_a_whole_line_on_a_phone(tab: Tab) -> None:
+    row = {"id": "0x1", "address": "10.0.0.7:50312", "user": "alexandra.montgomery@example.org"}
+    page = {"standalone": False, "silent_members": [], "total": 1, "matching": 1, "sessions": [row]}
+    wide = tab.page.viewport_size
+    assert wide is not None
+    tab.page.route("**/api/v1/sessions*", lambda route: route.fulfill(json=page))
+    tab.page.set_viewport_size({"width": 390, "height": 800})
+    tab.open("sessions")
+    lines = tab.page.locator(".client bdi").evaluate("name => name.getClientRects().length")
+    tab.page.set_viewport_size(wide)
+    tab.page.unroute("**/api/v1/sessions*")
+    assert lines == 1
+
+
 # -- undo ----------------------------------------------------------------------------------------
 
 

@@ -1,7 +1,7 @@
 // The user's identities, groups and role, and the explanation of what the ACLs allow.
 
 import { capital, dateAndClock } from "../lib/format.js";
-import { html, useRef } from "../lib/libraries.js";
+import { html, useEffect, useRef } from "../lib/libraries.js";
 import { useApi } from "../lib/load.js";
 import { go } from "../lib/router.js";
 import { Card, Facts, Notice, Page } from "../parts/layout.js";
@@ -54,6 +54,10 @@ function Identities({ me }) {
 
 function Explanation({ path, operation, me }) {
   const { data, error } = useApi("why", { path, operation }, { every: 5000 });
+  // On a phone the explanation is below the identities.
+  useEffect(() => {
+    if (data || error) scrollTo(0, document.body.scrollHeight);
+  }, [path, operation, Boolean(data || error)]);
   if (error) return html`<${Notice} tone="warning" role="alert" title="There is no explanation"><${Message} value=${error.message} /><//>`;
   if (!data) return null;
   const [tone, title] = VERDICTS[data.verdict];
