@@ -62,6 +62,10 @@ def server(installed: Passes) -> Iterator[testing.Server]:
         yield server
 
 
+def test_the_start_warns_that_roles_are_not_required(server: testing.Server) -> None:
+    until(lambda: "config.finding key=roles.required" in server.log.read_text())
+
+
 @pytest.fixture
 def passes(installed: Passes) -> Iterator[Passes]:
     yield installed

@@ -15,6 +15,7 @@ from zkd.client.text import permissions
 from zkd.config.default_acls import PREFIX
 from zkd.jute.protocol import Perm
 from zkd.plugins.auth import AuthRegistry
+from zkd.plugins.logins import super_identities
 from zkd.tree import acl as acls
 from zkd.tree.acl import SUPER, UNDECIDED, Identity
 from zkd.tree.default_acls import DefaultAcls
@@ -167,6 +168,8 @@ class _Inquiry:
         scheme, id_ = identity
         if scheme == SUPER or self.is_own or self.config is None:
             return scheme == SUPER
+        if identity in super_identities(self.config.raw).values():
+            return True
         keys = {
             "digest": "DigestAuthenticationProvider.superDigest",
             "x509": "X509AuthenticationProvider.superUser",

@@ -53,6 +53,13 @@ def client_schemes(config: Config) -> frozenset[str]:
     return enforced
 
 
+def login_key(config: Config) -> str:
+    """The key that determines `client_schemes`."""
+    if config.session_require_client_sasl_auth:
+        return "sessionRequireClientSASLAuth"
+    return "enforce.auth.schemes" if config.enforce_auth_enabled else "ssl.clientAuth"
+
+
 def login_required(config: Config) -> bool:
     """Whether the admin port shows no names and values without a login."""
     return config.admin_reading_auth or bool(client_schemes(config))
@@ -87,12 +94,7 @@ def distrusting_key(config: Config, schemes: Set[str]) -> str:
     """The key because of which `proves` is false for these schemes."""
     if config.admin_weak_schemes is not None:
         return "admin.weak.schemes"
-    if client_port_accepts(config, schemes):
-        return "admin.reading.auth"
-    if config.session_require_client_sasl_auth:
-        return "sessionRequireClientSASLAuth"
-    is_enforced = config.enforce_auth_enabled and config.enforce_auth_schemes
-    return "enforce.auth.schemes" if is_enforced else "ssl.clientAuth"
+    return "admin.reading.auth" if client_port_accepts(config, schemes) else login_key(config)
 
 
 def useless_schemes(config: Config, connection: Set[str], in_root: Set[str]) -> frozenset[str]:

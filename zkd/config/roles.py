@@ -7,13 +7,11 @@ contain a password or its hash.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from ipaddress import ip_network
 from typing import Final
 
-from zkd.config.findings import Finding, Level
 from zkd.config.kinds import Kind, ParsedValue
 
 _SCHEME: Final = r"[A-Za-z][\w.-]*"
@@ -103,17 +101,6 @@ def _read(text: str) -> ParsedValue:
 
 def _show(members: tuple[Member, ...]) -> str:
     return ",".join(f"{one.scheme}:{one.id}" for one in members)
-
-
-def unknown_schemes(raw: Mapping[str, str], provided: Collection[str]) -> Iterator[Finding]:
-    """A warning for each entry of a valid configuration whose scheme is neither built in nor in
-    `provided`."""
-    for key in (f"role.{role}" for role in Role):
-        for number, member in enumerate(_read(raw.get(key, "")).value, 1):
-            if member.scheme not in _BUILT_IN and member.scheme not in provided:
-                what = f"{key}: no plugin provides the scheme of entry {number}"
-                mend = "correct the scheme, or install and configure its plugin"
-                yield Finding(Level.WARNING, key, what, mend=mend)
 
 
 MEMBERS: Final = Kind("identities", _read, _show)

@@ -16,7 +16,7 @@ from zkd.config.servers import ServerLine
 from zkd.diagnosis import strictness
 from zkd.local import own_address
 from zkd.local.service_files import closed_files
-from zkd.plugins.checking import check_plugins
+from zkd.plugins.checking import check_plugins, with_contradictions
 from zkd.plugins.loader import check_required
 from zkd.storage.files import TREES
 from zkd.system import network
@@ -42,7 +42,8 @@ def examine_here(
         return replace(examined, config=None, findings=(*examined.findings, finding))
     plugins = check_plugins(config.raw)
     placed = (
-        replace(one, where=one.where or examined.where.get(one.key, "")) for one in plugins.findings
+        replace(one, where=one.where or examined.where.get(one.key, ""))
+        for one in with_contradictions(config, plugins)
     )
     found = (*examined.findings, *placed, *_findings(config, plugins.files))
     if measured and config.distributed:

@@ -235,7 +235,7 @@ class AuthRegistry(LoginCalls):
     def __init__(
         self, plugins: PluginSet, config: Config | None = None, *, limit_s: float = PURE_LIMIT_S
     ) -> None:
-        super().__init__(plugins.faults)
+        super().__init__(plugins.faults, config)
         self._slots: dict[str, _Slot] = {}
         named = required_auth(config or {})
         for loaded in sorted(plugins.auth, key=lambda entry: entry.source.plugin not in named):

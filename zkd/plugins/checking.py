@@ -20,10 +20,11 @@ from zkd.config import default_acls
 from zkd.config.concealed import CONCEALED
 from zkd.config.findings import Finding, Level
 from zkd.config.loader import PluginKey
-from zkd.config.roles import unknown_schemes
+from zkd.config.model import Config as ServerConfig
 from zkd.plugins import declared, loader
 from zkd.plugins.api import ENTRY_POINT_GROUP, KINDS, AuthProvider, Config, settings
 from zkd.plugins.auth import AuthRegistry
+from zkd.plugins.contradictions import contradictions
 from zkd.plugins.guard import Late, described, run_limited
 from zkd.plugins.imports import Imports
 from zkd.tree import acl as acls
@@ -48,6 +49,8 @@ class Checked:
     findings: list[Finding]
     keys: dict[str, PluginKey] = field(default_factory=dict)
     files: list[tuple[str, Path]] = field(default_factory=list)
+    providers: list[loader.Loaded[AuthProvider]] = field(default_factory=list)
+    """The auth providers of the third-party plugins, which are already closed."""
 
 
 def check_plugins(config: Config) -> Checked:
@@ -56,7 +59,7 @@ def check_plugins(config: Config) -> Checked:
     foreign = _foreign(points)
     plugins = _gather(config, foreign, with_hooks=True)
     checked = Checked(list(loader.unclaimed(config, points)))
-    checked.findings += unknown_schemes(config, {one.item.scheme for one in plugins.auth})
+    checked.providers = plugins.auth
     required = loader.required_auth(config)
     imported = {point.name for point in foreign}
     for refusal in plugins.refused:
@@ -101,6 +104,16 @@ def _probe(provider: AuthProvider) -> list[str]:
         return [f"the plugin {late} when it asked its back end"]
     except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
         return [f"the plugin failed when it asked its back end: {described(error)}"]
+
+
+def with_contradictions(config: ServerConfig, checked: Checked) -> list[Finding]:
+    """The findings of `check_plugins`, and the contradictions between settings. After an error, a
+    plugin's scheme may be missing for that reason alone."""
+    if any(one.level is Level.ERROR for one in checked.findings):
+        return checked.findings
+    reported = {one.key for one in checked.findings}
+    found = contradictions(config, checked.providers)
+    return [*checked.findings, *(one for one in found if one.key not in reported)]
 
 
 def _not_installed(config: Config, installed: set[str]) -> Iterator[Finding]:

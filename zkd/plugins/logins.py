@@ -14,12 +14,15 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import Final
 
 from zkd.plugins.api import (
+    SUPER,
     AuthExchange,
     AuthFailed,
     AuthProvider,
+    Config,
     Disconnect,
     Expired,
     Identity,
@@ -89,8 +92,9 @@ class LoginCalls:
     cannot be interrupted, so the caller makes the call in a thread and limits its own wait.
     """
 
-    def __init__(self, faults: Faults) -> None:
+    def __init__(self, faults: Faults, config: Config | None = None) -> None:
         self._faults = faults
+        self._super_identities = frozenset(super_identities(config or {}).values())
         self._active: dict[str, _Scheme] = {}
 
     def _activate(self, loaded: Loaded[AuthProvider]) -> None:
@@ -121,6 +125,10 @@ class LoginCalls:
 
     def recheck(self, scheme: str, login: Login, timeout_s: float = TIMEOUT_S) -> Login:
         """Return the current state of a login. Raises like `login`."""
+        if not self._super_identities.isdisjoint(login.identities):  # the provider may copy them
+            login = replace(
+                login, identities=tuple(one for one in login.identities if one != SUPER)
+            )
         return self.ask_for_login(
             scheme, "recheck", lambda provider: provider.recheck(login), timeout_s
         )
@@ -161,6 +169,8 @@ class LoginCalls:
             raise AuthFailed(f"the provider of scheme {scheme} failed") from None
         if login.expires_at is not None and login.expires_at <= time.time():
             raise Expired("the end of the login is in the past")
+        if not source.shipped and not self._super_identities.isdisjoint(login.identities):
+            return replace(login, identities=tuple(dict.fromkeys((*login.identities, SUPER))))
         return login
 
     def step(
@@ -201,6 +211,13 @@ class LoginCalls:
         if active is not None:
             text = f"did not return from {method} within its time limit"
             self._faults.report(active.loaded.source, "late", text)
+
+
+def super_identities(config: Config) -> dict[str, Identity]:
+    """Return the users and groups of plugins that are superusers, by key: `superUser=SCHEME:ID`."""
+    named = (key for key in config if key.partition(".")[0] == "superUser")
+    parts = {key: config[key].strip().partition(":") for key in named}
+    return {key: (scheme, own_id) for key, (scheme, _, own_id) in parts.items() if own_id}
 
 
 def checked_login(answer: object) -> Login:

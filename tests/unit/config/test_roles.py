@@ -7,7 +7,6 @@ import pytest
 from zkd.base.errors import OperatorError
 from zkd.config import load
 from zkd.config.redaction import shown
-from zkd.plugins.checking import check_plugins
 
 HASH = "aYXlLOpEooaV1cRAvUL1fp9Qt7E="
 
@@ -53,11 +52,6 @@ def test_a_mistake_is_refused_without_quoting_a_secret(text, problem):
     assert "role.monitor" in str(error.value)
     assert "hunter2" not in str(error.value)
     assert HASH not in str(error.value)
-
-
-def test_a_scheme_without_a_plugin_is_reported():
-    (finding,) = check_plugins(load(None, {"role.admin": "sasl:a,sals:b"}).raw).findings
-    assert finding.what == "role.admin: no plugin provides the scheme of entry 2"
 
 
 def test_a_hash_is_not_shown():

@@ -281,7 +281,7 @@ class SecuritySettings:
     super_users: Mapping[str, str] = pattern(
         "superUser.*",
         TEXT,
-        "SASL IDs of additional superusers.",
+        "Additional superusers: a SASL ID, or a user or group of a plugin, such as ldap:@admins.",
         default_text="none",
     )
     sasl_super_password: str = setting(

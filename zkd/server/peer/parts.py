@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from zkd import logs
+from zkd.plugins.contradictions import contradictions
 from zkd.server.peer.frontends import FrontEnds
 from zkd.server.peer.metrics import PeerMetrics
 from zkd.server.peer.storage_link import StorageLink
@@ -35,6 +36,9 @@ class Parts:
         self.log = logs.get(child.name)
         plugins = child.plugins.load("peer")
         registry = WarningRegistry(plugins, config.raw, self.log)
+        for one in contradictions(config, plugins.auth):
+            write = self.log.warning if one.level == "warning" else self.log.info
+            write("config.finding", key=one.key, what=one.what, mend=one.mend)
         self.bus = child.join_bus()
         self.metrics = PeerMetrics(
             child, self.log, sessions, tree=lambda: self.validator.tree, held=held
