@@ -29,6 +29,8 @@ pytestmark = [
 
 Hosts = Mapping[str, Machine]
 PAGE, FIRST = "secure-ensemble.md", "Create and start it"
+LOGINS = "Add company logins"
+"""tests/logins/test_secured_page.py types this section."""
 MEMBERS = ("zk1", "zk2", "zk3")
 ON_A_MEMBER = LOGIN | {"ZKD_PROFILE": "/etc/zkd/profile"}
 SECURED = {";zk4:2181": "", ":2181": ":2281", " -a digest:super": ""}
@@ -118,7 +120,8 @@ def test_ten_commands_lead_to_a_secured_ensemble(hosts: Hosts) -> None:
 def test_the_rest_of_that_page(hosts: Hosts) -> None:
     """Users, certificates, one member more and less, a restart, another leader."""
     anew(hosts)
-    follow_steps(PAGE, [one for one in page(PAGE) if one.section != FIRST], hosts["desk"], LOGIN)
+    rest = [one for one in page(PAGE) if one.section not in (FIRST, LOGINS)]
+    follow_steps(PAGE, rest, hosts["desk"], LOGIN)
 
 
 def test_lost_machines_are_replaced(hosts: Hosts) -> None:

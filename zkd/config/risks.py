@@ -185,6 +185,8 @@ def _clients_as_members(config: Config, share_a_ca: StoreComparison) -> Iterator
 def _words(config: Config) -> Iterator[Risk]:
     """Words that list paths or change the server are a risk with every client. Words that show
     clients and settings are a risk only with strangers on other machines."""
+    if config.roles_required and "*" not in config.four_letter_operators:
+        return
     ports = _without_certificate(config)
     remote = any(map(_open, ports.values()))
     risky = PATH_WORDS | CHANGING_WORDS

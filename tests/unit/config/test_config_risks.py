@@ -127,6 +127,11 @@ HTTPS = f"{PROMETHEUS}metricsProvider.httpPort=-1\nmetricsProvider.httpsPort=2\n
         (f"{TLS}admin.weak.schemes=none\n{NO_TREES}", {"admin.weak.schemes": "D"}),
         (f"{TLS}admin.weak.schemes=ip\n{NO_TREES}", {"admin.weak.schemes": "D"}),
         (WANT, {}),
+        (f"{WANT}roles.required=true\n4lw.commands.whitelist=cons", {}),
+        (
+            f"{WANT}roles.required=true\n4lw.operators=*\n4lw.commands.whitelist=dump",
+            {"4lw.commands.whitelist": "C"},
+        ),
         (f"{WANT}4lw.commands.whitelist=cons", {"4lw.commands.whitelist": "C"}),
         (f"{WANT}4lw.loopback.networks=10.0.0.0/8", {"4lw.loopback.whitelist": "C"}),
         (f"{TLS}{HTTPS}metrics.top.public=true", {}),
@@ -147,8 +152,8 @@ def test_the_best_grade_needs_every_port_closed_to_strangers(
     tmp_path: Path, text: str, found: dict[str, str]
 ) -> None:
     """A user of the server's own machine is a stranger too."""
-    roles = "" if "clientPort" in found else "roles.required=true\n"
-    assert keys_of(risks.risks(read(tmp_path, roles + text))) == found
+    others = [one for one in risks.risks(read(tmp_path, text)) if one.key != "roles.required"]
+    assert keys_of(others) == found
 
 
 @pytest.mark.parametrize("shared", [False, True])

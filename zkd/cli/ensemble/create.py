@@ -50,19 +50,25 @@ _PORT = click.IntRange(1, 65535)
 @click.option("--data-dir", metavar="PATH", default="", show_default=str(STATE),
               help="A member's dataDir; may contain {id} and {host}.")  # fmt: skip
 @options.settings("Add a line to zoo.cfg; may be repeated.")
+@click.option("--settings", "settings_file", metavar="FILE",
+              type=click.Path(path_type=Path, dir_okay=False, exists=True),
+              help="Give all members these lines of zoo.cfg, such as LDAP or OIDC logins and "
+              "roles, in place of an earlier FILE's. For a value /etc/zkd/NAME, they also get "
+              "the file NAME beside FILE.")  # fmt: skip
 @options.days(type=click.IntRange(1, 3650), default=DAYS)
 @options.as_json()
 @click.pass_context
 def create(
     context: click.Context, /, directory: Path, hosts: Sequence[str], observers: Sequence[str],
-    users: Sequence[str], days: int, as_json: bool, **first_run: Any,
+    users: Sequence[str], settings_file: Path | None, days: int, as_json: bool,
+    **first_run: Any,
 ) -> None:  # fmt: skip
     """Generate the files for an ensemble with TLS, authentication, an audit log and metrics.
 
     The command creates one subdirectory of DIRECTORY per HOST; install it on that host with `zkd
     ensemble install`. DIRECTORY also receives the CA, the operator's profile and a Prometheus
-    configuration. Run the command again to add hosts or users. Existing keys and passwords are
-    never replaced.
+    configuration. Run the command again to add hosts or users, or with other --settings.
+    Existing keys and passwords are never replaced.
 
     \b
     zkd ensemble create main zk1 zk2 zk3 --user app
@@ -70,10 +76,10 @@ def create(
     roles = creation.roles_of(hosts, observers)
     users = creation.user_names(users)
     if is_new(directory):
-        written = creation.begin(directory, roles, users, Choices(**first_run), days)
+        written = creation.begin(directory, roles, users, Choices(**first_run), days, settings_file)
     else:
         _refuse_first_run_options(context, directory, first_run)
-        written = creation.extend(directory, roles, users, days)
+        written = creation.extend(directory, roles, users, days, settings_file)
     _tell(directory, written, as_json=as_json)
 
 
@@ -86,7 +92,7 @@ def _refuse_first_run_options(
             raise OperatorError(
                 f"{option.opts[0]} applies only to a new ensemble",
                 str(directory),
-                f"omit the option; new members use the settings in {directory / names.TEMPLATE}",
+                f"omit the option, or use --settings; new members use {directory / names.TEMPLATE}",
             )
 
 
@@ -120,11 +126,21 @@ def _tell(directory: Path, written: Written, *, as_json: bool) -> None:
               help="How to start the server. [default: systemd for root on a host with systemd, "
               "otherwise background]")  # fmt: skip
 @options.empty("Move another server's data aside. `zkd restore --undo` restores it.")
+@click.option("--replace-settings", is_flag=True,
+              help="Replace the settings of the installed zoo.cfg with those in DIRECTORY, and "
+              "keep its members.")  # fmt: skip
 @options.wait(
     "How long to wait until the server is serving.", type=options.DURATION_OR_0, default="2m"
 )
 @options.as_json("Print a JSON object at the end.")
-def install(directory: Path, start: str | None, empty: bool, wait: float, as_json: bool) -> None:
+def install(
+    directory: Path,
+    start: str | None,
+    empty: bool,
+    replace_settings: bool,
+    wait: float,
+    as_json: bool,
+) -> None:
     """Install a member's DIRECTORY from `zkd ensemble create` on this host, and start the server.
 
     Once a quorum is running, the command also restricts the ACL of the root znode and creates the
@@ -135,7 +151,9 @@ def install(directory: Path, start: str | None, empty: bool, wait: float, as_jso
     def say(text: str) -> None:
         click.echo(printable(text), err=as_json)
 
-    installed = installation.install(directory, start, wait, say, empty=empty)
+    installed = installation.install(
+        directory, start, wait, say, empty=empty, replace_settings=replace_settings
+    )
     say(f"Grade {installed.grade}")
     if as_json:
         options.print_json(installed)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -57,12 +57,17 @@ def new_secrets(ensemble: str) -> Secrets:
 @dataclass(frozen=True, slots=True)
 class Contents:
     """Makes the files of one ensemble. `template`: the text of its template.cfg. `days`: the
-    lifetime of new certificates."""
+    lifetime of new certificates. `named`: the files that the further settings name."""
 
     name: str
     template: str
     secrets: Secrets
     days: int
+    named: Mapping[str, bytes]
+
+    def named_files(self) -> Files:
+        """The files that the further settings name, for the ensemble's or a member's directory."""
+        return below(names.SHARED_FILES, self.named)
 
     def shared(self) -> Files:
         """The files beside the members' directories."""
@@ -72,6 +77,7 @@ class Contents:
             names.CA_KEY: ca.key_pem(),
             names.SESSION_KEY: self.secrets.session_key,
             names.USERS_FILE: self.secrets.users_file(),
+            **self.named_files(),
             **self._client(names.OPERATOR, self.secrets.operator_password),
             f"{names.PROMETHEUS}.yml": texts.prometheus().encode(),
             f"{names.PROMETHEUS}/{names.CA_CERTIFICATE}": ca.certificate_pem(),
@@ -92,7 +98,7 @@ class Contents:
             names.PROFILE: profile.encode(),
             names.OPERATOR_PASSWORD: f"{self.secrets.operator_password}\n".encode(),
         }
-        return _below(host, files)
+        return below(host, files | self.named_files())
 
     def target(self, line: ServerLine) -> Files:
         """The file that makes Prometheus scrape a member."""
@@ -104,7 +110,7 @@ class Contents:
         password = _secret()
         self.secrets.add_user(user, password)
         files = self._client(user, password) | {"jaas.conf": texts.jaas(user, password).encode()}
-        return _below(f"{names.USERS}/{user}", files)
+        return below(f"{names.USERS}/{user}", files)
 
     def _client(self, user: str, password: str) -> Files:
         return {
@@ -128,7 +134,8 @@ class Contents:
         return made.key_pem() + made.certificate_pem()
 
 
-def _below(directory: str, files: Files) -> Files:
+def below(directory: str, files: Mapping[str, bytes]) -> Files:
+    """The same files in a subdirectory."""
     return {f"{directory}/{name}": data for name, data in files.items()}
 
 

@@ -13,8 +13,8 @@ from zkd.config.reader import is_dynamic
 from zkd.config.risks import grade, risks
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
 from zkd.ensemble.secured import directory as files_in
-from zkd.ensemble.secured import names, texts
-from zkd.ensemble.secured.contents import Contents, Files, new_secrets
+from zkd.ensemble.secured import further, names, texts
+from zkd.ensemble.secured.contents import Contents, Files, below, new_secrets
 from zkd.ensemble.secured.texts import Choices
 from zkd.local.units import STATE
 from zkd.sasl import users as users_file
@@ -34,6 +34,7 @@ class Written:
     users: list[str] = field(default_factory=list)
     changed: list[Path] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    has_new_settings: bool = False
 
 
 def roles_of(voters: Sequence[str], observers: Sequence[str]) -> dict[str, str]:
@@ -50,9 +51,14 @@ def user_names(users: Sequence[str]) -> list[str]:
 
 
 def begin(
-    directory: Path, roles: Mapping[str, str], users: Sequence[str], choices: Choices, days: int
+    directory: Path,
+    roles: Mapping[str, str],
+    users: Sequence[str],
+    choices: Choices,
+    days: int,
+    settings_file: Path | None = None,
 ) -> Written:
-    """Write a new ensemble. Raises OperatorError."""
+    """Write a new ensemble. `settings_file`: its further settings. Raises OperatorError."""
     if PARTICIPANT not in roles.values():
         raise OperatorError("a new ensemble requires the HOST of at least one voter")
     ports = [choices.client_port, choices.metrics_port, choices.admin_port]
@@ -75,9 +81,16 @@ def begin(
         config_dir=_path("--config-dir", choices.config_dir or str(conf), several=several),
         data_dir=_path("--data-dir", choices.data_dir or str(data), several=several),
     )
-    template = texts.with_lines(texts.template(choices, loopback=shared), lines)
+    template = texts.template(choices, loopback=shared)
+    more = further.read(settings_file, template) if settings_file else None
+    if more is not None:
+        if twice_set := [key for key in choices.settings if key in more.values]:
+            mend = f"put the setting into {settings_file}"
+            raise OperatorError(f"--settings also determines {twice_set[0]}", "--set", mend)
+        template = further.applied(template, more.values)
+    template = texts.with_lines(template, lines)
     name = directory.resolve().name
-    contents = Contents(name, template, new_secrets(name), days)
+    contents = Contents(name, template, new_secrets(name), days, more.files if more else {})
     members = texts.membership(template)
     files: Files = {}
     for user in users:
@@ -85,24 +98,39 @@ def begin(
     for line in lines:
         files |= contents.member(members, line) | contents.target(line)
     written = Written(True, lines, users=list(users))
-    written.warnings += _warnings(files, lines, members, "the options")
+    written.warnings += _warnings(files, lines, members, str(settings_file or "the options"))
     files_in.add(directory, files | contents.shared())
     return written
 
 
-def extend(directory: Path, roles: Mapping[str, str], users: Sequence[str], days: int) -> Written:
-    """Write the members and users that an existing ensemble directory does not have."""
+def extend(
+    directory: Path,
+    roles: Mapping[str, str],
+    users: Sequence[str],
+    days: int,
+    settings_file: Path | None = None,
+) -> Written:
+    """Write the members and users that an existing ensemble directory does not have.
+
+    `settings_file` replaces the further settings of all members."""
     source = directory / names.TEMPLATE
     before = files_in.read_text(source)
     members = _members_in(before, source)
     known = {line.addresses[0].host: line for line in members.servers.values()}
-    further = {host: role for host, role in roles.items() if host not in known}
-    joiners = _new_lines(members, further, next(iter(known.values())).addresses[0])
+    present = [line for host, line in known.items() if (directory / host).exists()]
+    named = files_in.shared_files(directory)
+    configs: Files = {}
+    if settings_file is not None:
+        more = further.read(settings_file, before)
+        before, named = further.applied(before, more.values), named | dict(more.files)
+        configs = _with_settings(directory, present, more.values)
+    new = {host: role for host, role in roles.items() if host not in known}
+    joiners = _new_lines(members, new, next(iter(known.values())).addresses[0])
     again = [known[host] for host in roles if host in known and not (directory / host).exists()]
     template = texts.with_lines(before, joiners)
     secrets = files_in.read_secrets(directory)
-    contents = Contents(directory.resolve().name, template, secrets, days)
-    written = Written(False, [*again, *joiners], joiners)
+    contents = Contents(directory.resolve().name, template, secrets, days, named)
+    written = Written(False, [*again, *joiners], joiners, has_new_settings=bool(configs))
     written.users = [user for user in users if user not in (secrets.users.get("clients") or {})]
     files: Files = {}
     for user in written.users:
@@ -112,13 +140,15 @@ def extend(directory: Path, roles: Mapping[str, str], users: Sequence[str], days
         files |= contents.member(members, first)
         targets = contents.target(line).items()
         files |= {name: data for name, data in targets if not (directory / name).exists()}
-    if written.members:
-        after = _members_in(template, source)
-        written.warnings += _warnings(files, written.members, after, str(source))
+    if checked := [*written.members, *(present if configs else ())]:
+        after, where = _members_in(template, source), str(settings_file or source)
+        written.warnings += _warnings(files | configs, checked, after, where)
     files_in.add(directory, files)
-    if joiners:
-        with files_in.reporting(source):
-            dynamic_files.replace_file(source, template.encode(), source)
+    if joiners or settings_file:
+        files_in.update(directory, {names.TEMPLATE: template.encode()} | contents.named_files())
+    for line in present:
+        configs |= below(line.addresses[0].host, contents.named_files())
+    written.changed += files_in.update(directory, configs)
     if written.users:
         users_file.write(directory / names.USERS_FILE, secrets.users)
     copies = (directory / host / names.USERS_FILE for host in known)
@@ -133,6 +163,18 @@ def extend(directory: Path, roles: Mapping[str, str], users: Sequence[str], days
                 dynamic_files.replace_file(copy, f"{secrets.operator_password}\n".encode(), copy)
             written.changed.append(copy)
     return written
+
+
+def _with_settings(
+    directory: Path, lines: Sequence[ServerLine], values: Mapping[str, str]
+) -> Files:
+    """Return the zoo.cfg of each of these members, with other further settings."""
+    configs = {}
+    for line in lines:
+        name = f"{line.addresses[0].host}/{names.CONFIG}"
+        own = {key: texts.for_member(value, line) for key, value in values.items()}
+        configs[name] = further.applied(files_in.read_text(directory / name), own).encode()
+    return configs
 
 
 def _path(option: str, path: str, *, several: bool) -> str:
@@ -186,6 +228,8 @@ def _warnings(
         config = files_in.checked(text, line.id, where)
         if config.secure_listen_port <= 0:
             raise OperatorError("the profiles require a secureClientPort", where)
+        if names.OPERATOR not in (config.super_user, *config.super_users.values()):
+            found.append(f"{names.OPERATOR} is not a superuser; name others in superUser.NAME")
         found += [f"grade {grade([risk])}: {risk.key}: {risk.what}" for risk in risks(config)]
     voters = len(members.voters())
     if voters == 1:
@@ -198,14 +242,19 @@ def _warnings(
 def next_steps(directory: Path, written: Written) -> Iterator[str]:
     """Yield the commands that install what was written."""
     hosts = [line.addresses[0].host for line in written.members]
-    for host in dict.fromkeys((*(path.parent.name for path in written.changed), *hosts)):
+    changed = (path.relative_to(directory).parts[0] for path in written.changed)
+    replaces = written.has_new_settings and bool(written.changed)
+    option = ["--replace-settings"] if replaces else []
+    for host in dict.fromkeys((*changed, *hosts)):
         if names.is_loopback(host):
-            yield shlex.join(["zkd", "ensemble", "install", str(directory / host)])
+            yield shlex.join(["zkd", "ensemble", "install", str(directory / host), *option])
         else:
             place = f"[{host}]" if ":" in host else host
             yield shlex.join(["scp", "-qr", str(directory / host), f"{place}:"])
-            yield shlex.join(["ssh", host, "zkd", "ensemble", "install", host])
+            yield shlex.join(["ssh", host, "zkd", "ensemble", "install", host, *option])
     profile = ["--profile", str(directory / names.PROFILE)]
+    if replaces:
+        yield shlex.join(["zkd", "ensemble", "restart", *profile])
     for line in written.joiners:
         value = str(line).removesuffix(f":{PARTICIPANT}")
         yield shlex.join(["zkd", "ensemble", "add", f"{line.id}={value}", *profile])

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
-from zkd.config import Config, ConfigError, properties
+from zkd.config import Config, ConfigError, dynamic_files, properties
 from zkd.ensemble.secured import names, texts
 from zkd.ensemble.secured.contents import Files, Secrets
 from zkd.sasl import users
@@ -67,7 +67,18 @@ def certificates_in(directory: Path) -> list[Path]:
     if (directory / names.TEMPLATE).exists():
         patterns += ["*/*.pem", f"{names.USERS}/*/*.pem"]
     found = (path for pattern in patterns for path in sorted(directory.glob(pattern)))
-    return [path for path in found if path.name != names.CA_CERTIFICATE]
+    own = (path for path in found if path.parent != directory / names.SHARED_FILES)
+    return [path for path in own if path.name != names.CA_CERTIFICATE]
+
+
+def shared_files(directory: Path) -> Files:
+    """The files for the further settings in an ensemble's or a member's directory, by name."""
+    with reporting(directory):
+        found = sorted((directory / names.SHARED_FILES).glob("*"))
+        if taken := [path for path in found if path.name in names.OF_A_MEMBER]:
+            what = "each member already has another file with this name"
+            raise OperatorError(what, str(taken[0]), "rename the file")
+        return {path.name: path.read_bytes() for path in found}
 
 
 def checked(text: str, my_id: int, where: str) -> Config:
@@ -108,6 +119,19 @@ def add(directory: Path, files: Files) -> None:
         for path in reversed(made):
             path.rmdir() if path.is_dir() else path.unlink()
         raise
+
+
+def update(directory: Path, files: Files) -> list[Path]:
+    """Write the files that are missing or differ, and return them. Raises OperatorError."""
+    with reporting(directory):
+        missing = {name: data for name, data in files.items() if not (directory / name).exists()}
+        add(directory, missing)
+        changed = [directory / name for name in missing]
+        for name, data in files.items():
+            if (path := directory / name).read_bytes() != data:
+                dynamic_files.replace_file(path, data, path)
+                changed.append(path)
+    return changed
 
 
 @contextmanager

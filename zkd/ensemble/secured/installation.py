@@ -30,6 +30,7 @@ from zkd.ensemble.secured.handover import make_directory, pinned
 from zkd.ensemble.secured.member_files import MemberFiles
 from zkd.local import listeners
 from zkd.local.first_directories import put_data_aside
+from zkd.plugins.checking import check_plugins, with_contradictions
 from zkd.sasl import users
 from zkd.storage.files import is_locked
 from zkd.system import rights
@@ -53,11 +54,18 @@ class Installed:
 
 
 def install(
-    directory: Path, start: str | None, wait_s: float, say: Callable[[str], None], *, empty: bool
+    directory: Path,
+    start: str | None,
+    wait_s: float,
+    say: Callable[[str], None],
+    *,
+    empty: bool,
+    replace_settings: bool = False,
 ) -> Installed:
     """Install a member and start it by "systemd", in the "background" or not ("no").
 
-    `say` gets each step. `empty`: move another server's data aside. Raises OperatorError."""
+    `say` gets each step. `empty`: move another server's data aside. `replace_settings`: in an
+    installed zoo.cfg. Raises OperatorError."""
     member = member_files.read(directory)
     shares_machine = names.is_loopback(member.host)
     if start is None:
@@ -76,9 +84,13 @@ def install(
         user = None if own_user else starting.service_user(create=by_systemd)
         is_update = member_files.is_installed(member)
         _prepare_data(member, user)
-        for text in member_files.put(member, user, is_update=is_update):
+        for text in member_files.put(
+            member, user, is_update=is_update, replace_settings=replace_settings
+        ):
             say(text)
         config = configuration.load(member.config)
+        for one in with_contradictions(config, check_plugins(config.raw)):
+            say(str(one))
         process = None
         if is_update and is_locked(member.data_dir):
             say("the server is already running")

@@ -5,17 +5,21 @@ from __future__ import annotations
 import itertools
 import os
 import pwd
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from zkd.base.errors import OperatorError
-from zkd.config import dynamic_files, properties
+from zkd.config import Config, ConfigError, Level, dynamic_files, properties
+from zkd.config.logins import client_schemes
 from zkd.config.servers import Membership
 from zkd.ensemble.secured import names, texts
-from zkd.ensemble.secured.directory import checked, read_text, reporting
+from zkd.ensemble.secured.directory import checked, read_text, reporting, shared_files
 from zkd.ensemble.secured.handover import make_directory, set_access
+from zkd.plugins import loader
+from zkd.plugins.checking import check_plugins
 from zkd.sasl import digest, users
 from zkd.system import textfiles
 from zkd.system.files import replacing
@@ -30,7 +34,8 @@ _FOR_THE_OPERATOR: Final = (names.OPERATOR_PASSWORD, names.PROFILE)
 
 @dataclass(frozen=True, slots=True)
 class MemberFiles:
-    """A directory of `zkd ensemble create`. `config_dir`: where its zoo.cfg expects the files."""
+    """A directory of `zkd ensemble create`. `config_dir`: where its zoo.cfg expects the files.
+    `shared`: the names of the `files` that the further settings name."""
 
     source: Path
     id: int
@@ -39,6 +44,7 @@ class MemberFiles:
     config_dir: Path
     data_dir: Path
     log_dir: Path
+    shared: tuple[str, ...] = ()
 
     @property
     def host(self) -> str:
@@ -64,7 +70,7 @@ def read(source: Path) -> MemberFiles:
     if not (number.isascii() and number.isdigit() and len(number) <= 3):
         raise OperatorError("this is not a server ID", str(source / names.MYID))
     text = properties.decode(files[names.CONFIG])
-    members = checked(text, int(number), str(source / names.CONFIG)).listed
+    config = checked(text, int(number), str(source / names.CONFIG))
     _refuse_stale_password(source)
     for name in (names.CA_CERTIFICATE, names.SERVER_CERTIFICATE):
         _refuse_invalid(source / name, files[name])
@@ -72,7 +78,43 @@ def read(source: Path) -> MemberFiles:
     data_dir = Path(values["dataDir"])
     log_dir = Path(values.get("dataLogDir", data_dir))
     config_dir = Path(values["session.key"]).parent
-    return MemberFiles(source, int(number), files, members, config_dir, data_dir, log_dir)
+    shared = shared_files(source)
+    places = {str(config_dir / name): source / name for name in files}
+    places |= {str(config_dir / name): source / names.SHARED_FILES / name for name in shared}
+    _refuse_unusable_logins(config, places, source / names.CONFIG)
+    return MemberFiles(
+        source,
+        int(number),
+        files | shared,
+        config.listed,
+        config_dir,
+        data_dir,
+        log_dir,
+        (*shared,),
+    )
+
+
+def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: Path) -> None:
+    """The server would not start without its login plugins, or with a wrong setting of one.
+    `places`: where the files are now, by the path that they will have."""
+    raw = {key: str(places.get(value, value)) for key, value in config.raw.items()}
+    wanted = {".".join(key.split(".")[1:3]) for key in raw if key.startswith("plugin.auth.")}
+    if missing := sorted(wanted - {one.source.plugin for one in loader.installed(raw)}):
+        raise OperatorError(
+            f"the settings need the plugin {missing[0]}, which is not installed on this machine",
+            str(where),
+            f"install it as its README says, with `{sys.executable} -m pip install`, and run this "
+            "command again; nothing has been changed",
+        )
+    if not wanted:
+        return
+    plugins = check_plugins(raw)
+    if errors := [one for one in plugins.findings if one.level is Level.ERROR]:
+        raise ConfigError(errors, str(where))
+    schemes = {one.item.scheme for one in plugins.providers} | {*loader.JAVA_PROVIDERS.values()}
+    if unknown := sorted(client_schemes(config) - schemes):
+        mend = "list the schemes of the plugins in enforce.auth.schemes"
+        raise OperatorError(f"no plugin provides the scheme {unknown[0]}", str(where), mend)
 
 
 def _refuse_stale_password(source: Path) -> None:
@@ -128,23 +170,36 @@ def is_installed(member: MemberFiles) -> bool:
     return named and key.read_bytes() == member.files[names.SESSION_KEY]
 
 
-def put(member: MemberFiles, user: pwd.struct_passwd | None, *, is_update: bool) -> Iterator[str]:
+def put(
+    member: MemberFiles, user: pwd.struct_passwd | None, *, is_update: bool, replace_settings: bool
+) -> Iterator[str]:
     """Install the files, zoo.cfg last, and say what was done. `user`: the server's user, if that
-    is not the present one. An update keeps zoo.cfg and the profile. Raises OSError."""
+    is not the present one. An update keeps the profile, and zoo.cfg or, with `replace_settings`,
+    only its members. Raises OSError."""
     if not member.config_dir.exists():
         make_directory(member.config_dir)
         if user is not None:
             set_access(member.config_dir, 0o750, group=user.pw_gid)
-    for name in (*_FOR_THE_SERVER, *_FOR_THE_OPERATOR, names.CONFIG):
+    for name in (*_FOR_THE_SERVER, *member.shared, *_FOR_THE_OPERATOR, names.CONFIG):
         path, data = member.config_dir / name, member.files[name]
         group = -1 if user is None or name in _FOR_THE_OPERATOR else user.pw_gid
         if path.exists() and path.read_bytes() == data:
             _restrict(path, group)
         elif is_update and path.exists() and name in (names.CONFIG, names.PROFILE):
-            if _settings(path.read_bytes()) != _settings(data):
+            if _settings(path.read_bytes()) == _settings(data):
+                continue
+            if replace_settings and name == names.CONFIG:
+                yield from _replace_settings(path, data, group)
+            else:
                 yield f"kept {path}, which differs from {member.source / name}"
         else:
             yield from _replace(path, data, group)
+
+
+def _replace_settings(path: Path, data: bytes, group: int) -> Iterator[str]:
+    text = texts.with_members_of(properties.decode(data), read_text(path))
+    yield from _replace(path, text.encode(), group)
+    yield "a running server needs a restart for the new settings"
 
 
 def _settings(data: bytes) -> dict[str, str]:

@@ -29,6 +29,13 @@ USERS: Final = "users"
 """The directory with one subdirectory for each application."""
 INSTALLED: Final = "installed"
 """The directory into which members on loopback addresses are installed by default."""
+SHARED_FILES: Final = "shared_files"
+"""The directory with the files that the further settings name. No host can have this name."""
+OF_A_MEMBER: Final = frozenset({
+    CONFIG, MYID, CA_CERTIFICATE, SERVER_CERTIFICATE, USERS_FILE, SESSION_KEY, PROFILE,
+    OPERATOR_PASSWORD,
+})  # fmt: skip
+"""The generated files in a member's directory."""
 
 _FILES: Final = frozenset({
     TEMPLATE, CA_CERTIFICATE, CA_KEY, SESSION_KEY, USERS_FILE, PROFILE, f"{OPERATOR}.pem",

@@ -110,18 +110,22 @@ def template(choices: Choices, *, loopback: bool) -> str:
     )
     text += _SHARED_MACHINE if loopback else _OWN_MACHINE
     text = dynamic_files.without_members(text, [key.lower() for key in choices.settings])
-    text += "".join(f"{key}={_escaped(value)}\n" for key, value in choices.settings.items())
-    return f"{_TEMPLATE_HEAD}{text}\n"
+    return f"{_TEMPLATE_HEAD}{text}{lines(choices.settings)}\n"
+
+
+def lines(settings: Mapping[str, str]) -> str:
+    """The lines of zoo.cfg for these values."""
+    return "".join(f"{key}={_escaped(value)}\n" for key, value in settings.items())
 
 
 def _escaped(value: str) -> str:
     return value.replace("\\", "\\\\")
 
 
-def with_lines(text: str, lines: Iterable[ServerLine]) -> str:
+def with_lines(text: str, servers: Iterable[ServerLine]) -> str:
     """A configuration with further server lines at its end."""
     end = "" if text.endswith("\n") else "\n"
-    return text + end + "".join(f"server.{line.id}={line}\n" for line in lines)
+    return text + end + "".join(f"server.{line.id}={line}\n" for line in servers)
 
 
 def values(text: str) -> dict[str, str]:
@@ -131,17 +135,28 @@ def values(text: str) -> dict[str, str]:
 
 def membership(text: str) -> Membership:
     """The members that a configuration lists. Raises ValueError."""
-    lines = (f"{key}={value}" for key, value in values(text).items() if is_dynamic(key))
-    return parse_membership("\n".join(lines))
+    listed = (f"{key}={value}" for key, value in values(text).items() if is_dynamic(key))
+    return parse_membership("\n".join(listed))
 
 
 def member_config(text: str, members: Membership, own: ServerLine) -> str:
     """The zoo.cfg that the template `text` gives for the member `own`."""
     text = dynamic_files.without_members(text.replace("\r\n", "\n").removeprefix(_TEMPLATE_HEAD))
-    text = text.replace("{id}", str(own.id)).replace("{host}", own.addresses[0].host)
+    text = for_member(text, own)
     listed = replace(members, servers={**members.servers, own.id: own})
     head = f"# Server {own.id}, written by `zkd ensemble create`.\n\n"
     return f"{head}{text.strip()}\n\n{dynamic_files.dynamic_text(listed)}"
+
+
+def for_member(text: str, own: ServerLine) -> str:
+    """A text with the member's server ID and host in place of {id} and {host}."""
+    return text.replace("{id}", str(own.id)).replace("{host}", own.addresses[0].host)
+
+
+def with_members_of(text: str, present: str) -> str:
+    """The settings of the configuration `text`, with the members of the configuration `present`."""
+    members = (one for one in properties.pieces(present) if not dynamic_files.without_members(one))
+    return f"{dynamic_files.without_members(text).rstrip()}\n\n{''.join(members)}"
 
 
 def profile(servers: Iterable[str], certificate: str, user: str) -> str:
