@@ -243,4 +243,3 @@ def test_bearer_and_the_sign_in_to_the_console(keycloak, settings, admin_port):
             keycloak.admin("POST", f"/users/{ann['id']}/logout")
             until(lambda: not me()["signed_in"], 60)
             assert "cannot renew" not in server.log.read_text()
-            assert "invalid_grant" in server.log.read_text()

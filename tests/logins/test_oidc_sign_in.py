@@ -299,3 +299,4 @@ def test_a_browser_stays_signed_in_and_keeps_unsaved_text_for_its_author(idp):
         sign_in_again_as("bob")
         assert [one.get("prompt") for one in idp.asked] == [None] * 4 + ["login", None]
         assert (questions, tab.errors) == ([], [])
+        assert "invalid_grant" in server.log.read_text()

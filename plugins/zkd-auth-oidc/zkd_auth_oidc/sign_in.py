@@ -132,7 +132,7 @@ class SignIns:
                         raise AuthFailed("the provider has withdrawn the token's key") from None
                     raise Unavailable(str(error)) from None
                 except AuthFailed as error:
-                    log.info("a sign-in to the console ends: %s", error)
+                    log.warning("a sign-in to the console ends: %s", error)
                     raise
             return replace(grant.login, state=grant)
 
