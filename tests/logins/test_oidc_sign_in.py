@@ -225,11 +225,37 @@ def test_user_info_that_fails_or_refuses(idp, load, caplog):
     idp.groups = None
     for status in (503, 429, 200):
         idp.user_info = status, {}
-        with pytest.raises(Unavailable):
-            sign_in(provider, idp)
+        assert sign_in(provider, idp).identities == (ANN,)
+        assert f"status {status}" in provider.trouble()
+    with pytest.raises(Unavailable):
+        sign_in(load(userClaim="name"), idp)
     idp.user_info = 403, {}
     assert sign_in(provider, idp).identities == (ANN,)
     assert "status 403" in caplog.text
+    assert not provider.trouble()
+
+
+def test_the_id_token_withdraws_its_groups_while_user_info_fails(idp, load, skip):
+    login = sign_in(provider := load(), idp)
+    idp.groups, idp.user_info = None, (503, {})
+    skip(160)
+    login = provider.recheck(login)
+    assert login.identities == (ANN,)
+    idp.user_info = 200, {"sub": "ann", "groups": ["dev"]}
+    skip(160)
+    assert provider.recheck(login).identities == (ANN, DEV)
+
+
+def test_a_failing_token_endpoint_is_trouble(idp, load, caplog):
+    sign_in(provider := load(), idp)
+    idp.fault = "down"
+    with pytest.raises(Unavailable):
+        sign_in(provider, idp)
+    assert "token endpoint" in provider.trouble()
+    assert "token endpoint" in caplog.text
+    idp.fault = ""
+    sign_in(provider, idp)
+    assert not provider.trouble()
 
 
 def test_an_email_address_and_its_verification_come_from_one_answer(idp, load):

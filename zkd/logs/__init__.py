@@ -189,7 +189,8 @@ class Log:
 
 
 class _Bridge(logging.Handler):
-    """Warnings of libraries (asyncio and its like) become events `library.message`."""
+    """Warnings of libraries (asyncio and its like) become events `library.message`. So do the
+    informational messages of a plugin that sets its logger's level."""
 
     def emit(self, record: logging.LogRecord) -> None:
         level = min(max(record.levelno // 10 * 10, DEBUG), LEVELS["critical"])
@@ -200,7 +201,7 @@ class _Bridge(logging.Handler):
 
 
 _root = _Root()
-_bridge = _Bridge(logging.WARNING)
+_bridge = _Bridge(logging.INFO)
 
 
 def get(name: str) -> Log:

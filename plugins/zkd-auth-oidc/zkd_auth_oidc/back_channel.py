@@ -6,6 +6,7 @@ import base64
 import logging
 import time
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, Final
 from urllib.parse import quote_plus
 
@@ -21,6 +22,8 @@ CLIENT_ERRORS: Final = ("invalid_client", "unauthorized_client", "unsupported_gr
 """The errors of RFC 6749, 5.2 that are about the console's client, not about a user."""
 OUTAGE_ERRORS: Final = ("server_error", "temporarily_unavailable")
 JWT: Final = "application/jwt"
+OUTAGE_LASTS_S: Final = 300.0
+"""How long a failed request counts as trouble. Only a sign-in shows that an endpoint is back."""
 
 log = logging.getLogger("zkd.auth_oidc")
 
@@ -32,6 +35,30 @@ class BackChannel:
         self._issuer = issuer
         self.problem = ""
         """Why the provider last refused the console's client, or "" if it accepted the client."""
+        self._outages: dict[str, tuple[str, float]] = {}
+        """For each endpoint whose last request failed: the reason, and the time."""
+
+    def trouble(self) -> str:
+        """Return why sign-ins fail or lack their groups, or ""."""
+        since = time.monotonic() - OUTAGE_LASTS_S
+        recent = (reason for reason, at in list(self._outages.values()) if at > since)
+        return self.problem or next(recent, "")
+
+    @contextmanager
+    def _watched(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except Unavailable as error:
+            reason = f"the OIDC provider's {name} fails for sign-ins to the console: {error}"
+            if reason != self.trouble() and not self.problem:
+                log.warning("%s", reason)
+            self._outages[name] = reason, time.monotonic()
+            raise
+        self._outages.pop(name, None)
+
+    def forget(self) -> None:
+        """Forget the faults of earlier settings."""
+        self.problem, self._outages = "", {}
 
     def tokens(self, client_id: str, grant: Mapping[str, str]) -> dict[str, Any]:
         """Exchange a code or a refresh token. Raises AuthFailed if the provider refuses the grant,
@@ -50,13 +77,16 @@ class BackChannel:
             authorization = f"Basic {base64.b64encode(pair.encode()).decode()}"
         url = endpoint(metadata, "token_endpoint")
         deadline = time.monotonic() + options.timeout_s
-        status, answer = web.request(url, options.tls, deadline, form, authorization)
-        error = answer.get("error")
-        if status == 200 and answer and not error:
+        with self._watched("token endpoint"):
+            status, answer = web.request(url, options.tls, deadline, form, authorization)
+            error = answer.get("error")
+            has_tokens = status == 200 and answer and not error
+            is_refused = status == 401 or (status in (400, 403) and error)
+            if not has_tokens and (not is_refused or error in OUTAGE_ERRORS):
+                raise Unavailable(f"{url}: expected status 200 with tokens, got status {status}")
+        if has_tokens:
             self.problem = ""
             return answer
-        if status not in (400, 401, 403) or error in OUTAGE_ERRORS or not (error or status == 401):
-            raise Unavailable(f"{url}: expected status 200 with tokens, got status {status}")
         if error in CLIENT_ERRORS or (status == 401 and error != "invalid_grant"):
             problem = (
                 f"the OIDC provider refuses the console's client with {error or status!r:.80}; "
@@ -85,6 +115,12 @@ class BackChannel:
     def user_info(self, client_id: str, access_token: object, subject: object) -> Mapping[str, Any]:
         """Return the claims of UserInfo (Core 5.3), or {} if it is not open to the console.
         Raises AuthFailed or Unavailable."""
+        with self._watched("UserInfo"):
+            return self._user_info(client_id, access_token, subject)
+
+    def _user_info(
+        self, client_id: str, access_token: object, subject: object
+    ) -> Mapping[str, Any]:
         options, metadata = self._issuer.options, self._issuer.metadata()
         if not metadata.get("userinfo_endpoint") or not isinstance(access_token, str):
             return {}

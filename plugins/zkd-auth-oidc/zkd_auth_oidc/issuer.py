@@ -22,6 +22,7 @@ ABSENT_MAX: Final = 1024
 """Anyone can send key IDs, so only this many are kept: for the next fetch, and as absent."""
 
 log = logging.getLogger("zkd.auth_oidc")
+log.setLevel(logging.INFO)
 
 
 class Issuer:

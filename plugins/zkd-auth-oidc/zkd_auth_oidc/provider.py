@@ -84,7 +84,7 @@ class OidcProvider(AuthProvider):
         ):
             return False
         self._issuer.use(options)
-        self._channel.problem = ""
+        self._channel.forget()
         self.sign_in_label = options.label if options.client_id else ""
         return True
 
@@ -101,7 +101,7 @@ class OidcProvider(AuthProvider):
         )
 
     def trouble(self) -> str:
-        return self._issuer.trouble() or self._channel.problem
+        return self._issuer.trouble() or self._channel.trouble()
 
     def probe(self) -> Sequence[str]:
         return list(faults(self._issuer.options)) or list(self._channel.faults())

@@ -169,7 +169,11 @@ class SignIns:
         groups = [options.groups_claim] if options.groups_claim else []
         info: Claims = {}
         if not _has(id_claims, [*names, *groups]):
-            info = self._channel.user_info(grant.attempt.client_id, access_token, grant.subject)
+            try:
+                info = self._channel.user_info(grant.attempt.client_id, access_token, grant.subject)
+            except Unavailable:  # the ID token alone gives fewer rights, until the next renewal
+                if not _has(id_claims, names) or grant.groups_in == "userinfo":
+                    raise
         sources = {"id_token": id_claims, "userinfo": info}
         named = next(
             (one for one in (id_claims, info, grant.user) if _has(one, names)),

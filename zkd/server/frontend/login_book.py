@@ -13,6 +13,8 @@ from zkd.plugins.api import Identity, Login
 
 LOGINS_MAX: Final = 32
 """The maximum number of logins of one connection. Plain sequences of identities do not count."""
+RETRIES_MAX: Final = 8
+"""The maximum number of credentials of one connection that are tried again."""
 IDENTITIES_BYTES_MAX: Final = 64 << 10
 """A client with longer identities is disconnected: all of them go to the peer at each change."""
 SPREAD: Final = 0.25

@@ -32,8 +32,9 @@ if TYPE_CHECKING:
     from zkd.logs import Log
     from zkd.plugins.auth import AuthRegistry
 
-RECHECKS_MAX: Final = 8
-"""The maximum number of concurrent `recheck` calls per scheme."""
+BACKGROUND_THREADS: Final = {"recheck": 8, "retry": 1}
+"""The concurrent calls per scheme for which no client waits. Anyone can cause retries, so they must
+not delay a recheck."""
 TIMER_MAX_S: Final = 86_400.0
 """A timer for a later end is set again after this time."""
 TIMER_MIN_S: Final = 0.001
@@ -107,10 +108,11 @@ class Logins:
         auth = self._auth
         scheme = scheme if auth.knows(scheme) else ""
         if (scheme, method) not in self._queues:
-            clients_wait = method != "recheck"
+            clients_wait = method not in BACKGROUND_THREADS
             threads, width = auth.threads(scheme), calls.LOGINS_MAX
             if not clients_wait:
-                threads, width = ThreadPoolExecutor(RECHECKS_MAX, f"recheck {scheme}"), RECHECKS_MAX
+                width = BACKGROUND_THREADS[method]
+                threads = ThreadPoolExecutor(width, f"{method} {scheme}")
             late = partial(auth.count_late, scheme, method)
             self._queues[scheme, method] = CallQueue(
                 self._loop, threads, width, late, clients_wait=clients_wait
@@ -277,7 +279,7 @@ class Logins:
         """Try credentials again that have given the client no identity."""
         retries = self._retries.setdefault(client, [])
         is_known = any((one.scheme, one.data) == (scheme, data) for one in retries)
-        if not is_known and len(retries) < login_book.LOGINS_MAX:
+        if not is_known and len(retries) < login_book.RETRIES_MAX:
             retries.append(Retry(scheme, data))
             self._plan_retry(client, retries[-1], interval_s)
 
@@ -290,7 +292,7 @@ class Logins:
         timeout_s = self._config.auth_timeout / 1000
         work = partial(self._auth.login, retry.scheme, retry.data, client.origin, timeout_s)
         done = partial(self._retried, client, retry, interval_s, time.monotonic())
-        self._call(client, retry, self._queue(retry.scheme, "recheck"), work, done)
+        self._call(client, retry, self._queue(retry.scheme, "retry"), work, done)
 
     def _retried(
         self,

@@ -115,8 +115,9 @@ class Logins:
                 take_back()
             raise Denied("unavailable", NO_ANSWER) from None
         except AuthFailed as refusal:
-            # An expired token says nothing about a secret. An expired password may.
-            if isinstance(refusal, Expired) and b":" not in shown.data and take_back is not None:
+            # An old token says nothing about a secret. An old password or an unknown key may.
+            is_old = isinstance(refusal, Expired) and refusal.retry_s is None
+            if is_old and b":" not in shown.data and take_back is not None:
                 take_back()
             else:
                 self._guesses.end(*attempt, accepted=False)

@@ -1,6 +1,6 @@
 // The user's identities, groups and role, and the explanation of what the ACLs allow.
 
-import { capital, dateAndClock } from "../lib/format.js";
+import { capital } from "../lib/format.js";
 import { html, useEffect, useRef } from "../lib/libraries.js";
 import { useApi } from "../lib/load.js";
 import { go } from "../lib/router.js";
@@ -42,7 +42,6 @@ function Identities({ me }) {
     ["From the connection", html`<${Names} identities=${me.connection_identities} />`],
     ["Role", role],
     ["Changes", me.may_write ? "as the ACLs allow" : me.write_enabled ? "after signing in" : "none (console.write)"],
-    me.expires_ms && ["Signed in until", dateAndClock(me.expires_ms)],
   ];
   return html`
     <${Card} kind="identities" title="Your identities" about="ACL entries are matched against them. A role never replaces an ACL."
