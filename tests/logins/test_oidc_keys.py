@@ -7,6 +7,8 @@ import hashlib
 import importlib
 import json
 import socket
+import subprocess
+import sys
 import threading
 import time
 from dataclasses import replace
@@ -228,3 +230,20 @@ def test_a_name_service_that_hangs_keeps_the_time_limit(idp, monkeypatch):
         web.get(idp.issuer, None, began + 0.2)
     released.set()
     assert time.monotonic() - began < 15
+
+
+def test_the_shell_takes_a_service_account_and_explains_an_expired_token(idp, tmp_path):
+    user = "system:serviceaccount:billing:app"
+    settings = {"enforce.auth.enabled": True, "enforce.auth.schemes": "oidc"}
+    with Server(idp.settings() | settings) as server:
+
+        def shell(token, lines):
+            command = [sys.executable, "-m", "zkd", "shell", "-s", server.hosts]
+            command += ["-a", f"oidc:{token}"]
+            done = subprocess.run(command, input=lines, capture_output=True, text=True, timeout=120)
+            return done.stdout + done.stderr
+
+        said = shell(idp.token(user), f"create /a x oidc:{user}:ra\nget /a\ngetAcl /a\n")
+        assert f"x\n'oidc,'{user}\n: ra\n" in said
+        said = shell(idp.token(user, lasts_s=-1), "whoami\nwhy get /a\n")
+        assert said.count("credentials have expired") == 2, said

@@ -68,6 +68,10 @@ class ZkError(Exception):
         self.path = path
 
 
+class NotLoggedIn(ZkError):
+    """NOAUTH for whoAmI, which no ACL guards: the session's credentials have granted nothing."""
+
+
 class Event(NamedTuple):
     """A watch event or a change of the connection; printed as Apache's WatchedEvent."""
 
@@ -278,7 +282,12 @@ class Client:
 
     def who_am_i(self) -> list[tuple[str, str]]:
         """Return the scheme and the user of each identity of this session."""
-        identities = self.call(Request(Op.WHO_AM_I), None).clientInfo or ()
+        try:
+            identities = self.call(Request(Op.WHO_AM_I), None).clientInfo or ()
+        except ZkError as error:
+            if error.code == Err.NO_AUTH:
+                raise NotLoggedIn(error.code, None) from None
+            raise
         return [(one.authScheme or "", one.user or "") for one in identities]
 
     def add_auth(self, scheme: str, credential: str) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.units import hexadecimal
-from zkd.client.session import ZkError
+from zkd.client.session import NotLoggedIn, ZkError
 from zkd.jute.records import ACL, Id, Stat
 from zkd.tree.paths import is_valid
 
@@ -62,6 +62,11 @@ class Tolerated(Refused):
 
 def explain(error: ZkError) -> str:
     """Return a server's refusal as zkCli words it."""
+    if isinstance(error, NotLoggedIn):
+        return (
+            "Not logged in: the credentials have expired, or their key is not published. "
+            "Log in with new credentials."
+        )
     path = "null" if error.path is None else printable(error.path)
     if error.code in _PHRASES:
         return _PHRASES[error.code].format(path)
