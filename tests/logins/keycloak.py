@@ -1,4 +1,4 @@
-"""Keycloak from Maven Central, on loopback, with one realm for zkd."""
+"""Keycloak from Maven Central, on loopback or in a network namespace, with one realm."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ import json
 import shutil
 import subprocess
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
 from tests.harness import maven, process_tree
+from tests.harness.network import Namespace
 from tests.harness.ports import free_port
 from tests.harness.waiting import until
 
@@ -69,16 +70,16 @@ def realm(return_url: str) -> dict[str, Any]:
 class Keycloak:
     """A running Keycloak, and what its administrator does."""
 
-    def __init__(self, port: int) -> None:
-        self.url = f"http://127.0.0.1:{port}"
-        self.issuer = f"{self.url}/realms/zkd"
+    def __init__(self, url: str, realm: str) -> None:
+        self.url, self.realm = url, realm
+        self.issuer = f"{url}/realms/{realm}"
 
     def token(self, lasts_s: int = 600) -> str:
         """Return a new access token of the client `app`."""
         (app,) = self.admin("GET", "/clients?clientId=app")
         change = {"attributes": {"access.token.lifespan": str(lasts_s)}}
         self.admin("PUT", f"/clients/{app['id']}", app | change)
-        return self._token("zkd", "app")
+        return self._token(self.realm, "app")
 
     def set_member(self, is_member: bool) -> None:
         """Add the account of `app` to the group ops, or remove it."""
@@ -102,7 +103,7 @@ class Keycloak:
         headers = {"Authorization": f"Bearer {self._token('master', 'tests')}"}
         headers["Content-Type"] = "application/json"
         body = None if document is None else json.dumps(document).encode()
-        return self._ask(method, f"/admin/realms/zkd{path}", body, headers)
+        return self._ask(method, f"/admin/realms/{self.realm}{path}", body, headers)
 
     def _token(self, realm: str, client: str) -> str:
         form = {"grant_type": "client_credentials", "client_id": client, "client_secret": SECRET}
@@ -116,16 +117,32 @@ class Keycloak:
             return json.loads(answer.read() or "null")
 
 
+def running(folder: Path, return_url: str) -> contextlib.AbstractContextManager[Keycloak]:
+    """Run a copy of Keycloak on loopback. It may send browsers back to `return_url`."""
+    port = free_port()
+    options = ["--http-enabled=true", "--http-host=127.0.0.1", f"--http-port={port}"]
+    return _started(folder, realm(return_url), f"http://127.0.0.1:{port}", options)
+
+
+def secured(
+    folder: Path, imported: dict[str, Any], space: Namespace, host: str, certificate: Path
+) -> contextlib.AbstractContextManager[Keycloak]:
+    """Run a copy of Keycloak in `space`, with HTTPS only. `certificate` also has the key."""
+    options = [f"--http-host={host}", "--https-port=443"]
+    options += [f"--https-certificate{part}-file={certificate}" for part in ("", "-key")]
+    return _started(folder, imported, f"https://{host}", options, space.prefix)
+
+
 @contextlib.contextmanager
-def running(folder: Path, return_url: str) -> Iterator[Keycloak]:
-    """Run a copy of Keycloak in `folder`. It may send browsers back to `return_url`."""
-    home, log, port = folder / "keycloak", folder / "keycloak.log", free_port()
+def _started(
+    folder: Path, imported: dict[str, Any], url: str, options: list[str], prefix: Sequence[str] = ()
+) -> Iterator[Keycloak]:
+    home, log = folder / "keycloak", folder / "keycloak.log"
     shutil.copytree(distribution(), home)
     (home / "data/import").mkdir(parents=True)
-    (home / "data/import/zkd-realm.json").write_text(json.dumps(realm(return_url)))
-    command = [home / "bin/kc.sh", "start", "--optimized", "--import-realm", "--cache=local"]
-    command += ["--http-enabled=true", "--http-host=127.0.0.1", f"--http-port={port}"]
-    command += [f"--hostname=http://127.0.0.1:{port}"]
+    (home / f"data/import/{imported['realm']}-realm.json").write_text(json.dumps(imported))
+    command = [*prefix, home / "bin/kc.sh", "start", "--optimized", "--import-realm"]
+    command += ["--cache=local", f"--hostname={url}", *options]
     environment = {
         "PATH": str(Path(shutil.which("java")).parent) + ":/usr/bin:/bin",
         "JAVA_OPTS": " ".join([*maven.QUICK_JVM, "-Xmx768m"]),
@@ -148,7 +165,7 @@ def running(folder: Path, return_url: str) -> Iterator[Keycloak]:
 
     try:
         until(is_ready, READY_WITHIN_S, log.read_text)
-        yield Keycloak(port)
+        yield Keycloak(url, imported["realm"])
     finally:
         if process.poll() is None:
             process_tree.kill_tree(process.pid)

@@ -12,10 +12,8 @@ from typing import Any, Final
 from zkd.plugins.api import Expired, Unavailable
 from zkd_auth_oidc import web
 from zkd_auth_oidc.options import Options
-from zkd_auth_oidc.published import NO_KEY, PREFIX, Published, endpoint, fetch
+from zkd_auth_oidc.published import NO_KEY, PREFIX, Published, fetch
 from zkd_auth_oidc.tokens import Key, Token
-
-__all__ = ["Issuer", "endpoint"]
 
 ASKED_MAX: Final = 64
 ABSENT_MAX: Final = 1024
