@@ -138,6 +138,7 @@ def test_a_refusal_has_the_question_that_explains_it(ann: Api) -> None:
     refusal = ann.send("POST", "/znode", {"data": None}, path="/team/frozen/new").json
     assert refusal["why"] == {"path": "/team/frozen/new", "operation": "create"}
     assert ann.get("/why", **refusal["why"])["verdict"] == "refused"
+    assert ann.send("GET", "/sessions").json["why"] == {"path": "/", "operation": "get"}
 
 
 def test_access_denied_leads_to_the_identities_and_the_reason(tab: Tab) -> None:

@@ -273,7 +273,7 @@ def admit(config: Config, need: Need | None, caller: Requester) -> None:
         if role is None or denied.code != "no_auth":
             raise
         text = f"This requires the permissions `{letters(perms)}` in the ACL of /, or role.{role}."
-        raise Denied("no_auth", text, denied.hint) from None
+        raise Denied("no_auth", text, denied.hint, denied.lacks) from None
 
 
 def meets(config: Config, need: Need, caller: Requester) -> bool:
