@@ -167,7 +167,7 @@ def test_names_read_well_and_idle_paths_are_not_ranked(tab: Tab) -> None:
     }
     tab.page.route("**/api/v1/top*", lambda route: route.fulfill(json=top))
     tab.open("top")
-    tab.shows("No recent reads.")
+    tab.shows("No recent reads")
     names = ["bob (CN=app,O=Acme)", "sasl:operator (superuser)", "CN=a\\,b"]
     expect(tab.page.locator(".client")).to_have_text(names)
     tab.page.unroute("**/api/v1/top*")

@@ -221,7 +221,9 @@ def test_a_znode_is_created_and_deleted(tab: Tab, alice: KazooClient) -> None:
     expect(tab.page.locator(".znode-head h2")).to_contain_text(name)
     assert alice.exists(f"/app/{name}")
     tab.press(tab.button("Delete"))
-    tab.press(tab.page.get_by_role("dialog").get_by_role("button", name="Delete"))
+    confirm = tab.page.get_by_role("dialog").get_by_role("button", name="Delete")
+    expect(confirm).to_have_attribute("aria-disabled", "false")
+    tab.press(confirm)
     tab.shows("4 children")
     assert not alice.exists(f"/app/{name}")
 

@@ -317,7 +317,7 @@ def test_the_history_hides_earlier_znodes_and_acls(api: Api, alice: KazooClient)
     for limit in (1, 3, 50):
         changes = api.pages("/history", "changes", path="/past", limit=limit)
         assert [one["version"] for one in changes if one["op"] == "setData"] == [3, 2, 1]
-    assert len(api.user(ALICE).pages("/history", "changes", path="/past")) == 8
+    assert len(api.user(ALICE).pages("/history", "changes", path="/past")) == 10
 
 
 # -- sessions, locks, the ensemble ---------------------------------------------------------------

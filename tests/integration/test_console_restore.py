@@ -269,18 +269,20 @@ def test_closed_znodes_are_neither_named_nor_restored(
     assert client.get("/mixed/fixed")[0] == b"new"
 
 
-def test_deleted_znodes_require_admin_on_the_root(client: KazooClient, bob: Api) -> None:
+def test_deleted_znodes_require_delete_or_admin_on_the_root(client: KazooClient, bob: Api) -> None:
     client.create("/plain/gone", makepath=True)
     zxid = now(client)
     client.set("/plain", b"new")
     client.delete("/plain/gone")
+    client.set_acls("/plain", [make_acl("world", "anyone", read=True, write=True), *ALICE_ONLY])
     client.set_acls("/", READABLE)
     try:
-        assert planned(bob, "/plain", zxid) == {"/plain": "change data"}
+        assert planned(bob, "/plain", zxid) == {"/plain": "skip unwritable"}
         assert "gone" not in str(listed(bob, "/plain"))
         assert bob.code("GET", "/restore", path="/plain/gone", zxid=zxid) == "no_auth"
     finally:
         client.set_acls("/", OPEN_ACL_UNSAFE)
+    assert "gone" in str(listed(bob, "/plain"))
 
 
 def test_the_old_and_the_new_acl_are_shown_without_hashes(

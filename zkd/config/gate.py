@@ -206,6 +206,12 @@ class Requester:
         znode had then, and the last ACL of that znode."""
         return all(self.may(acl, Perm.READ, path) for acl in every)
 
+    def is_named_in(self, acl: bytes | None) -> bool:
+        """Whether an entry other than `world:anyone` grants READ to the caller's login."""
+        named = [entry for entry in acls.parse(acl) if entry[1] != "world"]
+        is_possible = bool(named and self.signed)
+        return is_possible and self._grants(acls.encode(named), Perm.READ, self.signed, NO_PATH)
+
     def may_read_everything(self) -> bool:
         """Whether the caller may read a znode whatever its ACL is."""
         return self.may(UNKNOWN, Perm.READ, NO_PATH)

@@ -17,11 +17,14 @@ class Cached(Generic[T]):
         self._make = make
         self._lock = threading.Lock()
         self._last: tuple[float, T] | None = None
+        self.took_s = 0.0
+        """The duration of the last call."""
 
     def get(self, age_max_s: float) -> T:
         """The last result if it is younger than `age_max_s`, otherwise a new one."""
         with self._lock:
             if self._last is None or time.monotonic() - self._last[0] >= age_max_s:
-                value = self._make()
+                began, value = time.monotonic(), self._make()
+                self.took_s = time.monotonic() - began
                 self._last = time.monotonic(), value
             return self._last[1]

@@ -111,9 +111,12 @@ class Call:
         """Whether the caller has all of `perms` on the root."""
         return self.caller.may(self.console.frontends.znode(ROOT).acl, perms, ROOT)
 
-    def visible(self, paths: Iterable[str], *, readable: bool = False) -> set[str]:
+    def visible(
+        self, paths: Iterable[str], *, readable: bool = False, since_ms: int = 0
+    ) -> set[str]:
         """The paths that the caller may know of: see `FrontEnds.visible`."""
-        return self.console.frontends.visible(self.caller, paths, readable=readable)
+        frontends = self.console.frontends
+        return frontends.visible(self.caller, paths, readable=readable, since_ms=since_ms)
 
     def described(self, identities: Iterable[Identity]) -> dict[str, Any]:
         """The fields `user` and `identities`, without secrets. `user` is None if the identities

@@ -13,7 +13,6 @@ from typing import Final
 from zkd.archive.changes import ChangeFinder
 from zkd.archive.server import ServerTimeline
 from zkd.base.units import hexadecimal
-from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
 from zkd.server.admin.console import history_routes, past, subtree_acls
 from zkd.server.admin.console.call import Call
@@ -46,7 +45,7 @@ def subtree_changes(call: Call) -> Json:
     with past.opened(call.config, history_routes.committed(call)) as timeline:
         _fill(timeline, page, path, after, position.upto)
         earlier = past.earlier_changes(timeline)
-    shows_deleted = call.may_on_root(Perm.ADMIN)
+    shows_deleted = history_routes.sees_deleted(call, path, or_below=True)
     names, has_gaps = _names(call, path, page.entries, shows_deleted=shows_deleted)
     shown = [(entry, own) for entry, own in zip(page.entries, names, strict=True) if own]
     authors = history_routes.authors(call, [entry.newest for entry, _ in shown])

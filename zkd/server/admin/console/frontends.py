@@ -9,6 +9,8 @@ from zkd.bus.queries import Children, ConsoleQuery, Sessions, Znodes
 from zkd.config.gate import Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.homes import Homes
+from zkd.server.admin.console.visibility import Visibility, above
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.tree.paths import ROOT, is_valid
 
@@ -88,22 +90,22 @@ class FrontEnds:
                 raise
             return root[2]
 
+    def visibility(self, caller: Requester, paths: Iterable[str]) -> Visibility:
+        """What the caller may know of these paths, which must be valid and not too deep."""
+        places = {place for path in paths for place in (*above(path), path)}
+        return Visibility(caller, Homes(self._config, caller), self.znodes(places))
+
     def visible(
-        self, caller: Requester, paths: Iterable[str], *, readable: bool = False
+        self, caller: Requester, paths: Iterable[str], *, readable: bool = False, since_ms: int = 0
     ) -> set[str]:
-        """The paths that the caller could find by listing from the root; with `readable`,
-        only if the caller may also read them. The ACL of a missing znode is not known."""
+        """The paths that the caller may know of (visibility.py); with `readable`, only if the
+        caller may also read them. `since_ms`: the paths were in use at this time or later."""
         if caller.may_read_everything():
             return set(paths)
-        guards = {
-            path: [path[:at] or ROOT for at, letter in enumerate(path) if letter == "/"]
-            + [path] * readable
-            for path in set(paths)
-            if is_valid(path) and path.count("/") <= DEPTH_MAX
-        }
-        found = self.znodes({one for places in guards.values() for one in places})
-        allowed = {path for path, node in found.items() if caller.may_read(node.acl, path=path)}
-        return {path for path, places in guards.items() if allowed.issuperset(places)}
+        asked = {path for path in paths if is_valid(path) and path.count("/") <= DEPTH_MAX}
+        seen = self.visibility(caller, asked)
+        known = (path for path in asked if seen.is_visible(path, since_ms))
+        return {path for path in known if not readable or seen.is_readable(path)}
 
     def children(self, path: str, after: str, limit: int) -> tuple[dict[str, Znode], bool]:
         """At most `limit` children with names above `after`, by name, and whether more follow."""

@@ -2,7 +2,8 @@
 
 Old data needs READ by the ACL of their time, and by the last ACL of their znode: a secret that was
 closed too late stays closed. No ACL of the root exempts a caller, because on a new tree every
-client can change that ACL. A deleted znode also needs ADMIN on the root.
+client can change that ACL. A deleted znode also needs DELETE on the nearest znode above it, so that
+whoever has deleted it can find it, or else ADMIN on the root.
 """
 
 from __future__ import annotations
@@ -23,16 +24,20 @@ from zkd.local.authors import with_authors
 from zkd.server.admin.console import past, past_acls, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.frontends import Znode
+from zkd.server.admin.console.frontends import DEPTH_MAX, Znode
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.console.visibility import above
 from zkd.storage.log import MAX_ZXID
 from zkd.tree import acl as acls
-from zkd.tree.paths import ROOT
+from zkd.tree.paths import parent_and_name
 
 LIST_WITHIN_S: Final = 2.0
 FIND_WITHIN_S: Final = 5.0
 SETS_ACL: Final = ("create", "setAcl")
-AUTHOR_HIDDEN: Final = "Authors are shown only to users with the r permission on /."
+AUTHOR_HIDDEN: Final = "Authors are shown only to users with {}."
+DELETED_HIDDEN: Final = (
+    "A deleted znode requires the permission `d` on the nearest znode above it, or `a` on /."
+)
 
 
 def changes(call: Call) -> Json:
@@ -138,14 +143,16 @@ def authors(call: Call, changes: list[HistoryEntry]) -> list[Json]:
     shows_callers = call.caller.sees_clients()
     if shows_callers:
         changes = list(with_authors(changes, call.config))
-    return [_author(one, shows_callers=shows_callers) for one in changes]
+    right = "a role" if call.config.roles_required else "the r permission on /"
+    return [_author(one, None if shows_callers else AUTHOR_HIDDEN.format(right)) for one in changes]
 
 
-def _author(change: HistoryEntry, *, shows_callers: bool) -> Json:
+def _author(change: HistoryEntry, why_hidden: str | None) -> Json:
+    shows_callers = why_hidden is None
     caller = change.caller if shows_callers else None
-    why = change.author_unknown if shows_callers or change.by_server else AUTHOR_HIDDEN
+    why = change.author_unknown if shows_callers or change.by_server else why_hidden
     return {
-        "session": hexadecimal(change.session) if change.session else None,
+        "session": hexadecimal(change.session) if change.session and shows_callers else None,
         "user": caller.identity or None if caller else None,
         "address": caller.address or None if caller else None,
         "server": caller.server or None if caller else None,
@@ -168,7 +175,7 @@ def znode_at(call: Call) -> Json:
             data = placeholder(stat.dataLength) if omits else node.data
             return head | _state(True, stat.version, stat.mtime, data, limit)
         if zxid < stat.czxid:
-            call.znode(ROOT, Perm.ADMIN)
+            demand_deleted(call, path)
     deadline = time.monotonic() + FIND_WITHIN_S
     searched = zxid
     with past.opened(call.config, last) as timeline:
@@ -199,7 +206,7 @@ def acl_at(call: Call) -> Json:
     if not 0 <= zxid <= (last := committed(call)):
         raise ApiError("no_history", "This server has not committed this zxid.")
     if node is not None and zxid < Stat.from_bytes(node.stat).czxid:
-        call.znode(ROOT, Perm.ADMIN)
+        demand_deleted(call, path)
     with past.opened(call.config, last) as timeline:
         both = past_acls.then_and_last(timeline, path, zxid, node)
     if not call.caller.may_read(*both, path=path):
@@ -228,11 +235,33 @@ def allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[Znode | None, i
     """The znode as it is now, and the zxid above which the caller may see its changes."""
     node = call.console.frontends.znodes([path], data_bytes).get(path)
     if node is None:
-        call.znode(ROOT, Perm.ADMIN)
+        demand_deleted(call, path)
         return None, 0
     call.caller.demand(node.acl, Perm.READ, path)
     created = Stat.from_bytes(node.stat).czxid
-    return node, 0 if call.may_on_root(Perm.ADMIN) else max(0, created - 1)
+    return node, 0 if sees_deleted(call, path) else max(0, created - 1)
+
+
+def sees_deleted(call: Call, path: str, *, or_below: bool = False) -> bool:
+    """Whether the caller may ask for the znodes that were deleted at a path. `or_below`: DELETE on
+    the znode at this path is enough too. The ACLs of the deleted znodes apply in any case."""
+    if call.may_on_root(Perm.ADMIN):
+        return True
+    beginning = "/".join(path.split("/", DEPTH_MAX + 1)[: DEPTH_MAX + 1])
+    places = [*above(beginning), parent_and_name(path)[0]]
+    nodes = call.console.frontends.znodes([*places, path])
+    nearest = next(nodes[place] for place in reversed(places) if place in nodes)
+    if call.caller.may(nearest.acl, Perm.DELETE, path):
+        return True
+    own = nodes.get(path) if or_below else None
+    return own is not None and call.caller.may(own.acl, Perm.DELETE, path.rstrip("/") + "/")
+
+
+def demand_deleted(call: Call, path: str) -> None:
+    """Raise Denied unless the caller may ask for the znodes that were deleted at a path."""
+    if not sees_deleted(call, path):
+        hint = "" if call.caller.signed else "Sign in as a user who has one of these permissions."
+        raise Denied("no_auth", DELETED_HIDDEN, hint)
 
 
 def committed(call: Call) -> int:

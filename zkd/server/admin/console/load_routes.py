@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import Final
 
+from zkd.jute.codec import long_at
 from zkd.jute.names import op_name
 from zkd.local import views
 from zkd.server.admin.console.asking import chosen_members, member_fields
@@ -12,6 +13,7 @@ from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.sample_store import DAY_MINUTES, RECENT_MINUTES
 from zkd.server.admin.console.values import Json
 from zkd.status.top import Row
+from zkd.tree.stat import CZXID
 
 ROWS_MAX: Final = 20
 SLOW_MAX: Final = 100
@@ -34,12 +36,16 @@ def top(call: Call) -> Json:
     """The busiest and the most watched paths, the largest subtrees, the busiest clients."""
     console, load = call.console, views.load(chosen_members(call), ROWS_MAX)
     lists = load.lists
-    visible = call.visible(row.name for row in (*lists.reads, *lists.writes, *lists.watches))
+    period_ms = (call.config.path_stats_slot_capacity + 1) * call.config.path_stats_slot_duration
+    used = (row.name for row in (*lists.reads, *lists.writes))
+    visible = call.visible(used, since_ms=int(time.time() * 1000) - period_ms)
+    watched = call.visible(row.name for row in lists.watches)
     is_small = console.monitor.metrics().get("znode_count", SMALL_TREE) < SMALL_TREE
     sizes = console.subtrees.get(SMALL_EVERY_S if is_small else SUBTREES_EVERY_S)
     subtrees = [
-        {"path": path} | sizes[path].fields(call.caller)
-        for path in call.visible(sizes, readable=True)
+        {"path": path} | sizes[path][1].fields(call.caller)
+        for path, node in console.frontends.znodes(call.visible(sizes, readable=True)).items()
+        if long_at(node.stat, CZXID) == sizes[path][0]
     ]
     subtrees.sort(key=lambda one: (one["znodes"], one["bytes"], one["path"]), reverse=True)
     return {
@@ -54,7 +60,7 @@ def top(call: Call) -> Json:
         "watched_paths": [
             {"path": row.name, "watches": row.count, "servers": row.servers}
             for row in lists.watches
-            if row.name in visible
+            if row.name in watched
         ],
         "subtrees": subtrees[:ROWS_MAX],
         "clients": [
@@ -76,7 +82,8 @@ def _counted(row: Row) -> Json:
 def slow(call: Call) -> Json:
     """The recent slow requests, the newest first."""
     found, replies = views.slow_requests(chosen_members(call), SLOW_MAX)
-    visible = call.visible(one["path"] for one in found)
+    since_ms = min((int(one["time_ms"] - one["ms"]) for one in found), default=0)
+    visible = call.visible((one["path"] for one in found), since_ms=since_ms)
     threshold = call.config.slow_request
     return {
         "threshold_ms": threshold if threshold >= 0 else None,

@@ -5,13 +5,14 @@ from __future__ import annotations
 from contextlib import suppress
 
 from zkd import __version__
-from zkd.config.gate import Need, meets
+from zkd.config.gate import Denied, Need, meets
 from zkd.config.logins import client_schemes, login_required, proves, useless_schemes
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.web.schemes import ALWAYS_ACCEPTS, BY_CONNECTION
 from zkd.tree import acl as acls
+from zkd.tree.paths import ROOT
 
 
 def me(call: Call) -> Json:
@@ -52,6 +53,7 @@ def me(call: Call) -> Json:
         "write_enabled": config.console_write,
         "may_write": may_write,
         "may_close_sessions": may_close,
+        **_readable(call),
         "server_id": config.my_id or 0,
         "version": __version__,
     }
@@ -79,6 +81,16 @@ def _useless(call: Call) -> frozenset[str]:
             in_root = {scheme or "" for _, scheme, _ in acls.parse(call.caller.root_acl())}
             return useless_schemes(config, connection, in_root)
     return frozenset()
+
+
+def _readable(call: Call) -> Json:
+    """Which pages the caller may open. While that cannot be decided, all pages are offered."""
+    found = dict.fromkeys(("may_read_root", "may_read_status", "may_read_sessions"), True)
+    with suppress(ApiError, Denied):
+        found["may_read_status"] = meets(call.config, Need.STATUS, call.caller)
+        found["may_read_sessions"] = meets(call.config, Need.ROOT, call.caller)
+        found["may_read_root"] = call.caller.may_read(call.caller.root_acl(), path=ROOT)
+    return found
 
 
 def _is_verified(call: Call) -> bool | None:

@@ -18,7 +18,6 @@ from zkd.archive.replay import tree_at
 from zkd.base.errors import OperatorError
 from zkd.base.omitted import is_omitted
 from zkd.base.units import size
-from zkd.jute.protocol import Perm
 from zkd.jute.records import Stat
 from zkd.restore import live
 from zkd.restore.as_user import UNDOABLE, Reducer, User, UserPlan
@@ -31,7 +30,6 @@ from zkd.storage.reader import Node
 from zkd.storage.rows import Row, Rows, subtree
 from zkd.storage.schema import join
 from zkd.tree import ephemeral
-from zkd.tree.paths import ROOT
 from zkd.tree.stat import owner
 
 SUBTREE: Final = "subtree"
@@ -133,9 +131,9 @@ def make(call: Call, wish: Wish) -> Planned:
     if not 0 <= wish.zxid <= committed:
         raise ApiError("no_history", "This server has not committed this zxid.")
     if node is not None and wish.zxid < Stat.from_bytes(node.stat).czxid:
-        call.znode(ROOT, Perm.ADMIN)
+        history_routes.demand_deleted(call, wish.path)
     limits = _Limits(wish, call.config.console_restore_znodes)
-    shows_deleted = call.may_on_root(Perm.ADMIN)
+    shows_deleted = history_routes.sees_deleted(call, wish.path, or_below=True)
     with past.opened(call.config, committed, limits.check_tree) as timeline:
         try:
             point = History([timeline], "").find(Moment(wish.zxid))

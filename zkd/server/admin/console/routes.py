@@ -74,6 +74,7 @@ ROUTES: Final = (
           "since_ms until_ms limit members", threads="members"),
     Route("GET", "/tenants", "tenants", tenant_routes.tenants, Need.STATUS, threads="members"),
     Route("GET", "/backups", "backups", backup_routes.backups, Need.STATUS, threads="members"),
+    Route("GET", "/homes", "homes", tree_routes.homes, Need.ACLS, threads="long"),
     Route("GET", "/children", "children", tree_routes.children, Need.ACLS,
           "path! prefix sort cursor limit"),
     Route("GET", "/search", "search", tree_routes.search, Need.ACLS, "q! path cursor limit",

@@ -18,6 +18,7 @@ from zkd.base.errors import OperatorError
 from zkd.config.gate import Requester
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.reader import TreeReader, open_tree
+from zkd.storage.schema import split
 from zkd.tree.acl import NO_PATH
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.stat import data_length, num_children
@@ -59,6 +60,12 @@ def slices(
         while rows := list(reader.db.execute(sql, (*place, end))):
             yield rows
             place = rows[-1][0], rows[-1][1]
+
+
+def own_row(reader: TreeReader, path: str, columns: str) -> list[Any]:
+    """The row of the znode at `path` as one list of `slices`, which it precedes."""
+    sql = f"SELECT parent, name{columns} FROM node WHERE parent = ? AND name = ?"
+    return list(reader.db.execute(sql, split(path)))
 
 
 class Size(NamedTuple):

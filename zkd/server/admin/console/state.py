@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from zkd.config.derived import tree_settings
-from zkd.server.admin.console import scans
+from zkd.jute.codec import long_at
+from zkd.server.admin.console import homes, scans
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.change_runs import Position
 from zkd.server.admin.console.cursors import Cursors
@@ -19,6 +20,7 @@ from zkd.server.admin.web.handlers import Site
 from zkd.status.events import Event, read_events
 from zkd.storage.schema import join
 from zkd.tree.paths import ROOT
+from zkd.tree.stat import CZXID
 
 THREADS: Final = {"quick": 8, "long": 3, "write": 2, "members": 8, "restore": 2}
 """The threads for each kind of route, so that long reads, writes and silent members delay no
@@ -37,10 +39,11 @@ class Console:
         self.monitor = Monitor(site)
         self.members = Members()
         self.reports = Reports(site.runtime_dir)
-        self.cursors = Cursors[scans.Place]()
+        self.cursors = Cursors[tuple[str, scans.Place]]()
         self.change_cursors = Cursors[Position]()
         self.events = Cached(self._read_events)
         self.subtrees = Cached(self._measure_subtrees)
+        self.borders = Cached(self._find_borders)
         self.threads = {
             kind: ThreadPoolExecutor(count, thread_name_prefix=f"console {kind}")
             for kind, count in THREADS.items()
@@ -55,13 +58,18 @@ class Console:
         except OSError:
             return []
 
-    def _measure_subtrees(self) -> dict[str, scans.Size]:
-        """The sizes of the subtrees below the root, by their paths."""
+    def _find_borders(self) -> homes.Borders:
+        with scans.tree_file(self.site.config) as reader:
+            return homes.find_borders(reader)
+
+    def _measure_subtrees(self) -> dict[str, tuple[int, scans.Size]]:
+        """The czxids and the sizes of the subtrees below the root, by their paths."""
         found = {}
         with scans.tree_file(self.site.config) as reader:
             children = scans.child_stats(reader, ROOT, SUBTREES_MAX)
             end = time.monotonic() + SUBTREES_WITHIN_S
             for name, stat in children:
                 path, now = join("", name), time.monotonic()
-                found[path] = scans.size_of(reader, path, stat, (now + end) / 2)
+                size = scans.size_of(reader, path, stat, (now + end) / 2)
+                found[path] = long_at(stat, CZXID), size
         return found

@@ -21,7 +21,7 @@ from zkd.config.omission import Omission
 from zkd.jute.codec import int_at, long_at, wrap_int
 from zkd.jute.protocol import Perm
 from zkd.plugins.api import SnapshotNode
-from zkd.server.admin.console import batches, scans, values
+from zkd.server.admin.console import batches, scans, undo_obstacles, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
@@ -89,6 +89,7 @@ def deletion(call: Call) -> Json:
         "ephemerals": _some([one.path for one in ephemerals]),
         "sessions": len({stats.owner(one.stat) for one in ephemerals}),
         "forbidden": _some(forbidden),
+        "undo_obstacles": [] if forbidden else undo_obstacles.of(call, found.nodes),
     }
 
 
@@ -243,7 +244,10 @@ def _doomed(call: Call, top: str) -> tuple[Subtree, list[str]]:
     """A subtree that is to be deleted, and the paths that the caller cannot read or delete."""
     if top == ROOT or is_below(top, SYSTEM):
         raise ApiError("refused", f"The console deletes no subtree at / or in {SYSTEM}.")
-    found = _read(call, top, ZNODES_MAX, "zkd shell deleteall", with_data=False)
+    applied, node = max(call.console.frontends.ask_all(Applied())), call.znode(top)
+    found = Subtree(applied, [SnapshotNode(top, None, node.stat, node.acl)])
+    if stats.num_children(node.stat):  # the plan for one znode does not wait for the tree file
+        found = _read(call, top, ZNODES_MAX, "zkd shell deleteall", with_data=False)
     above = parent_and_name(top)[0]
     acl_of = {one.path: one.acl for one in found.nodes}
     acl_of[above] = call.console.frontends.znode(above).acl

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Generator
 from contextlib import closing
+from itertools import chain, islice
 from typing import Final
 
 from zkd.audit.sinks import PERMISSIONS
@@ -14,6 +15,8 @@ from zkd.jute.records import Stat
 from zkd.server.admin.console import acl_edits, scans, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.frontends import DEPTH_MAX, Znode
+from zkd.server.admin.console.homes import Homes
 from zkd.server.admin.console.orders import Child, Order
 from zkd.server.admin.console.values import Json
 from zkd.storage.reader import Node, TreeReader
@@ -26,11 +29,39 @@ PAGE_MAX: Final = 1000
 SORTED_MAX: Final = 100_000
 WANTED_CHARS_MAX: Final = 1000
 SEARCH_WITHIN_S: Final = 0.5
+HOMES_MAX: Final = 100
+CANDIDATES_MAX: Final = 1000
+BORDERS_PAUSE: Final = 30
+"""The result of a search for homes is used for this many times the duration of the search."""
 SIZE_WITHIN_S: Final = 1.0
 QUOTA_DEPTH_MAX: Final = 64
 QUOTA_BYTES: Final = 1024
 LAST_CHARACTER: Final = "\U0010ffff"
 """It sorts behind every character of a name."""
+
+
+def homes(call: Call) -> Json:
+    """The subtrees that are meant for the caller, and that it cannot reach by listing from /."""
+    found, is_complete = _homes(call)
+    settings = call.console.settings
+    return {
+        "homes": [{"path": at} | values.summary(one.stat, settings) for at, one in found.items()],
+        "complete": is_complete,
+    }
+
+
+def _homes(call: Call) -> tuple[dict[str, Znode], bool]:
+    """The homes that no listing from another home reaches, sorted; and whether these are all."""
+    caller, frontends, cached = call.caller, call.console.frontends, call.console.borders
+    if not caller.signed or caller.may_read_everything():
+        return {}, True
+    borders = cached.get(cached.took_s * BORDERS_PAUSE)
+    candidates = Homes(call.config, caller).candidates(borders)
+    asked = list(islice((at for at in candidates if at.count("/") <= DEPTH_MAX), CANDIDATES_MAX))
+    seen = frontends.visibility(caller, asked)
+    found = sorted(at for at in {*asked} - {ROOT} if seen.is_home(at) and not seen.is_listed(at))
+    is_complete = borders.is_complete and len(asked) < CANDIDATES_MAX and len(found) <= HOMES_MAX
+    return {path: seen.znodes[path] for path in found[:HOMES_MAX]}, is_complete
 
 
 def children(call: Call) -> Json:
@@ -126,28 +157,35 @@ def _matches(
     is_candidate: Callable[..., bool],
     fields: Callable[[str, Node], Json | None],
 ) -> Json:
-    """One page of a search among the znodes that the caller could list. `is_candidate` gets a row
-    of `scans.slices`. `fields` returns None for a candidate that does not match."""
-    top, limit = call.path(ROOT), call.number("limit", 100, 1, PAGE_MAX)
-    cursors = call.console.cursors
-    after = cursors.place(call.text("cursor")) if call.text("cursor") else None
-    call.znode(top)
+    """One page of a search among the znodes that the caller could list from `path`, or else from
+    the root and from its homes. `is_candidate` gets a row of `scans.slices`. `fields` returns None
+    for a candidate that does not match."""
+    limit, cursors = call.number("limit", 100, 1, PAGE_MAX), call.console.cursors
+    begun, place = cursors.place(call.text("cursor")) if call.text("cursor") else ("", None)
+    own_tops = [] if call.text("path") else list(_homes(call)[0])
+    tops = own_tops
+    if not own_tops or call.may_on_root(Perm.READ):
+        tops = [call.path(ROOT), *own_tops]
+        call.znode(tops[0])
     deadline = time.monotonic() + SEARCH_WITHIN_S
     matches: list[Json] = []
     with scans.tree_file(call.config) as reader:
-        listable = {top.rstrip("/"): True}
-        for rows in scans.slices(reader, top, columns, after):
-            for row in rows:
-                if not is_candidate(*row):
-                    continue
-                path = join(row[0], row[1])
-                node = _may_list(call.caller, reader, row[0], listable) and reader.node(path)
-                if node and (found := fields(path, node)):
-                    matches.append({"path": path} | found)
-                if len(matches) == limit or time.monotonic() > deadline:
-                    return {"matches": matches, "next": cursors.add(row[:2])}
-            if len(rows) == scans.SLICE_ROWS and time.monotonic() > deadline:
-                return {"matches": matches, "next": cursors.add(rows[-1][:2])}
+        for top in (one for one in tops if one >= begun):
+            after = place if top == begun else None
+            listable = dict.fromkeys((top.rstrip("/"), top.rpartition("/")[0]), True)
+            own = scans.own_row(reader, top, columns) if top in own_tops and not after else []
+            for rows in chain([own], scans.slices(reader, top, columns, after)):
+                for row in rows:
+                    if not is_candidate(*row):
+                        continue
+                    path = join(row[0], row[1])
+                    node = _may_list(call.caller, reader, row[0], listable) and reader.node(path)
+                    if node and (found := fields(path, node)):
+                        matches.append({"path": path} | found)
+                    if len(matches) == limit or time.monotonic() > deadline:
+                        return {"matches": matches, "next": cursors.add((top, row[:2]))}
+                if rows and time.monotonic() > deadline:
+                    return {"matches": matches, "next": cursors.add((top, rows[-1][:2]))}
     return {"matches": matches, "next": None}
 
 
@@ -174,6 +212,7 @@ def znode(call: Call) -> Json:
     allowed = sum(
         bit for bit, _ in PERMISSIONS if call.caller.may(node.acl, bit, asked.get(bit, path))
     )
+    nearest, is_readable = nearest_quota(call, path)
     return {
         "path": path,
         "kind": kind,
@@ -182,23 +221,22 @@ def znode(call: Call) -> Json:
         "stat": values.stat_fields(Stat.from_bytes(stats.client_stat(node.stat, settings))),
         "acl": acl_edits.shown(node.acl, may_administer=bool(allowed & Perm.ADMIN)),
         "allowed": letters(allowed),
-        "quota": _quota(call, path),
+        "quota": nearest if is_readable else None,
+        "quota_hidden": nearest is not None and not is_readable,
     }
 
 
-def _quota(call: Call, path: str) -> Json | None:
-    """The nearest quota at or above a path, if the caller may read its znodes."""
+def nearest_quota(call: Call, path: str) -> tuple[Json | None, bool]:
+    """The nearest quota at or above a path, and whether the caller may read its znodes."""
     names = path.rstrip("/").split("/")[:QUOTA_DEPTH_MAX]
     subtrees = ["/".join(names[:depth]) for depth in range(len(names), 0, -1)]
     wanted = [make(one) for one in subtrees for make in (quota.limits_path, quota.stats_path)]
-    found = {
-        place: node.data
-        for place, node in call.console.frontends.znodes(wanted, QUOTA_BYTES).items()
-        if call.caller.may_read(node.acl, path=place)
-    }
+    nodes = call.console.frontends.znodes(wanted, QUOTA_BYTES)
+    found = {place: node.data for place, node in nodes.items()}
     nearest = next((one for one in subtrees if quota.limits_path(one) in found), None)
     if nearest is None:
-        return None
+        return None, True
+    own = nodes.keys() & {quota.limits_path(nearest), quota.stats_path(nearest)}
     limits = quota.QuotaLimits.parse(found[quota.limits_path(nearest)])
     used = quota.parse(found.get(quota.stats_path(nearest)))
     numbers = {
@@ -209,7 +247,8 @@ def _quota(call: Call, path: str) -> Json | None:
         "used_count": used.get("count", -1),
         "used_bytes": used.get("bytes", -1),
     }
-    return {"path": nearest or ROOT} | {key: n if n >= 0 else None for key, n in numbers.items()}
+    fields = {"path": nearest or ROOT} | {key: n if n >= 0 else None for key, n in numbers.items()}
+    return fields, all(call.caller.may_read(nodes[place].acl, path=place) for place in own)
 
 
 def subtree(call: Call) -> Json:

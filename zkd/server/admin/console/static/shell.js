@@ -1,9 +1,9 @@
 // The frame around every page: navigation, the user, and the state of the connection.
 
-import { send } from "./lib/api.js";
+import { get, send } from "./lib/api.js";
 import { clock, plural } from "./lib/format.js";
 import { html, useErrorBoundary, useLayoutEffect, useRef } from "./lib/libraries.js";
-import { useApi } from "./lib/load.js";
+import { useLoad } from "./lib/load.js";
 import { link, useRoute } from "./lib/router.js";
 import { chooseTheme, useTheme } from "./lib/theme.js";
 import { Access } from "./pages/access.js";
@@ -19,21 +19,23 @@ import { Top } from "./pages/top.js";
 import { Tree } from "./pages/tree/page.js";
 import { Icon } from "./parts/icon.js";
 import { Badge, Card, Notice, Page } from "./parts/layout.js";
+import { OpensSessions } from "./parts/links.js";
 import { outageIn, Problem } from "./parts/problem.js";
 import { Empty, Failure, SignInButton } from "./parts/states.js";
 import { Text } from "./parts/text.js";
 
+// `needs` is a field of /me.
 const PAGES = [
-  { name: "ensemble", title: "Ensemble", view: Ensemble },
-  { name: "charts", title: "Charts", view: Charts },
+  { name: "ensemble", title: "Ensemble", view: Ensemble, needs: "may_read_status" },
+  { name: "charts", title: "Charts", view: Charts, needs: "may_read_status" },
   { name: "tree", title: "Tree", view: Tree },
-  { name: "sessions", title: "Sessions", view: Sessions },
+  { name: "sessions", title: "Sessions", view: Sessions, needs: "may_read_sessions" },
   { name: "locks", title: "Locks", view: Locks },
-  { name: "top", title: "Top", rest: " lists", view: Top },
-  { name: "slow", title: "Slow", rest: " requests", view: Slow },
-  { name: "tenants", title: "Tenants", view: Tenants },
-  { name: "backups", title: "Backups", view: Backups },
-  { name: "runbooks", title: "Runbooks", view: Runbooks },
+  { name: "top", title: "Top", rest: " lists", view: Top, needs: "may_read_sessions" },
+  { name: "slow", title: "Slow", rest: " requests", view: Slow, needs: "may_read_sessions" },
+  { name: "tenants", title: "Tenants", view: Tenants, needs: "may_read_status" },
+  { name: "backups", title: "Backups", view: Backups, needs: "may_read_status" },
+  { name: "runbooks", title: "Runbooks", view: Runbooks, needs: "may_read_status" },
   { name: "access", title: "Access", view: Access },
 ];
 
@@ -51,7 +53,7 @@ function Guarded({ view, ...properties }) {
   return error ? html`<${Failure} error=${error} reload=${reset} />` : html`<${view} ...${properties} />`;
 }
 
-function Navigation({ page, problems }) {
+function Navigation({ pages, page, problems }) {
   const item = ({ name, title, rest }) => html`
     <a href=${link(name)} class="to-${name}" aria-current=${name === page ? "page" : null}>
       <${Icon} name=${name} />
@@ -76,7 +78,7 @@ function Navigation({ page, problems }) {
     resizing.observe(bar.current);
     return () => resizing.disconnect();
   }, [page]);
-  return html`<nav aria-label="Pages" ref=${bar}>${PAGES.map(item)}</nav>`;
+  return html`<nav aria-label="Pages" ref=${bar}>${pages.map(item)}</nav>`;
 }
 
 /** Returns the tone and the label of the dot that says whether this server serves clients. */
@@ -123,8 +125,11 @@ function Account({ me }) {
 }
 
 export function Shell({ me, away }) {
-  const { page, parameters } = useRoute();
-  const overview = useApi("overview", {}, { every: page === "ensemble" ? 3000 : 15000 });
+  const pages = PAGES.filter(({ needs }) => !needs || me[needs]);
+  const { page: asked, parameters } = useRoute();
+  const page = asked || pages[0].name;
+  const hasOverview = me.may_read_status || page === "ensemble";
+  const overview = useLoad(hasOverview, () => (hasOverview ? get("overview") : null), { every: page === "ensemble" ? 3000 : 15000 });
   const main = useRef();
   const place = [page, parameters.id, parameters.name].join();
   const shown = useRef(place);
@@ -143,9 +148,9 @@ export function Shell({ me, away }) {
       <header class="side">
         <button type="button" class="button skip" onClick=${() => main.current.focus()}>Skip to content</button>
         <div class="brand"><img src="icon.svg" alt="" width="28" height="28" /><b>zkd</b><span class="muted">console</span></div>
-        <${Navigation} page=${page} problems=${overview.data?.problems ?? []} />
+        <${Navigation} pages=${pages} page=${page} problems=${overview.data?.problems ?? []} />
         <div class="server">
-          <span class="dot ${tone}" role="img" aria-label=${state} title=${state}></span>
+          ${(hasOverview || away) && html`<span class="dot ${tone}" role="img" aria-label=${state} title=${state}></span>`}
           <span>${overview.data?.standalone || !me.server_id ? "This server" : `Server ${me.server_id}`}</span>
           ${!me.may_write && html`<${Badge}>Read-only<//>`}
         </div>
@@ -162,7 +167,9 @@ export function Shell({ me, away }) {
         `
         }
         ${outage && html`<${Problem} problem=${outage} now=${overview.data.time_ms} />`}
-        <${Guarded} key=${place} view=${view} me=${me} overview=${overview} parameters=${parameters} />
+        <${OpensSessions.Provider} value=${me.may_read_sessions}>
+          <${Guarded} key=${place} view=${view} me=${me} overview=${overview} parameters=${parameters} />
+        <//>
       </main>
     </div>
   `;

@@ -11,7 +11,7 @@ export function link(page, parameters = {}) {
 
 function current() {
   const [, page, query] = location.hash.match(/^#?\/?([^?]*)\??(.*)$/s);
-  return { page: page || "ensemble", parameters: Object.fromEntries(new URLSearchParams(query)) };
+  return { page, parameters: Object.fromEntries(new URLSearchParams(query)) };
 }
 
 export function go(page, parameters) {
@@ -24,7 +24,7 @@ export function amend(changes) {
   location.replace(link(page, { ...parameters, ...changes }));
 }
 
-/** Returns the current { page, parameters }, and renders again when they change. */
+/** Returns the current { page, parameters }, and renders again when they change. The first page's name is empty. */
 export function useRoute() {
   const [route, setRoute] = useState(current);
   useEffect(() => {

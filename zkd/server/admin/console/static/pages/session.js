@@ -21,7 +21,7 @@ function Paths({ title, paths, total, none }) {
       ${
         paths?.length
           ? html`<ul class="paths">${paths.map((path) => html`<li key=${path}><${PathLink} path=${path} /></li>`)}</ul>`
-          : html`<p class="muted padded">${none}</p>`
+          : html`<p class="muted padded">${total > 0 ? "You may not see their paths." : none}</p>`
       }
     <//>
   `;

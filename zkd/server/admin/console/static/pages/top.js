@@ -20,13 +20,13 @@ const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(ent
 const size = (entry) =>
   html`<span class="muted">${bytes(entry.bytes)} · </span>${entry.complete ? "" : "≥ "}${count(entry.znodes)}`;
 const LISTS = [
-  { field: "read_paths", title: "Most read", name: path, none: "No recent reads.", ...perSecond },
-  { field: "written_paths", title: "Most written", name: path, none: "No recent writes.", ...perSecond },
+  { field: "read_paths", title: "Most read", name: path, none: "No recent reads of paths that you may see.", ...perSecond },
+  { field: "written_paths", title: "Most written", name: path, none: "No recent writes to paths that you may see.", ...perSecond },
   {
     field: "watched_paths",
     title: "Most watched",
     name: path,
-    none: "No watches.",
+    none: "No watches on paths that you may see.",
     by: "watches",
     about: "watches",
     value: (entry) => count(entry.watches),
@@ -43,7 +43,7 @@ const LISTS = [
     field: "subtrees",
     title: "Largest subtrees",
     name: path,
-    none: "The tree is empty.",
+    none: "You may read no child of /.",
     by: "znodes",
     about: "znodes",
     value: size,

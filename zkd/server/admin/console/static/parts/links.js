@@ -1,7 +1,7 @@
 // Links to znodes and sessions. What clients chose is only ever a parameter of the console's own address.
 
 import { MISSING } from "../lib/format.js";
-import { html } from "../lib/libraries.js";
+import { createContext, html, useContext } from "../lib/libraries.js";
 import { link } from "../lib/router.js";
 import { Text } from "./text.js";
 
@@ -16,7 +16,11 @@ export function PathLink({ path }) {
   return html`<a class="mono" dir="ltr" href=${link("tree", { path })}>${names.map(name)}</a>`;
 }
 
+/** Whether the user may open the page of a session. */
+export const OpensSessions = createContext(true);
+
 export function SessionLink({ id }) {
+  if (!useContext(OpensSessions) && id) return html`<span class="mono">${id}</span>`;
   return id ? html`<a class="mono" href=${link("sessions", { id })}>${id}</a>` : MISSING;
 }
 

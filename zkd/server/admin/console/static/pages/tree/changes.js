@@ -4,10 +4,13 @@ import { send } from "../../lib/api.js";
 import { fromText, toBase64 } from "../../lib/bytes.js";
 import { drafts, newChildOf } from "../../lib/drafts.js";
 import { html, useRef } from "../../lib/libraries.js";
-import { childOf, parentOf } from "../../lib/paths.js";
+import { useApi } from "../../lib/load.js";
+import { childOf } from "../../lib/paths.js";
 import { go } from "../../lib/router.js";
 import { Confirm } from "../../parts/dialog.js";
+import { Notice } from "../../parts/layout.js";
 import { Text } from "../../parts/text.js";
+import { Irreversible } from "./subtree.js";
 
 export function Create({ znode, onDone, onClose }) {
   const name = useRef();
@@ -39,17 +42,27 @@ export function Create({ znode, onDone, onClose }) {
   `;
 }
 
-export function Delete({ znode: { path, stat }, onDone, onClose }) {
+export function Delete({ znode: { path, stat }, onDone, onDeleted, onClose }) {
+  const plan = useApi("subtree/deletion", { path });
+
   async function remove() {
     await send("DELETE", "znode", { path, version: stat.version, czxid: stat.czxid });
     onDone();
-    go("tree", { path: parentOf(path) });
+    onDeleted();
   }
 
+  const warning = ({ forbidden, undo_obstacles }) =>
+    forbidden.count
+      ? html`<${Notice} tone="critical" title="You cannot delete this znode">You lack the delete permission on its parent.<//>`
+      : html`<${Irreversible} obstacles=${undo_obstacles} />`;
+  // The server plans no deletion in /zookeeper, but deletes single znodes there.
+  const isReady = plan.error || plan.data?.forbidden.count === 0;
   return html`
-    <${Confirm} title="Delete this znode?" verb="Delete" onConfirm=${remove} onClose=${onClose}>
+    <${Confirm} title="Delete this znode?" verb="Delete" disabled=${!isReady} onConfirm=${remove} onClose=${onClose}>
       <p class="mono"><${Text} value=${path} /></p>
       <p>The znode is deleted only if it is unchanged (version ${stat.version}). Clients that watch it are notified.</p>
+      ${plan.data && warning(plan.data)}
+      ${plan.error && html`<${Irreversible} obstacles=${[`The console could not check it. ${plan.error.message}`]} />`}
     <//>
   `;
 }

@@ -28,7 +28,8 @@ function usage(title, used, limit, format) {
   );
 }
 
-function Quota({ quota }) {
+function Quota({ quota, hidden }) {
+  if (hidden) return html`<p class="muted padded">A quota applies to this znode, but you may not read it.</p>`;
   if (!quota) return html`<p class="muted padded">No quota applies to this znode.</p>`;
   const facts = [
     ["Set on", html`<${PathLink} path=${quota.path} />`],
@@ -40,7 +41,7 @@ function Quota({ quota }) {
   return html`<${Facts} facts=${facts} />`;
 }
 
-export function Details({ znode: { path, stat, acl, quota, ttl_ms, allowed }, me, onChange }) {
+export function Details({ znode: { path, stat, acl, quota, quota_hidden, ttl_ms, allowed }, me, onChange }) {
   const editing = { path, me, onChange };
   const hasSubtree = stat.num_children > 0 && !/^\/zookeeper(\/|$)/.test(path);
   const facts = [
@@ -66,6 +67,6 @@ export function Details({ znode: { path, stat, acl, quota, ttl_ms, allowed }, me
     </div>
     <${AclTable} label="ACL" acl=${acl} />
     <h3 class="section">Quota</h3>
-    <${Quota} quota=${quota} />
+    <${Quota} quota=${quota} hidden=${quota_hidden} />
   `;
 }

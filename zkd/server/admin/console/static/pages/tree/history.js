@@ -25,8 +25,8 @@ const isHidden = ({ code }) => code === "no_history" || code === "no_auth";
 
 /** Who made a change, and its cause if it had one. */
 export function Author({ change }) {
-  const { user, address, cause, author_unknown } = change;
-  const client = user || address ? html`<${Client} ...${change} />` : author_unknown && html`<span class="muted">author unknown</span>`;
+  const { user, address, cause, session, author_unknown } = change;
+  const client = user || address ? html`<${Client} ...${change} />` : author_unknown && html`<span class="muted">${session ? "author unknown" : "author not shown"}</span>`;
   const why = cause && html`<span class=${client ? "muted" : ""}>${client && " · "}<${Text} value=${cause} /></span>`;
   return client || why ? html`${client}${why}` : MISSING;
 }
@@ -141,7 +141,7 @@ export function History({ path, revision, me, onChange }) {
     ${
       changes.length
         ? html`<ol class="changes">${changes.map(item)}</ol>`
-        : html`<${Empty} icon="slow" title="No changes recorded">No changes to this znode were found in the history${scan.more && " so far"}.<//>`
+        : html`<${Empty} icon="slow" title="No changes found">The history has no changes to this znode that you may see${scan.more && " so far"}.<//>`
     }
     <${More} scan=${scan} title="Show older changes" />
     ${scan.page?.earlier_changes && html`<div class="remarks"><p class="note"><${Message} value=${scan.page.earlier_changes} /></p></div>`}

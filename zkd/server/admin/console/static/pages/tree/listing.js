@@ -3,7 +3,7 @@
 import { bytes, compact, MISSING, moment, plural } from "../../lib/format.js";
 import { html, useEffect, useLayoutEffect, useRef, useState } from "../../lib/libraries.js";
 import { usePages, useScan } from "../../lib/load.js";
-import { childOf, nameOf, parentOf } from "../../lib/paths.js";
+import { childOf, nameOf } from "../../lib/paths.js";
 import { amend, go, link, useRoute } from "../../lib/router.js";
 import { Choice, Search } from "../../parts/controls.js";
 import { Icon } from "../../parts/icon.js";
@@ -108,8 +108,8 @@ function Entries({ entries, chosen, parameters, field, onLeft, focusInList }) {
   return html`<ul class="entries" ref=${list} onKeyDown=${move}>${entries.map(entry)}</ul>`;
 }
 
-/** One page of the children of `folder`. `changes` counts the user's changes, which are shown at once. */
-export function Children({ folder, chosen, tab, changes, focusInList }) {
+/** One page of the children of `folder`. `above` is the path one level up, if there is one. `changes` counts the user's changes, which are shown at once. */
+export function Children({ folder, above: up, chosen, tab, changes, focusInList }) {
   const [prefix, setPrefix] = useState("");
   const [sort, setSort] = useState(sorts.get(folder) ?? "name");
   sorts.set(folder, sort);
@@ -120,7 +120,7 @@ export function Children({ folder, chosen, tab, changes, focusInList }) {
     seen.current = changes;
   }, [changes]);
 
-  const above = { path: parentOf(folder), tab };
+  const above = { path: up ?? folder, tab };
   const list = ({ children, total }) => html`
     ${
       children.length
@@ -133,7 +133,7 @@ export function Children({ folder, chosen, tab, changes, focusInList }) {
   return html`
     <div class="listing-head">
       <div class="folder">
-        ${folder !== "/" && html`<a class="button quiet" href=${link("tree", above)} aria-label="Up one level" title="Up one level"><${Icon} name="up" /></a>`}
+        ${up && html`<a class="button quiet" href=${link("tree", above)} aria-label="Up one level" title="Up one level"><${Icon} name="up" /></a>`}
         <h2 class="mono"><${Text} value=${nameOf(folder)} /></h2>
         ${pages.data && html`<span class="note">${plural(pages.data.total, "child", "children")}</span>`}
       </div>
@@ -148,22 +148,35 @@ export function Children({ folder, chosen, tab, changes, focusInList }) {
   `;
 }
 
-/** The znodes whose names or values contain `q`. */
-export function Matches({ q, chosen, tab }) {
+/** The user's subtrees that no listing from / reaches. */
+export function Homes({ homes, complete, chosen, tab }) {
+  return html`
+    <div class="listing-head"><div class="folder"><h2>Your subtrees</h2></div></div>
+    ${
+      homes.length
+        ? html`<${Entries} entries=${homes} chosen=${chosen} parameters=${{ tab }} />`
+        : html`<${Empty} icon="locks" title="No subtree found">You may not list /, and no ACL or tenant was found that names you. Enter the path of a znode in the search field.<//>`
+    }
+    ${!complete && html`<div class="card-foot">There may be more. Enter a path in the search field.</div>`}
+  `;
+}
+
+/** The znodes whose names or values contain `q`: below `under`, or else all that the user can reach. */
+export function Matches({ q, under, chosen, tab }) {
   const where = useRoute().parameters.in === "values" ? "values" : null;
-  const scan = useScan(where ? "search/values" : "search", { q, limit: PAGE }, "matches");
+  const scan = useScan(where ? "search/values" : "search", { q, path: under, limit: PAGE }, "matches");
   const list = (matches) => html`
     ${
       matches.length
-        ? html`<${Entries} entries=${matches} chosen=${chosen} parameters=${{ q, in: where, tab }} />`
-        : html`<${Empty} icon="search" title=${scan.more ? "No match so far" : "No znode matches"} />`
+        ? html`<${Entries} entries=${matches} chosen=${chosen} parameters=${{ q, in: where, under, tab }} />`
+        : html`<${Empty} icon="search" title=${scan.more ? "No match so far" : "No znode matches"}>The search covers the znodes that you may list, and the values that you may read.<//>`
     }
     <${More} scan=${scan} title="Continue searching" />
   `;
   return html`
     <div class="listing-head">
       <div class="folder">
-        <h2>Matches for <span class="mono"><${Text} value=${q} /></span></h2>
+        <h2>Matches for <span class="mono"><${Text} value=${q} /></span>${under && html` in <span class="mono"><${Text} value=${under} /></span>`}</h2>
         <a class="button quiet" href=${link("tree", { path: chosen, tab })}>Close</a>
       </div>
       <${Choice} label="Search in" options=${SEARCHES} value=${where ?? "names"}

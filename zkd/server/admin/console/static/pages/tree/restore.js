@@ -117,7 +117,7 @@ function Plan({ plan }) {
     ${changed > plan.differences.length && html`<p class="note">For the other differences, see the History of each znode.</p>`}
     ${plan.refusals.map((text) => html`<${Notice} tone="critical" title="This would be refused"><${Message} value=${text} /><//>`)}
     ${created + changed + deleted === 0 && html`<p>There is nothing to restore.</p>`}
-    ${!plan.shows_deleted && html`<p class="note">Deleted znodes are restored only for users with the admin permission on /.</p>`}
+    ${!plan.shows_deleted && html`<p class="note">Deleted znodes are not restored, because you lack the delete permission on this znode and on its parent.</p>`}
   `;
 }
 

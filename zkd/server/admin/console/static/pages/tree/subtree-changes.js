@@ -67,7 +67,7 @@ export function SubtreeChanges({ path, me, onChange }) {
   const notes = [
     scan.page?.earlier_changes,
     ...unknown,
-    scan.page?.shows_deleted === false && "Deleted znodes are shown only to users with the admin permission on /.",
+    scan.page?.shows_deleted === false && "Deleted znodes are not shown, because you lack the delete permission on this znode and on its parent.",
     scan.page?.unknown_acls && "Some changes are hidden, because the ACLs of their time were not found. zkd history shows them.",
     !me.may_write && (me.write_enabled ? "Sign in to undo changes." : "The console is read-only (console.write). zkd restore undoes changes."),
   ].filter(Boolean);
@@ -75,7 +75,7 @@ export function SubtreeChanges({ path, me, onChange }) {
     ${
       changes.length
         ? html`<ol class="changes runs">${changes.map((change) => html`<${Entry} change=${change} onUndo=${me.may_write && ask} />`)}</ol>`
-        : html`<${Empty} icon="slow" title=${op ? "No deletions recorded" : "No changes recorded"}>None were found for this subtree in the history${scan.more && " so far"}.<//>`
+        : html`<${Empty} icon="slow" title=${op ? "No deletions found" : "No changes found"}>The history has none in this subtree that you may see${scan.more && " so far"}.<//>`
     }
     <${More} scan=${scan} title="Show older changes" />
     ${notes.length > 0 && html`<div class="remarks">${notes.map((text) => html`<p class="note"><${Message} value=${text} /></p>`)}</div>`}

@@ -4,7 +4,7 @@ import { get, send } from "../../lib/api.js";
 import { bytes, count, plural } from "../../lib/format.js";
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
 import { useApi, useLoad } from "../../lib/load.js";
-import { nameOf, parentOf } from "../../lib/paths.js";
+import { nameOf } from "../../lib/paths.js";
 import { go } from "../../lib/router.js";
 import { Confirm } from "../../parts/dialog.js";
 import { Notice } from "../../parts/layout.js";
@@ -98,7 +98,19 @@ function Typed({ wanted, value, onInput }) {
   `;
 }
 
-function Delete({ path, onDone, onClose }) {
+/** Warns of what the plan of a deletion says against an undo. */
+export function Irreversible({ obstacles }) {
+  return (
+    obstacles.length > 0 &&
+    html`
+    <${Notice} tone="warning" title="You may be unable to undo this">
+      <ul>${obstacles.map((text) => html`<li><${Message} value=${text} /></li>`)}</ul>
+    <//>
+  `
+  );
+}
+
+function Delete({ path, onDone, onDeleted, onClose }) {
   const [round, setRound] = useState(1);
   const result = useLoad(round, () => get("subtree/deletion", { path }));
   const [typed, setTyped] = useState("");
@@ -129,10 +141,10 @@ function Delete({ path, onDone, onClose }) {
     } finally {
       onDone();
     }
-    if (!closed.current) go("tree", { path: parentOf(path) });
+    if (!closed.current) onDeleted();
   }
 
-  const summary = ({ znodes, bytes: size, ephemerals, sessions, forbidden }) =>
+  const summary = ({ znodes, bytes: size, ephemerals, sessions, forbidden, undo_obstacles }) =>
     forbidden.count
       ? html`
         <${Some} some=${forbidden} tone="critical" title="You cannot delete this subtree">
@@ -142,8 +154,9 @@ function Delete({ path, onDone, onClose }) {
       : html`
         <p>This deletes <b>${plural(znodes, "znode")}</b> with ${bytes(size)} of data. Clients that watch them are notified.</p>
         <${Some} some=${ephemerals} title="${plural(ephemerals.count, "ephemeral znode")} of ${plural(sessions, "session")}">
-          Clients lose these locks and registrations, and may not notice it.
+          Clients lose these locks and registrations, and may not notice it. An undo does not restore them.
         <//>
+        <${Irreversible} obstacles=${undo_obstacles} />
         <${Typed} wanted=${wanted} value=${typed} onInput=${setTyped} />
         ${deleted > 0 && html`<p class="note" role="status">Deleted ${count(deleted)} of ${count(znodes)}…</p>`}
       `;
@@ -156,7 +169,7 @@ function Delete({ path, onDone, onClose }) {
 }
 
 /** The buttons for the subtree at `path`. `result` is the load of its znode. */
-export function SubtreeTools({ path, result: { data: znode, error }, me, onChange }) {
+export function SubtreeTools({ path, result: { data: znode, error }, me, onChange, onDeleted }) {
   const [dialog, setDialog] = useState(null);
   const open = (view, title, kind = "") => html`
     <button type="button" class="button ${kind}" onClick=${() => setDialog({ view })}>${title}</button>
@@ -167,6 +180,6 @@ export function SubtreeTools({ path, result: { data: znode, error }, me, onChang
     ${mayChange && znode.kind !== "ephemeral" && open(Duplicate, "Duplicate")}
     ${mayChange && znode.stat.num_children > 0 && open(Delete, "Delete subtree", "risky")}
     ${me.may_write && error?.code === "no_auth" && html`<${RepairAcl} path=${path} me=${me} onChange=${onChange} />`}
-    ${dialog && html`<${dialog.view} path=${path} onDone=${onChange} onClose=${() => setDialog(null)} />`}
+    ${dialog && html`<${dialog.view} path=${path} onDone=${onChange} onDeleted=${onDeleted} onClose=${() => setDialog(null)} />`}
   `;
 }

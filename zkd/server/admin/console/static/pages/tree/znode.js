@@ -5,7 +5,7 @@ import { ago, bytes, capital, plural } from "../../lib/format.js";
 import { html, useEffect, useState } from "../../lib/libraries.js";
 import { useApi } from "../../lib/load.js";
 import { nameOf } from "../../lib/paths.js";
-import { amend } from "../../lib/router.js";
+import { amend, go } from "../../lib/router.js";
 import { Choice } from "../../parts/controls.js";
 import { Badge } from "../../parts/layout.js";
 import { SessionLink } from "../../parts/links.js";
@@ -35,7 +35,8 @@ function Summary({ znode: { stat } }) {
   `;
 }
 
-export function Znode({ path, tab, me, onChange }) {
+/** `afterDeletion` has the parameters of the page that follows a deletion of the znode. */
+export function Znode({ path, tab, me, afterDeletion, onChange }) {
   const result = useApi("znode", { path }, { every: 5000 });
   const [dialog, setDialog] = useState(null);
   const { data: znode, error } = result;
@@ -44,6 +45,7 @@ export function Znode({ path, tab, me, onChange }) {
     result.reload();
     onChange();
   };
+  const deleted = () => go("tree", afterDeletion);
   const open = (view, title, kind = "") => html`
     <button type="button" class="button ${kind}" onClick=${() => setDialog({ view, znode })}>${title}</button>
   `;
@@ -60,7 +62,7 @@ export function Znode({ path, tab, me, onChange }) {
     if (shown === "changes") return html`<${SubtreeChanges} path=${path} me=${me} onChange=${changed} />`;
     if (error?.code === "no_node") {
       const find = html`<button type="button" class="button" onClick=${() => amend({ tab: "changes" })}>Show its changes</button>`;
-      return html`<${Empty} icon="search" title="This znode does not exist" action=${find}>If it was deleted, you can see when and by whom, and restore it.<//>`;
+      return html`<${Empty} icon="search" title="This znode does not exist" action=${find}>If it was deleted, its changes have the deletion. They are shown to users who may delete znodes here.<//>`;
     }
     const view = shown === "data" ? Data : Details;
     return html`<${Loaded} result=${result}>${(data) => html`<${view} znode=${data} me=${me} onChange=${changed} />`}<//>`;
@@ -73,11 +75,11 @@ export function Znode({ path, tab, me, onChange }) {
           <h2><span class="mono"><${Text} value=${nameOf(path)} /></span> ${znode && html`<${Badge} tone=${znode.kind === "persistent" ? "" : "accent"}>${znode.kind === "ttl" ? "TTL" : capital(znode.kind)}<//>`}</h2>
           ${znode && html`<${Summary} znode=${znode} />`}
         </div>
-        <div class="actions">${mayCreate && open(Create, "New child")}<${SubtreeTools} path=${path} result=${result} me=${me} onChange=${changed} />${mayDelete && open(Delete, "Delete", "risky")}</div>
+        <div class="actions">${mayCreate && open(Create, "New child")}<${SubtreeTools} path=${path} result=${result} me=${me} onChange=${changed} onDeleted=${deleted} />${mayDelete && open(Delete, "Delete", "risky")}</div>
       </div>
       <${Choice} kind="tabs" label="About the znode" options=${TABS} value=${shown} onChange=${(value) => amend({ tab: value === "data" ? null : value })} />
       ${content()}
-      ${dialog && html`<${dialog.view} znode=${dialog.znode} onDone=${changed} onClose=${() => setDialog(null)} />`}
+      ${dialog && html`<${dialog.view} znode=${dialog.znode} onDone=${changed} onDeleted=${deleted} onClose=${() => setDialog(null)} />`}
     </section>
   `;
 }
