@@ -8,6 +8,7 @@ hand, the verdict is "unknown".
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -121,6 +122,10 @@ class _Inquiry:
     def __init__(self, operation: str, path: str, evidence: Evidence) -> None:
         self.evidence, self.config, self.registry = evidence, evidence.config, evidence.registry
         self.identities, self.is_own = evidence.identities, evidence.is_own
+        self._by_scheme = {
+            scheme: tuple(one for one in self.identities if one[0] == scheme)
+            for scheme in {one[0] for one in self.identities}
+        }
         self.path, self.perm = path, OPERATIONS[operation]
         self.answer = Explanation(
             operation,
@@ -168,7 +173,7 @@ class _Inquiry:
         scheme, id_ = identity
         if scheme == SUPER or self.is_own or self.config is None:
             return scheme == SUPER
-        if identity in super_identities(self.config.raw).values():
+        if scheme not in BUILT_IN and identity in super_identities(self.config.raw).values():
             return True
         keys = {
             "digest": "DigestAuthenticationProvider.superDigest",
@@ -229,9 +234,20 @@ class _Inquiry:
                 yield entry, _ANYONE, True
             if lacks_admin and entry[0] & Perm.ADMIN and entry[1] in BUILT_IN:
                 continue
-            for identity in self.identities:
-                if identity[0] == entry[1] and (found := self._match(entry, identity, perm)):
+            for identity in self._possible(entry, perm):
+                if found := self._match(entry, identity, perm):
                     yield entry, identity, found
+
+    def _possible(self, entry: Entry, perm: int) -> Sequence[Identity]:
+        """The identities that may match an entry. One check rules out a user's many groups."""
+        scheme = entry[1]
+        own = self._by_scheme.get(scheme, ())
+        if scheme == "digest" or scheme in self.evidence.renamed or not self.registry.knows(scheme):
+            return own
+        with suppress(Undecided):
+            if not acls.check(acls.encode([entry]), perm, own, self.registry, self.path):
+                return ()
+        return own
 
     def _is_proved(self, entries: Sequence[Entry], entry: Entry, identity: Identity) -> bool:
         """Whether a masked entry must match the session, because nothing else explains why the

@@ -39,10 +39,13 @@ from zkd.config.words import (
     NUMBER_WORDS,
     PATH_WORDS,
     SETTING_WORDS,
+    lacks_role,
     withheld_from_strangers,
 )
 from zkd.system import rights
 
+ANY_CLIENT = "any client"
+"""A common name that only a wildcard matches."""
 WEAK_DIGESTS = frozenset({"MD5"})
 StoreComparison = Callable[[StoreSettings, StoreSettings], bool]
 
@@ -185,7 +188,7 @@ def _clients_as_members(config: Config, share_a_ca: StoreComparison) -> Iterator
 def _words(config: Config) -> Iterator[Risk]:
     """Words that list paths or change the server are a risk with every client. Words that show
     clients and settings are a risk only with strangers on other machines."""
-    if config.roles_required and "*" not in config.four_letter_operators:
+    if lacks_role(config, [ANY_CLIENT]):
         return
     ports = _without_certificate(config)
     remote = any(map(_open, ports.values()))
@@ -280,6 +283,9 @@ def _roles(config: Config) -> Iterator[Risk]:
     if is_shown and (has_roles or login_required(config)) and not config.roles_required:
         what = "an account without a role can list sessions and read settings"
         yield Risk("B", "roles.required", what, REQUIRE_ROLES)
+    elif config.roles_required and words - NUMBER_WORDS and not lacks_role(config, [ANY_CLIENT]):
+        what = "every client can list sessions and read settings with four-letter commands"
+        yield Risk("B", "4lw.operators", what, "list only the operators' common names")
 
 
 def _digests(config: Config) -> Iterator[Risk]:

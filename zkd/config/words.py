@@ -33,10 +33,10 @@ def is_stranger(config: Config, *, has_certificate: bool) -> bool:
 
 def lacks_role(config: Config, common_names: Iterable[str]) -> bool:
     """Whether `roles.required` limits the sender of a word to NUMBER_WORDS, without names.
-    `common_names`: those of the sender's verified certificate."""
+    `common_names`: the names in the sender's verified certificate. `*` needs no certificate."""
     listed = config.four_letter_operators
     return config.roles_required and not any(
-        fnmatchcase(name, pattern) for name in common_names for pattern in listed
+        fnmatchcase(name, pattern) for name in (*common_names, "") for pattern in listed
     )
 
 

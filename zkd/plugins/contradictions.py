@@ -22,6 +22,12 @@ from zkd.tree import acl as acls
 
 _ONLY_SASL = "sessionRequireClientSASLAuth"
 _ENFORCED = "enforce.auth.schemes"
+_OWN_SUPERUSERS = {
+    SASL: "name the user without sasl:",
+    "digest": "set DigestAuthenticationProvider.superDigest",
+    "x509": "set X509AuthenticationProvider.superUser",
+    "ip": "name a user; an address cannot be a superuser",
+}
 
 
 def contradictions(config: Config, providers: Iterable[Loaded[AuthProvider]]) -> list[Finding]:
@@ -32,6 +38,7 @@ def contradictions(config: Config, providers: Iterable[Loaded[AuthProvider]]) ->
         *_shut_out(config, logins),
         *_unreachable(config, {one.scheme for one in foreign}),
         *_idle_roles(config),
+        *_idle_superusers(config),
     ]
 
 
@@ -135,3 +142,10 @@ def _idle_roles(config: Config) -> Iterator[Finding]:
     elif config.four_letter_operators:
         what = f"4lw.operators has no effect without {key}=true"
         yield _warning("4lw.operators", what, "set that key, or remove the line")
+
+
+def _idle_superusers(config: Config) -> Iterator[Finding]:
+    """Report `superUser=SCHEME:ID` for a built-in scheme, which has a key of its own."""
+    for key, (scheme, _) in super_identities(config.raw).items():
+        if mend := _OWN_SUPERUSERS.get(scheme):
+            yield _warning(key, f"{key}: the scheme {scheme} has no effect in this key", mend)

@@ -179,3 +179,20 @@ def test_settings_and_files_are_replaced_in_an_installed_member(create, plugin, 
     assert Path("etc1/staff-password").read_text() == "a new secret\n"
     create("")
     assert texts.values(Path("main/127.0.0.1/zoo.cfg").read_text()) == first
+
+
+def test_new_settings_do_not_move_the_data(create, install, tmp_path):
+    create("")
+    install()
+    create(f"dataLogDir={tmp_path}/log\n")
+    assert "would not find its data" in install("--replace-settings", status=2)
+    assert "dataLogDir" not in texts.values(Path("etc1/zoo.cfg").read_text())
+
+
+def test_what_new_settings_do_not_reach_is_named(create):
+    create()
+    shutil.rmtree("main/127.0.0.1")
+    said = create("")
+    assert "127.0.0.1 has no directory here" in said
+    assert "no setting names staff-password" in said
+    assert "install main/127.0.0.1 --replace-settings" in create("", "127.0.0.1")

@@ -13,7 +13,7 @@ from tests.harness.certificates import Authority
 from zkd.cli.config import config as command
 from zkd.config import load, risks
 from zkd.config.model import Config
-from zkd.metrics.names import SCRAPERS
+from zkd.metrics.names import LOGIN_REQUIRED, SCRAPERS
 from zkd.server.admin.exporters import access_settings
 from zkd.tls.examine import share_a_ca
 
@@ -130,7 +130,11 @@ HTTPS = f"{PROMETHEUS}metricsProvider.httpPort=-1\nmetricsProvider.httpsPort=2\n
         (f"{WANT}roles.required=true\n4lw.commands.whitelist=cons", {}),
         (
             f"{WANT}roles.required=true\n4lw.operators=*\n4lw.commands.whitelist=dump",
-            {"4lw.commands.whitelist": "C"},
+            {"4lw.commands.whitelist": "C", "4lw.operators": "B"},
+        ),
+        (
+            f"{TLS}roles.required=true\n4lw.operators=?*\n4lw.commands.whitelist=cons",
+            {"4lw.operators": "B"},
         ),
         (f"{WANT}4lw.commands.whitelist=cons", {"4lw.commands.whitelist": "C"}),
         (f"{WANT}4lw.loopback.networks=10.0.0.0/8", {"4lw.loopback.whitelist": "C"}),
@@ -174,6 +178,10 @@ def test_trust_stores_are_compared_by_their_contents(tmp_path: Path, shared: boo
         else:
             found = keys_of(risks.risks(config, share_a_ca))
             assert ("ssl.quorum.hostnameVerification" in found) is shared
+
+
+def test_roles_close_the_names_in_metrics() -> None:
+    assert access_settings(load(None, {"roles.required": "true"})) == {LOGIN_REQUIRED: "true"}
 
 
 def test_secrets_in_a_file_for_all_are_a_risk(tmp_path: Path) -> None:

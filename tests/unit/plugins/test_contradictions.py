@@ -57,6 +57,7 @@ def found(settings):
         (f"{TLS}=none {HTTPS} {TENANT}=x509:CN=a", "tenant.a.identities", "ssl.clientAuth"),
         ("acl.default.a.path=/a acl.default.a.acl=oidc:a:r", "acl.default.a.acl", "nobody can"),
         ("superUser=ann", "superUser", "sasl.users"),
+        ("superUser.b=digest:ann", "superUser.b", "superDigest"),
         ("superUser.b=oidc:@admins", "superUser.b", "its plugin"),
         ("role.monitor=ldap:@ops", "roles.required", "without a role"),
         ("admin.reading.auth=true", "roles.required", "without a role"),

@@ -196,7 +196,7 @@ class AdminSettings:
         WORDS,
         (),
         "With roles.required, the common names of the certificates that may send every whitelisted "
-        "four-letter command; * is a wildcard.",
+        "four-letter command; * is a wildcard, and alone needs no certificate.",
         default_text="none",
         reloadable=True,
     )

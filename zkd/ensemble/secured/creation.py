@@ -130,7 +130,10 @@ def extend(
     template = texts.with_lines(before, joiners)
     secrets = files_in.read_secrets(directory)
     contents = Contents(directory.resolve().name, template, secrets, days, named)
-    written = Written(False, [*again, *joiners], joiners, has_new_settings=bool(configs))
+    written = Written(False, [*again, *joiners], joiners, has_new_settings=bool(settings_file))
+    if settings_file is not None:
+        absent = [host for host, line in known.items() if line not in (*present, *again)]
+        written.warnings += _left_behind(absent, named, template)
     written.users = [user for user in users if user not in (secrets.users.get("clients") or {})]
     files: Files = {}
     for user in written.users:
@@ -163,6 +166,15 @@ def extend(
                 dynamic_files.replace_file(copy, f"{secrets.operator_password}\n".encode(), copy)
             written.changed.append(copy)
     return written
+
+
+def _left_behind(absent: Sequence[str], named: Files, template: str) -> Iterator[str]:
+    """Yield a warning for each member and each file that new settings do not reach."""
+    for host in absent:
+        yield f"{host} has no directory here and keeps its old settings; add {host} to the command"
+    used = {Path(value).name for value in texts.values(template).values()}
+    for name in sorted(named.keys() - used):
+        yield f"no setting names {name} any more; remove it from each {names.SHARED_FILES}/"
 
 
 def _with_settings(
@@ -243,7 +255,8 @@ def next_steps(directory: Path, written: Written) -> Iterator[str]:
     """Yield the commands that install what was written."""
     hosts = [line.addresses[0].host for line in written.members]
     changed = (path.relative_to(directory).parts[0] for path in written.changed)
-    replaces = written.has_new_settings and bool(written.changed)
+    is_rewritten = len(written.members) > len(written.joiners)
+    replaces = written.has_new_settings and (bool(written.changed) or is_rewritten)
     option = ["--replace-settings"] if replaces else []
     for host in dict.fromkeys((*changed, *hosts)):
         if names.is_loopback(host):

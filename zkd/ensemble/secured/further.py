@@ -97,7 +97,7 @@ def _completed(values: Mapping[str, str]) -> dict[str, str]:
         # People have no certificates of their own, and auth: would store a shared one.
         "ssl.clientAuth": "want",
         "roles.required": "true",
-        "4lw.operators": f"{names.OPERATOR},{names.MEMBER_PREFIX}*",
+        "4lw.operators": f"{names.OPERATOR},{names.MEMBER_PREFIX}[0-9]*",
     }
     whole = implied | dict(values)
     schemes = ("sasl", *whole[_ENFORCED].replace(",", " ").split())  # the operator's login

@@ -197,7 +197,13 @@ def put(
 
 
 def _replace_settings(path: Path, data: bytes, group: int) -> Iterator[str]:
-    text = texts.with_members_of(properties.decode(data), read_text(path))
+    installed = read_text(path)
+    text = texts.with_members_of(properties.decode(data), installed)
+    for key in ("dataDir", "dataLogDir"):
+        if (present := texts.values(installed).get(key)) != texts.values(text).get(key):
+            what = f"the new settings change {key}, so the server would not find its data"
+            mend = f"keep {key}={present} in the new zoo.cfg" if present else f"remove {key}"
+            raise OperatorError(what, str(path), mend)
     yield from _replace(path, text.encode(), group)
     yield "a running server needs a restart for the new settings"
 

@@ -55,7 +55,7 @@ metricsProvider.ssl.trustStore.location={config}/ca.pem
 # role.backup and role.admin. Four-letter commands come before any login, so those that show clients
 # or settings are only for the certificates of the operator and the members.
 roles.required=true
-4lw.operators=operator,server.*
+4lw.operators=operator,server.[0-9]*
 4lw.commands.whitelist=srvr,mntr,ruok,isro,conf,cons,stat,dirs,envi,hash,lead,wchs
 admin.serverPort={admin_port}
 admin.reading.auth=true

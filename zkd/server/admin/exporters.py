@@ -35,7 +35,7 @@ def exporter_settings(config: Config) -> dict[str, str]:
 
 def access_settings(config: Config) -> dict[str, str]:
     """The entries that tell an exporter who may read the metrics that contain names."""
-    is_closed = strangers_are_refused(config)
+    is_closed = strangers_are_refused(config) or config.roles_required
     settings = {LOGIN_REQUIRED: "true"} if is_closed else {}
     if config.metrics_scrapers or (is_closed and _trusts_clients(config)):
         settings[SCRAPERS] = ",".join(config.metrics_scrapers)
