@@ -179,8 +179,15 @@ access: $(VENV)/.dev $(VENV)/.compiled
 	    tests/integration/test_security_grade.py $(PYTEST_ARGS)
 
 # Logins by LDAP and OIDC on ensembles, and 1,000 clients while the directory hangs.
-logins: $(VENV)/.ldap $(VENV)/.compiled system
-	$(BIN)/python -m pytest -m 'slow or not slow' -s tests/logins $(PYTEST_ARGS)
+logins: $(VENV)/.ldap $(VENV)/.compiled system $(VENV)/current-ldap
+	@./.ci/system-packages samba samba-ad-dc samba-ad-provision
+	ZKD_CURRENT_LDAP=$(abspath $(VENV))/current-ldap \
+	    $(BIN)/python -m pytest -m 'slow or not slow' -s tests/logins $(PYTEST_ARGS)
+
+# python-ldap with a current libldap. Needs micromamba.
+$(VENV)/current-ldap: | $(VENV)/.dev
+	micromamba create -q -y -p $(abspath $@) -c conda-forge python-ldap \
+	    python=$$($(BIN)/python -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 
 # The Zab core under faults, each seed a life of an ensemble: docs/development/zab.md.
 simulation: $(VENV)/.dev

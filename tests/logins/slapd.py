@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Self
 
 import ldap
+from ldap.controls.simple import RelaxRulesControl
 
 from tests.harness.certificates import root
 from tests.harness.ports import free_port
@@ -30,6 +31,7 @@ PEOPLE = f"ou=people,{BASE}"
 GROUPS = f"ou=groups,{BASE}"
 SERVICE = f"cn=zkd,{BASE}"
 SERVICE_PASSWORD = "the first service password"
+POLICY = f"cn=policy,{BASE}"
 FAILURES_TO_LOCK = 10
 CONFIGURATION = """\
 include /etc/ldap/schema/core.schema
@@ -49,6 +51,7 @@ rootpw root
 directory {folder}
 dbnosync
 index objectClass,uid,member eq
+{more}
 access to attrs=userPassword by anonymous auth
 access to * by users read
 overlay memberof
@@ -59,9 +62,13 @@ ppolicy_default cn=policy,{base}
 
 
 class Slapd:
-    """A context manager. `url` is plain or StartTLS, and the certificate is valid for `host`."""
+    """A context manager. `url` is plain or StartTLS, and the certificate is valid for `host`.
 
-    def __init__(self, host: str = "127.0.0.1") -> None:
+    `more` has further lines for the database, and `also` has further URLs to listen on.
+    """
+
+    def __init__(self, host: str = "127.0.0.1", more: str = "", also: str = "") -> None:
+        self._also = also
         self.folder = Path(tempfile.mkdtemp(prefix="zkd-test-slapd-"))
         self._port = free_port()
         self.url = f"ldap://127.0.0.1:{self._port}"
@@ -73,21 +80,47 @@ class Slapd:
         self.secret_file.touch(0o600)
         self.secret_file.write_text(SERVICE_PASSWORD + "\n")
         certificate = authority.issue("slapd", [host])
-        text = CONFIGURATION.format(certificate=certificate, base=BASE, folder=self.folder)
+        text = CONFIGURATION.format(
+            certificate=certificate, base=BASE, folder=self.folder, more=more
+        )
         (self.folder / "slapd.conf").write_text(text)
 
-    def __enter__(self) -> Self:
+    def _start(self) -> None:
         command = ["/usr/sbin/slapd", "-d", "0", "-f", str(self.folder / "slapd.conf")]
-        command += ["-h", f"{self.url} {self.tls_url}"]
+        command += ["-h", f"{self.url} {self.tls_url} {self._also}"]
         self._process = subprocess.Popen(command, preexec_fn=die_with_parent)
         until(self._listens, why="slapd does not listen")
         self._root = ldap.initialize(self.url)
-        self._root.simple_bind_s(f"cn=root,{BASE}", "root")
+        with suppress(ldap.UNWILLING_TO_PERFORM, ldap.CONFIDENTIALITY_REQUIRED):
+            self._root.simple_bind_s(f"cn=root,{BASE}", "root")
+
+    def _stop(self) -> None:
+        self._root.unbind_ext()
+        self._process.kill()
+        self._process.wait()
+
+    @contextmanager
+    def restarted_with(self, line: str) -> Iterator[None]:
+        """Run with a further line for the database."""
+        file = self.folder / "slapd.conf"
+        usual = file.read_text()
+        self._stop()
+        file.write_text(usual.replace("dbnosync", f"dbnosync\n{line}"))
+        self._start()
+        try:
+            yield
+        finally:
+            self._stop()
+            file.write_text(usual)
+            self._start()
+
+    def __enter__(self) -> Self:
+        self._start()
         self.add(BASE, objectClass=["dcObject", "organization"], o="Example")
         self.add(PEOPLE, objectClass="organizationalUnit")
         self.add(GROUPS, objectClass="organizationalUnit")
         self.add(
-            f"cn=policy,{BASE}",
+            POLICY,
             objectClass=["device", "pwdPolicy"],
             pwdAttribute="userPassword",
             pwdLockout="TRUE",
@@ -97,9 +130,7 @@ class Slapd:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._root.unbind_ext()
-        self._process.kill()
-        self._process.wait()
+        self._stop()
         shutil.rmtree(self.folder)
 
     def _listens(self) -> bool:
@@ -121,7 +152,17 @@ class Slapd:
 
     def change(self, dn: str, **attributes: str | list[str]) -> None:
         changes = [(ldap.MOD_REPLACE, name, _values(one)) for name, one in attributes.items()]
-        self._root.modify_s(dn, changes)
+        self._root.modify_ext_s(dn, changes, [RelaxRulesControl()])
+
+    def accepts(self, dn: str, password: str) -> bool:
+        link = ldap.initialize(self.url)
+        try:
+            link.simple_bind_s(dn, password)
+        except ldap.INVALID_CREDENTIALS:
+            return False
+        finally:
+            link.unbind_ext()
+        return True
 
     def delete(self, dn: str) -> None:
         self._root.delete_s(dn)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hmac
+import math
 import secrets
 import threading
 import time
@@ -14,6 +15,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from zkd_auth_ldap.names import Account, Credential
+from zkd_auth_ldap.state import Answer
 
 GUESSES_MAX: Final = 10
 """The different passwords that can be tried for one user while the directory does not answer."""
@@ -23,14 +25,15 @@ GUESSES_MAX: Final = 10
 class Verdict:
     """An answer of the directory.
 
-    - `account`: None if the credential was rejected.
     - `asked_at`: the monotonic time before the question was sent.
+    - `bound_at`: that time for the latest question that sent the password.
     - `genuine`: whether the directory has ever accepted the credential.
     - `guesses`: keys of the user's credentials that got no answer; the user's verdicts share it.
     """
 
-    account: Account | None
+    answer: Answer
     asked_at: float
+    bound_at: float
     genuine: bool
     guesses: set[bytes] = field(default_factory=set, repr=False)
 
@@ -65,10 +68,13 @@ class Cache:
         with self._lock:
             return len(self._guesses.get(user, ())) >= GUESSES_MAX
 
-    def since(
-        self, oldest: float, credential: Credential, ask: Callable[[], Account | None]
+    def current(
+        self,
+        credential: Credential,
+        is_fresh: Callable[[Verdict], bool],
+        ask: Callable[[Verdict | None], Answer],
     ) -> Verdict:
-        """Return the verdict if it is not older than `oldest`, or else the result of `ask`.
+        """Return the verdict if it is fresh, or else the result of `ask`, which gets the verdict.
 
         Concurrent calls for one credential share one call of `ask`, and its exception.
         """
@@ -76,19 +82,20 @@ class Cache:
         own: Future[Verdict] = Future()
         with self._lock:
             known = self._find(key)
-            if known is not None and known.asked_at >= oldest:
+            if known is not None and is_fresh(known):
                 return known
             shared = self._asking.setdefault(key, own)
         if shared is not own:
             return shared.result()
         try:
             asked_at = time.monotonic()
-            account = ask()
-            genuine = account is not None or (known is not None and known.genuine)
+            answer = ask(known)
+            genuine = isinstance(answer.outcome, Account) or (known is not None and known.genuine)
+            bound_at = asked_at if answer.bound else known.bound_at if known else -math.inf
             with self._lock:
                 guesses = self._guesses.setdefault(credential.user, set())
                 guesses.clear()
-            verdict = Verdict(account, asked_at, genuine, guesses)
+            verdict = Verdict(answer, asked_at, bound_at, genuine, guesses)
             self._store(key, verdict)
             own.set_result(verdict)
             return verdict

@@ -1,25 +1,127 @@
-"""Failover between the servers of a directory.
+"""Failover between the servers of a directory, and their health.
 
-Logins skip a server that has failed. A thread probes that server until it answers again.
+Logins skip a server that is down. A thread for each server checks it, also without logins.
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import threading
 import time
-from concurrent.futures import Future
-from typing import Final
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
 
 from zkd.plugins.api import Unavailable
 from zkd_auth_ldap import library
-from zkd_auth_ldap.errors import ServerDown, ServiceRejected
-from zkd_auth_ldap.names import Account, Credential
-from zkd_auth_ldap.options import Endpoint, Options
+from zkd_auth_ldap.errors import ServerDown, ServiceRejected, WrongSettings
+from zkd_auth_ldap.line import Endpoint
+from zkd_auth_ldap.names import Credential
+from zkd_auth_ldap.options import Options
+from zkd_auth_ldap.results import Refusal
+from zkd_auth_ldap.state import Answer
 
-PROBE_PAUSE_S: Final = 1.0
+if TYPE_CHECKING:
+    from zkd_auth_ldap.link import Link
+
+DOWN_PAUSE_S: Final = 1.0
+IDLE_PAUSE_S: Final = 10.0
 
 _log: Final = logging.getLogger("zkd_auth_ldap")
+
+
+class Server:
+    """One server and its latest fault. Can be used from any thread."""
+
+    def __init__(self, endpoint: Endpoint, options: Options) -> None:
+        self.url = endpoint.url
+        self.fault: Unavailable | None = None
+        self._endpoint = endpoint
+        self._options = options
+        self._changed = threading.Condition()
+        self._check_at = 0.0
+        self._is_watched = self._is_closed = False
+
+    def ask(self, credential: Credential, last: Answer | None, *, is_new: bool) -> Answer:
+        """Return the server's answer. Raises Unavailable."""
+        try:
+            with self._connected() as link:
+                from zkd_auth_ldap.conversation import look_up
+
+                answer = look_up(link, self._options, credential, last, is_new=is_new)
+        except Unavailable as error:
+            self._note(error, self._options.recheck_s)
+            raise
+        if answer.fault:
+            self._note(WrongSettings(answer.fault), self._options.recheck_s)
+        return answer
+
+    def check(self, *, thorough: bool) -> list[Unavailable]:
+        """Return the faults that show without a user."""
+        try:
+            with self._connected() as link:
+                from zkd_auth_ldap.checks import faults
+
+                return list(map(WrongSettings, faults(link, self._options, thorough=thorough)))
+        except Unavailable as error:
+            return [error]
+
+    def watch(self) -> None:
+        """Start the periodic checks, unless they run already."""
+        with self._changed:
+            if not self._is_watched:
+                self._is_watched = True
+                threading.Thread(target=self._watch, name="ldap probe", daemon=True).start()
+
+    def close(self) -> None:
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify()
+
+    @contextlib.contextmanager
+    def _connected(self) -> Iterator[Link]:
+        deadline = time.monotonic() + self._options.timeout_s
+        if not library.is_ready(self._options.timeout_s):
+            raise ServerDown("libldap waits for this machine's name from DNS")
+        from zkd_auth_ldap.link import connected
+
+        with connected(self._endpoint, self._options, deadline) as link:
+            yield link
+
+    def _note(self, fault: Unavailable | None, pause_s: float) -> None:
+        """Record a fault or its end, and the time until the next check.
+
+        A check may not see the fault of a login, so such a fault stays until the login's recheck.
+        """
+        if isinstance(fault, ServiceRejected):
+            pause_s = self._options.recheck_s  # frequent binds would lock the service account
+        elif isinstance(fault, ServerDown):
+            pause_s = DOWN_PAUSE_S
+        with self._changed:
+            earlier = self.fault
+            # The copy has no traceback, whose frames would hold a password.
+            self.fault = fault and type(fault)(str(fault))
+            self._check_at = time.monotonic() + pause_s
+            self._changed.notify()
+        self.watch()
+        if fault is None and earlier is not None:
+            _log.info("LDAP server %s is used again", self.url)
+        elif str(fault) != str(earlier):
+            skipped = " is not used" if isinstance(fault, ServerDown) else ""
+            _log.warning("LDAP server %s%s: %s", self.url, skipped, fault)
+
+    def _watch(self) -> None:
+        while True:
+            with self._changed:
+                while not self._is_closed and (left_s := self._check_at - time.monotonic()) > 0:
+                    self._changed.wait(left_s)
+                if self._is_closed:
+                    return
+            try:
+                found = self.check(thorough=False)
+            except Exception as error:  # noqa: BLE001  without this thread, a skip would never end
+                found = [ServerDown(f"the check failed ({error!r})")]
+            self._note(found[0] if found else None, IDLE_PAUSE_S)
 
 
 class Directory:
@@ -27,78 +129,47 @@ class Directory:
 
     def __init__(self, options: Options) -> None:
         self.options = options
-        self._lock = threading.Lock()
-        self._down: dict[Endpoint, str] = {}
-        self._closed = threading.Event()
+        self.servers = [Server(endpoint, options) for endpoint in options.endpoints]
 
-    def ask(self, credential: Credential) -> Account | None:
-        """Return the account, or None if the credential is rejected. Raises Unavailable."""
-        options = self.options
-        last_start = time.monotonic() + options.auth_timeout_s - options.timeout_s
+    def ask(self, credential: Credential, last: Answer | None, *, is_new: bool) -> Answer:
+        """Return the first clear answer, or else the first unclear one. Raises Unavailable."""
+        last_start = time.monotonic() + self.options.auth_timeout_s - self.options.timeout_s
         problems: list[str] = []
-        for endpoint in options.endpoints:
-            problem = self._down.get(endpoint)
-            if problem is None and (not problems or time.monotonic() < last_start):
+        unclear: list[Answer] = []
+        for server in self.servers:
+            if isinstance(fault := server.fault, ServerDown):
+                problems.append(f"{server.url}: {fault}")
+            elif (problems or unclear) and time.monotonic() >= last_start:
+                problems.append(f"{server.url}: no time was left")
+            else:
                 try:
-                    return self._ask_one(endpoint, credential)
+                    answer = server.ask(credential, last, is_new=is_new)
                 except Unavailable as error:
-                    problem = str(error)
-                    if isinstance(error, ServerDown):
-                        self._mark_down(endpoint, error)
-                    else:
-                        _log.warning("LDAP server %s: %s", endpoint.url, problem)
-            problems.append(f"{endpoint.url}: {problem or 'no time was left'}")
+                    problems.append(f"{server.url}: {error}")
+                    continue
+                is_doubtful = isinstance(answer.outcome, Refusal) and answer.outcome.doubtful
+                if not is_doubtful and not answer.fault:
+                    return answer
+                unclear.append(answer)
+        if unclear:
+            return unclear[0]
         raise Unavailable("; ".join(problems))
 
-    def is_down(self, endpoint: Endpoint) -> bool:
-        return endpoint in self._down
+    def trouble(self) -> str:
+        """Return one sentence about the servers that have a fault, or ""."""
+        for server in self.servers:
+            server.watch()
+        faults = [(one.url, fault) for one in self.servers if (fault := one.fault)]
+        if not faults:
+            return ""
+        if any(isinstance(fault, WrongSettings) for _, fault in faults):
+            subject = "The LDAP settings do not fit the directory"
+        elif len(faults) == len(self.servers):
+            subject = "No LDAP server works"
+        else:
+            subject = "Not all LDAP servers work"
+        return f"{subject}: {'; '.join(f'{url}: {fault}' for url, fault in faults)}"
 
     def close(self) -> None:
-        self._closed.set()
-
-    def _ask_one(self, endpoint: Endpoint, credential: Credential) -> Account | None:
-        """Ask in a thread, because libldap limits only single requests, and no name resolution."""
-        answer: Future[Account | None] = Future()
-
-        def work() -> None:
-            try:
-                library.is_ready(None)
-                from zkd_auth_ldap.conversation import look_up
-
-                answer.set_result(look_up(endpoint, self.options, credential))
-            except Exception as error:  # noqa: BLE001  raised again in the waiting thread
-                answer.set_exception(error)
-
-        threading.Thread(target=work, name="ldap login", daemon=True).start()
-        try:
-            return answer.result(self.options.timeout_s)
-        except TimeoutError:
-            why = "" if library.is_ready(0) else "; libldap waits for this machine's name from DNS"
-            raise ServerDown(f"no answer within {self.options.timeout_s:g}s{why}") from None
-
-    def _mark_down(self, endpoint: Endpoint, error: ServerDown) -> None:
-        with self._lock:
-            if endpoint in self._down:
-                return
-            self._down[endpoint] = str(error)
-        _log.warning("LDAP server %s is not used: %s", endpoint.url, error)
-        # Frequent binds with a wrong password would lock the service account.
-        pause_s = self.options.recheck_s if isinstance(error, ServiceRejected) else PROBE_PAUSE_S
-        threading.Thread(
-            target=self._await_answer, args=(endpoint, pause_s), name="ldap probe", daemon=True
-        ).start()
-
-    def _await_answer(self, endpoint: Endpoint, pause_s: float) -> None:
-        library.is_ready(None)
-        from zkd_auth_ldap.conversation import probe
-
-        while not self._closed.wait(pause_s):
-            try:
-                probe(endpoint, self.options)
-            except Unavailable:
-                pause_s = PROBE_PAUSE_S
-            else:
-                with self._lock:
-                    del self._down[endpoint]
-                _log.info("LDAP server %s is used again", endpoint.url)
-                return
+        for server in self.servers:
+            server.close()

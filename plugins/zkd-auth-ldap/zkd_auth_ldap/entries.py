@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 import ldap.dn
 import ldap.filter
 
-from zkd_auth_ldap.names import decoded
-
-Attributes = Mapping[str, Sequence[bytes]]
+from zkd_auth_ldap.names import Attributes, canonical, texts
 
 
 def fill_dn(template: str, user: str) -> str:
@@ -23,17 +21,15 @@ def fill_filter(template: str, **values: str) -> str:
     return marks.sub(lambda mark: ldap.filter.escape_filter_chars(values[mark[1]]), template)
 
 
-def texts(attributes: Attributes, name: str) -> list[str]:
-    """Return the values of an attribute, whose name is not case-sensitive."""
-    found = (values for key, values in attributes.items() if key.lower() == name.lower())
-    return [decoded(value) for values in found for value in values]
-
-
-def entry_name(dn: str, attributes: Attributes, attribute: str) -> str:
+def entry_name(dn: str, attributes: Attributes, attribute: str, others: Sequence[str] = ()) -> str:
     """Return the one name of an entry, or "" if the entry has none or the name is ambiguous.
 
-    Among several values, the value in the DN counts.
+    Among several values, the value in the DN counts. `others` were requested besides `attribute`.
     """
+    asked = set(map(canonical, others))
+    rest = [key for key in attributes if ";" not in key and canonical(key) not in asked]
+    if len(rest) == 1:  # the server may answer with another name of the attribute
+        attribute = rest[0]
     values = texts(attributes, attribute)
     if len(values) > 1:
         in_dn = name_in_dn(dn, attribute).casefold()
@@ -44,7 +40,7 @@ def entry_name(dn: str, attributes: Attributes, attribute: str) -> str:
 def name_in_dn(dn: str, attribute: str) -> str:
     """Return the value of `attribute` in the first component of `dn`, or ""."""
     first = (part for rdn in ldap.dn.str2dn(dn)[:1] for part in rdn)
-    return next((value for key, value, _ in first if key.lower() == attribute.lower()), "")
+    return next((value for key, value, _ in first if canonical(key) == canonical(attribute)), "")
 
 
 def is_below(dn: str, base: str) -> bool:
@@ -54,4 +50,5 @@ def is_below(dn: str, base: str) -> bool:
 
 
 def _components(dn: str) -> list[set[tuple[str, str]]]:
-    return [{(key.lower(), value.lower()) for key, value, _ in rdn} for rdn in ldap.dn.str2dn(dn)]
+    rdns = ldap.dn.str2dn(dn)
+    return [{(canonical(key), value.lower()) for key, value, _ in rdn} for rdn in rdns]

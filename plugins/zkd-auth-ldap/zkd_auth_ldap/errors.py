@@ -1,4 +1,4 @@
-"""The failures of one LDAP server."""
+"""The failures of one LDAP server. After each of them, the next server is asked."""
 
 from __future__ import annotations
 
@@ -9,5 +9,9 @@ class ServerDown(Unavailable):
     """Raised if a server cannot be used for any login."""
 
 
-class ServiceRejected(ServerDown):
+class WrongSettings(Unavailable):
+    """Raised if a server answers, and the answer shows that a setting does not fit."""
+
+
+class ServiceRejected(WrongSettings, ServerDown):
     """Raised if a server rejects the service account."""

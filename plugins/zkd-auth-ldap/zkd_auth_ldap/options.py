@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import ipaddress
 import ssl
-import tempfile
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from importlib import import_module
-from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from zkd.plugins.api import Config, Setting, SettingError, read_settings
 from zkd_auth_ldap import library
+from zkd_auth_ldap.line import Endpoint, tls_context
+from zkd_auth_ldap.names import is_domain_name
 
 LIBRARY_WAIT_S: Final = 1.0
 """How long a start or a reload waits for libldap, which waits for DNS."""
@@ -27,11 +26,11 @@ SETTINGS: Final = (
         choices=("auto", "starttls", "none"),
     ),
     Setting("tls.ca", "The PEM file with the authorities of the servers' certificates.", "file"),
-    Setting("user.dn", "The DN of an account, with {user} for the name."),
+    Setting("user.dn", "The DN or domain name of an account, with {user} for the name."),
     Setting("user.base", "The DN below which accounts are searched."),
     Setting("user.filter", "The filter that finds an account.", default="(uid={user})"),
     Setting("user.attribute", "The attribute with the user's name in ACLs.", default="uid"),
-    Setting("service.dn", "The DN of the account that searches."),
+    Setting("service.dn", "The DN or domain name of the account that searches."),
     Setting("service.password", "The password of service.dn.", secret=True),
     Setting("group.base", "The DN below which groups count. Without it, there are no groups."),
     Setting(
@@ -44,6 +43,12 @@ SETTINGS: Final = (
     Setting("group.attribute", "The attribute with the group's name in ACLs.", default="cn"),
     Setting("timeout", "The time that one server has for one login.", "duration", "2s"),
     Setting("recheck", "The time after which a login is verified again.", "duration", "1m"),
+    Setting(
+        "recheck.by",
+        "Whether a recheck reads the account's state where it can, or always binds.",
+        default="state",
+        choices=("state", "bind"),
+    ),
     Setting("grace", "How long logins outlast an unreachable directory.", "duration", "15m"),
     Setting("cache.size", "The number of credentials that a process remembers.", "int", "10000"),
     Setting(
@@ -53,18 +58,6 @@ SETTINGS: Final = (
         choices=("close", "ignore"),
     ),
 )
-
-
-@dataclass(frozen=True)
-class Endpoint:
-    """One LDAP server."""
-
-    url: str
-    starttls: bool
-
-    @property
-    def encrypted(self) -> bool:
-        return self.starttls or self.url.startswith("ldaps:")
 
 
 @dataclass(frozen=True)
@@ -87,9 +80,14 @@ class Options:
     timeout_s: float
     auth_timeout_s: float
     recheck_s: float
+    reads_state: bool
     grace_s: float
     cache_size: int
     ignore_rejected: bool
+
+    @property
+    def user_dn_is_name(self) -> bool:
+        return is_domain_name(self.user_dn)
 
 
 def read_options(config: Config) -> Options:
@@ -97,17 +95,19 @@ def read_options(config: Config) -> Options:
     values = read_settings(config, "auth.ldap", SETTINGS)
     auth_timeout_s = _auth_timeout_s(config)
     if library.is_ready(LIBRARY_WAIT_S):
-        import_module("zkd_auth_ldap.conversation")  # a broken installation is reported now
+        import_module("zkd_auth_ldap.checks")  # a broken installation is reported now
     _check_names(values)
     _check_numbers(values, auth_timeout_s)
     endpoints = tuple(_endpoint(url, values["tls"]) for url in dict.fromkeys(values["url"]))
+    is_set = bool(config.get("plugin.auth.ldap.user.attribute"))
+    by_domain = is_domain_name(values["user.dn"] or "") and not is_set
     return Options(
         endpoints=endpoints,
         ca_file=_ca_file(values) if any(one.encrypted for one in endpoints) else "",
         user_dn=values["user.dn"] or "",
         user_base=values["user.base"] or "",
         user_filter=values["user.filter"],
-        user_attribute=values["user.attribute"],
+        user_attribute="sAMAccountName" if by_domain else values["user.attribute"],
         service_dn=values["service.dn"] or "",
         service_password=values["service.password"] or "",
         group_base=values["group.base"] or "",
@@ -117,6 +117,7 @@ def read_options(config: Config) -> Options:
         timeout_s=values["timeout"],
         auth_timeout_s=auth_timeout_s,
         recheck_s=values["recheck"],
+        reads_state=bool(values["service.dn"]) and values["recheck.by"] == "state",
         grace_s=values["grace"],
         cache_size=values["cache.size"],
         ignore_rejected=values["rejected"] == "ignore",
@@ -138,9 +139,13 @@ def _check_names(values: Mapping[str, Any]) -> None:
         problem = "service.dn and service.password require each other"
         raise SettingError("service.dn", problem, "set both, or neither")
     for name in ("user.dn", "user.base", "service.dn", "group.base"):
-        if values[name] and not library.is_dn(values[name].replace("{user}", "x")):
+        text, binds = values[name], name.endswith(".dn")
+        if not text or (binds and is_domain_name(text)):
+            continue
+        if not library.is_dn(text.replace("{user}", "x")):
             mend = "write it like ou=people,dc=example,dc=org"
-            raise SettingError(name, f"{values[name]!r} is not a DN", mend)
+            mend += r", or for Active Directory like NAME@example.org or EXAMPLE\\NAME" * binds
+            raise SettingError(name, f"{text!r} is not a DN", mend)
     if values["user.dn"] and "{user}" not in values["user.dn"]:
         mend = "write it like uid={user},ou=people,dc=example,dc=org"
         raise SettingError("user.dn", "the DN does not contain {user}", mend)
@@ -206,23 +211,7 @@ def _ca_file(values: Mapping[str, Any]) -> str:
     if not path:
         raise SettingError("tls.ca", "this machine has no default authorities", mend)
     try:
-        with plain_pem(str(path)) as plain:
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(plain)
-    except OSError:
+        tls_context(str(path))
+    except (OSError, ValueError):
         raise SettingError("tls.ca", f"{path} contains no readable certificate", mend) from None
     return str(path)
-
-
-@contextmanager
-def plain_pem(path: str) -> Iterator[str]:
-    """Yield the name of a PEM file, or of a temporary ASCII copy if the file is in UTF-16.
-
-    Raises OSError."""
-    data = Path(path).read_bytes()
-    if b"\0" not in data:
-        yield path
-        return
-    with tempfile.NamedTemporaryFile("w", suffix=".pem") as copy:
-        copy.write(data.replace(b"\0", b"").decode("ascii", "ignore"))
-        copy.flush()
-        yield copy.name

@@ -5,7 +5,6 @@ Therefore a login that the cache answers is checked again, and ends, as early as
 
 from __future__ import annotations
 
-import math
 import threading
 import time
 from collections.abc import Sequence
@@ -24,8 +23,11 @@ from zkd.plugins.api import (
 from zkd_auth_ldap import names
 from zkd_auth_ldap.cache import Cache, Verdict
 from zkd_auth_ldap.directory import Directory
+from zkd_auth_ldap.errors import ServerDown
 from zkd_auth_ldap.names import GROUP, Account, Credential
 from zkd_auth_ldap.options import Options, read_options
+from zkd_auth_ldap.results import Refusal
+from zkd_auth_ldap.state import Answer
 
 FRESH: Final = 0.9
 """The part of `recheck` for which a verdict is reused. A recheck that is due must not reuse it."""
@@ -44,11 +46,13 @@ class LdapProvider(AuthProvider):
     def authenticate(self, data: bytes, origin: Origin) -> Login:
         credential = names.parse_credential(data)
         # The directory's lockout sees no guess during an outage, so the cache must not confirm one.
-        return self._login(credential, cached=not self._cache.is_guessed(credential.user))
+        return self._login(
+            credential, is_new=True, cached=not self._cache.is_guessed(credential.user)
+        )
 
     def recheck(self, login: Login) -> Login:
         assert isinstance(login.state, Credential)
-        current = self._login(login.state)
+        current = self._login(login.state, is_new=False)
         if current.identities[0] != login.identities[0]:
             raise AuthFailed("the account has been renamed")
         return current
@@ -68,7 +72,7 @@ class LdapProvider(AuthProvider):
 
     def metrics(self) -> Sequence[MetricFamily]:
         directory, counts = self._directory, dict(self._counts)
-        down = {one.url: int(directory.is_down(one)) for one in directory.options.endpoints}
+        down = {one.url: int(isinstance(one.fault, ServerDown)) for one in directory.servers}
         grace, entries = {"": counts.pop("grace")}, {"": len(self._cache)}
         return [
             MetricFamily(
@@ -83,17 +87,32 @@ class LdapProvider(AuthProvider):
             ),
         ]
 
+    def trouble(self) -> str:
+        return self._directory.trouble()
+
+    def probe(self) -> Sequence[str]:
+        servers = self._directory.servers
+        return [f"{one.url}: {fault}" for one in servers for fault in one.check(thorough=True)]
+
     def close(self) -> None:
         self._directory.close()
 
-    def _login(self, credential: Credential, *, cached: bool = True) -> Login:
+    def _login(self, credential: Credential, *, is_new: bool, cached: bool = True) -> Login:
         directory = self._directory
         options = directory.options
         oldest = max(self._loaded_at, time.monotonic() - FRESH * options.recheck_s)
+
+        def is_fresh(known: Verdict) -> bool:
+            # Only a bind shows that a password has expired, so rechecks do not admit new logins.
+            needs_bind = is_new and isinstance(known.answer.outcome, Account)
+            return cached and (known.bound_at if needs_bind else known.asked_at) >= oldest
+
+        def ask(known: Verdict | None) -> Answer:
+            last = known.answer if known and self._is_basis(known, options) else None
+            return self._ask(directory, credential, last, is_new=is_new)
+
         try:
-            verdict = self._cache.since(
-                oldest if cached else math.inf, credential, lambda: self._ask(directory, credential)
-            )
+            verdict = self._cache.current(credential, is_fresh, ask)
             due_s = verdict.asked_at + options.recheck_s - time.monotonic()
         except Unavailable:
             last = self._cache.last(credential) if cached else None
@@ -101,11 +120,14 @@ class LdapProvider(AuthProvider):
                 raise
             self._count("grace")
             verdict, due_s = last, options.recheck_s
-        if verdict.account is None:
-            if verdict.genuine or options.ignore_rejected:
-                raise Expired("the directory does not accept the password or the account any more")
-            raise AuthFailed("the directory rejects the user name or the password")
-        ids = [verdict.account.user, *(GROUP + group for group in verdict.account.groups)]
+        answer, outcome = verdict.answer, verdict.answer.outcome
+        if isinstance(outcome, Refusal):
+            if _closes(verdict, options):
+                raise AuthFailed(outcome.reason)
+            raise Expired(outcome.reason, retry_s=options.recheck_s if answer.can_wait else None)
+        if answer.fault and is_new:
+            raise Unavailable(answer.fault)
+        ids = [outcome.user, *(GROUP + group for group in outcome.groups)]
         return Login(
             [(self.scheme, one) for one in ids],
             expires_at=time.time() + _left_s(verdict, options),
@@ -113,14 +135,24 @@ class LdapProvider(AuthProvider):
             state=credential,
         )
 
-    def _ask(self, directory: Directory, credential: Credential) -> Account | None:
+    def _is_basis(self, verdict: Verdict, options: Options) -> bool:
+        """Return whether the next question builds on a verdict. A reload ends rejections."""
+        answer = verdict.answer
+        is_wrong = isinstance(answer.outcome, Refusal) and not answer.state.bars
+        is_forgotten = is_wrong and verdict.asked_at < self._loaded_at
+        return not is_forgotten and not _closes(verdict, options)
+
+    def _ask(
+        self, directory: Directory, credential: Credential, last: Answer | None, *, is_new: bool
+    ) -> Answer:
         try:
-            account = directory.ask(credential)
+            answer = directory.ask(credential, last, is_new=is_new)
         except Unavailable:
             self._count("unavailable")
             raise
-        self._count("rejected" if account is None else "accepted")
-        return account
+        result = "accepted" if isinstance(answer.outcome, Account) else "rejected"
+        self._count("unavailable" if answer.fault else result)
+        return answer
 
     def _count(self, name: str) -> None:
         with self._lock:
@@ -133,8 +165,15 @@ def _left_s(verdict: Verdict, options: Options) -> float:
     return verdict.asked_at + lasts_s - time.monotonic()
 
 
+def _closes(verdict: Verdict, options: Options) -> bool:
+    """Return whether a verdict is a rejection that the client gets as AUTHFAILED."""
+    outcome = verdict.answer.outcome
+    is_certain = isinstance(outcome, Refusal) and not outcome.doubtful
+    return is_certain and not verdict.genuine and not options.ignore_rejected
+
+
 def _stands_in_outage(verdict: Verdict, options: Options) -> bool:
     """Return whether an old verdict is used. A rejection is, unless it would close the client."""
-    if verdict.account is None:
-        return verdict.genuine or options.ignore_rejected
+    if isinstance(verdict.answer.outcome, Refusal):
+        return not _closes(verdict, options)
     return _left_s(verdict, options) > 1  # a login that ends on its way would count as Expired
