@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from zkd.bus.queries import Children, ConsoleQuery, Sessions, Znodes
 from zkd.config.gate import Requester
@@ -11,6 +11,7 @@ from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.homes import Homes
 from zkd.server.admin.console.visibility import Visibility, above
+from zkd.server.admin.console.visibility import Znode as Znode
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.tree.paths import ROOT, is_valid
 
@@ -23,14 +24,6 @@ LOOKUPS_MAX: Final = 2000
 """The most znodes in one question to a front-end."""
 SESSIONS_MAX: Final = 250
 """The most sessions in one question to a front-end."""
-
-
-class Znode(NamedTuple):
-    """A znode with its raw stat and its stored ACL. `data` may be cut."""
-
-    stat: bytes
-    acl: bytes | None
-    data: bytes | None
 
 
 class FrontEnds:

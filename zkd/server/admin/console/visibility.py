@@ -8,7 +8,7 @@ may have been a child of a closed znode, so it needs evidence that its parent wa
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import NamedTuple
 
 from zkd.config.gate import Requester
 from zkd.jute.codec import int_at, long_at
@@ -16,8 +16,13 @@ from zkd.server.admin.console.homes import Homes
 from zkd.tree.paths import ROOT
 from zkd.tree.stat import AVERSION, CTIME, CVERSION, num_children
 
-if TYPE_CHECKING:
-    from zkd.server.admin.console.frontends import Znode
+
+class Znode(NamedTuple):
+    """A znode with its raw stat and its stored ACL. `data` may be cut."""
+
+    stat: bytes
+    acl: bytes | None
+    data: bytes | None
 
 
 def above(path: str) -> list[str]:
