@@ -34,7 +34,7 @@ PLUGIN = """
             ticket = json.loads(data)
             while self.hangs(ticket):
                 time.sleep(0.02)
-            return self.look_up(ticket)
+            return self.look_up(ticket, "r" if origin.is_retry else ".")
 
         async def recheck(self, login):
             while self.hangs(login.state):
@@ -44,13 +44,13 @@ PLUGIN = """
         def hangs(self, ticket):
             return pathlib.Path(ticket["file"]).read_text() == "hang"
 
-        def look_up(self, ticket):
+        def look_up(self, ticket, mark="."):
             names = ticket["names"] or pathlib.Path(ticket["file"]).read_text()
             if not names:
                 raise AuthFailed("no such user")
             if names == "locked":
                 with open(ticket["file"] + ".asked", "a") as asked:
-                    asked.write(".")
+                    asked.write(mark)
                 raise Expired("the account is locked", retry_s=0.05)
             identities = [("ticket", name) for name in names.split()]
             return Login(identities, ticket["ends"], ticket["recheck_s"], ticket)
@@ -301,6 +301,7 @@ def test_credentials_that_become_valid_give_their_rights(
     client = started.client(auth_data=[("ticket", ann.ticket())])
     session = client.client_id
     until(lambda: len(ann.file.with_suffix(".asked").read_text()) > 3)
+    assert ann.file.with_suffix(".asked").read_text().startswith(".rrr")
     assert may_read(client, path) is False
     ann.set("ann @ops")
     until(lambda: may_read(client, path))

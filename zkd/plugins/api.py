@@ -143,12 +143,14 @@ class Origin:
 
     `address` is an IPv4 or IPv6 address without brackets or zone. `certificate` is the verified
     client certificate in DER format, or None without TLS or without a client certificate.
+    `is_retry` is true if the server repeats credentials after `Expired(retry_s=...)`.
     """
 
     address: str
     port: int
     tls: bool = False
     certificate: bytes | None = None
+    is_retry: bool = False
 
 
 class AuthFailed(Exception):

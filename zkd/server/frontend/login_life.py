@@ -11,6 +11,7 @@ import random
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -290,7 +291,8 @@ class Logins:
 
     def _retry(self, client: Client, retry: Retry, interval_s: float) -> None:
         timeout_s = self._config.auth_timeout / 1000
-        work = partial(self._auth.login, retry.scheme, retry.data, client.origin, timeout_s)
+        origin = replace(client.origin, is_retry=True)
+        work = partial(self._auth.login, retry.scheme, retry.data, origin, timeout_s)
         done = partial(self._retried, client, retry, interval_s, time.monotonic())
         self._call(client, retry, self._queue(retry.scheme, "retry"), work, done)
 
