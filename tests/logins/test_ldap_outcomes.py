@@ -6,7 +6,8 @@ import importlib
 import socket
 import threading
 import time
-from contextlib import ExitStack
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 
 import pytest
 
@@ -23,7 +24,7 @@ from tests.logins.slapd import (
     user_dn,
 )
 from tests.logins.test_ldap import NO_SERVICE, TEMPLATE, ids, login, metric, outcome
-from zkd.plugins.api import AuthFailed, Expired, Unavailable
+from zkd.plugins.api import AuthFailed, Expired, Origin, Unavailable
 
 pytestmark = pytest.mark.heavy
 
@@ -66,10 +67,21 @@ def make(stack, monkeypatch):
     return provider
 
 
+def retry(provider, credential):
+    return provider.authenticate(credential.encode(), Origin("127.0.0.1", 50000, is_retry=True))
+
+
 def retry_s(call, *arguments):
     with pytest.raises(Expired) as raised:
         call(*arguments)
     return raised.value.retry_s
+
+
+def admits(call, *arguments):
+    try:
+        return ids(call(*arguments)) == ["ann", "@ops"]
+    except Expired:
+        return False
 
 
 @pytest.mark.parametrize(
@@ -144,7 +156,7 @@ def test_rechecks_do_not_prevent_a_lock_and_the_unlock_gives_the_rights_back(
         assert not slapd.accepts(ANN, "wrong")
     assert retry_s(provider.recheck, first) == retry_s(login, provider, "ann:x") == 60
     slapd.change(POLICY, pwdLockoutDuration="1")
-    until(lambda: outcome(provider, "ann:x") == ["ann", "@ops"])
+    until(lambda: admits(retry, provider, "ann:x"))
 
 
 def test_retries_send_an_old_password_once_for_each_change(make, slapd):
@@ -161,6 +173,111 @@ def test_retries_send_an_old_password_once_for_each_change(make, slapd):
     assert not slapd.read(ANN, "pwdFailureTime")
     slapd.change(ANN, userPassword="x")
     assert outcome(provider, "ann:x") == ["ann", "@ops"]
+
+
+@pytest.mark.parametrize("reset", [[], "TRUE"])
+def test_a_reload_does_not_send_an_old_password_again(make, slapd, reset):
+    provider = make(slapd)
+    login(provider, "ann:x")
+    slapd.change(ANN, userPassword="y", pwdChangedTime="20210101000000Z", pwdReset=reset)
+    for call in (login, retry, login):
+        assert retry_s(call, provider, "ann:x") == 60
+        provider.reload(slapd.settings())
+    assert len(slapd.read(ANN, "pwdFailureTime")) == 1
+
+
+@pytest.mark.parametrize("was_accepted", [True, False])
+def test_only_a_new_login_tests_a_rejection_that_the_state_does_not_explain(
+    make, slapd, was_accepted
+):
+    provider = make(slapd, rejected="ignore")
+    if was_accepted:
+        login(provider, "ann:x")
+    slapd.change(ANN, userPassword="y", pwdChangedTime=LONG_AGO)  # as if saslauthd were down
+    for call in (login, retry, retry):
+        assert retry_s(call, provider, "ann:x") == 60
+    assert len(slapd.read(ANN, "pwdFailureTime")) == 1
+    slapd.change(ANN, userPassword="x", pwdChangedTime=LONG_AGO)
+    assert admits(login, provider, "ann:x")
+    assert admits(retry, provider, "ann:x")
+
+
+def test_retries_do_not_renew_a_lock_with_a_password_that_has_failed(make, slapd):
+    provider = make(slapd)
+    login(provider, "ann:x")
+    slapd.change(ANN, userPassword="y", pwdChangedTime=LONG_AGO)  # as with pass-through passwords
+    assert not admits(login, provider, "ann:x")
+    slapd.change(POLICY, pwdLockoutDuration="1")
+    slapd.change(ANN, pwdAccountLockedTime=LONG_AGO, pwdFailureTime=[])
+    assert not admits(retry, provider, "ann:x")
+    assert not slapd.read(ANN, "pwdFailureTime")
+
+
+def test_a_new_login_notices_the_end_of_a_timed_lock(make, slapd):
+    provider = make(slapd, rejected="ignore")
+    slapd.change(ANN, pwdAccountLockedTime=LONG_AGO)
+    assert not admits(login, provider, "ann:x")
+    assert not admits(login, provider, "ann:wrong")
+    slapd.change(POLICY, pwdLockoutDuration="1")
+    assert not admits(retry, provider, "ann:wrong")
+    assert not slapd.read(ANN, "pwdFailureTime")
+    assert admits(login, provider, "ann:x")
+
+
+@pytest.mark.parametrize("mode", [{}, DIRECT])
+def test_retries_of_an_expired_password_do_not_clear_the_failures(make, slapd, mode):
+    provider = make(slapd, **mode)
+    login(provider, "ann:x")
+    slapd.change(POLICY, pwdMaxAge="60")
+    interval_s = retry_s(login, provider, "ann:x")
+    assert not slapd.accepts(ANN, "wrong")
+    if interval_s:  # as the server does
+        assert not admits(retry, provider, "ann:x")
+    assert len(slapd.read(ANN, "pwdFailureTime")) == 1
+    slapd.change(POLICY, pwdMaxAge="0")
+    assert admits(login, provider, "ann:x")
+
+
+def test_a_doubtful_rejection_is_retried_despite_a_harmless_bar(make, slapd, monkeypatch):
+    slapd.change(ANN, pwdReset="TRUE")
+    provider = make(slapd)
+    link = importlib.import_module("zkd_auth_ldap.link")
+    bind, unwilling = link.Link.bind, link.Result(53, "unwilling")
+    with monkeypatch.context() as patch:  # slapd cannot decline the binds of only one account
+        patch.setattr(link.Link, "bind", lambda *a: unwilling if a[1] == ANN else bind(*a))
+        assert retry_s(login, provider, "ann:x") == 60
+    assert admits(retry, provider, "ann:x")
+
+
+def test_a_new_login_does_not_borrow_a_recheck_that_has_not_bound(make, slapd, monkeypatch):
+    provider = make(slapd, timeout="4s")
+    first = login(provider, "ann:x")
+    slapd.change(POLICY, pwdMaxAge="60")
+    waits = threading.Event()
+
+    class Watched(Future):
+        def result(self, timeout=None):
+            waits.set()
+            return super().result(timeout)
+
+    monkeypatch.setattr("zkd_auth_ldap.cache.Future", Watched)
+    with ThreadPoolExecutor(2) as threads, slapd.frozen():
+        recheck = threads.submit(provider.recheck, first)
+        until(lambda: any(one.name == "ldap login" for one in threading.enumerate()))
+        new = threads.submit(login, provider, "ann:x")
+        until(waits.is_set)
+    assert admits(recheck.result)
+    assert not admits(new.result)
+
+
+@pytest.mark.parametrize("mode", [{}, TEMPLATE])
+def test_an_empty_replica_revokes_nothing(stack, make, slapd, mode):
+    provider = make(slapd, url=f"{slapd.url},{started(stack).url}", **mode)
+    first = login(provider, "ann:x")
+    slapd.delete(ANN)
+    slapd.delete(PEOPLE)
+    assert admits(provider.recheck, first)
+    assert admits(provider.recheck, first)
 
 
 @pytest.mark.parametrize("mode", [DIRECT, {"recheck_by": "bind"}])
@@ -225,6 +342,30 @@ def test_the_probe_names_the_wrong_setting(make, slapd, settings, named):
     assert named in fault
 
 
+def test_the_probe_tells_an_empty_base_from_a_closed_one(make, slapd):
+    with slapd.restarted_with(f'access to dn.children="{GROUPS}" by * none'):
+        (fault,) = make(slapd).probe()
+    assert "rights" in fault
+    slapd.delete(f"cn=ops,{GROUPS}")
+    assert make(slapd).probe() == []
+
+
+@pytest.mark.parametrize(
+    ("host", "expected"),
+    [("localhost", True), (socket.gethostname(), True), ("other.example.org", False)],
+)
+def test_localhost_may_have_a_certificate_for_this_machine(stack, make, host, expected):
+    if host == socket.gethostname():
+        with suppress(OSError):
+            host = socket.gethostbyname_ex(host)[0]
+    slapd = stack.enter_context(Slapd(host))
+    for url in (slapd.tls_url, slapd.url):
+        settings = {"tls": "starttls", "tls_ca": slapd.ca}
+        faults = make(slapd, url=url.replace("127.0.0.1", "localhost"), **settings).probe()
+        assert any("certificate is refused" in one for one in faults) is not expected
+        assert "certificate is refused" in make(slapd, url=url, **settings).probe()[0]
+
+
 def test_the_probe_asks_each_server(stack, make, slapd):
     for mode in ({}, TEMPLATE, DIRECT):
         assert make(slapd, url=slapd.tls_url, tls_ca=slapd.ca, **mode).probe() == []
@@ -286,7 +427,7 @@ def test_a_password_that_a_domain_still_accepts_is_sent_again_when_that_ends(mak
     account, binds = state.Account("ann", ()), []
     last = state.Answer(account, state=state.read_state(entry, 0))
     for minute in range(200):
-        if state.must_bind(last, now := state.read_state(entry, 60 * minute)):
+        if state.must_bind(last, now := state.read_state(entry, 60 * minute), is_new=False):
             last = state.Answer(account, state=now)
             binds.append(minute)
     assert binds == [10, 65]

@@ -222,6 +222,17 @@ def test_bind_names(make, name, service):
     assert outcome(provider, f"ANN:{PASSWORD}") == ["ann", "@ops", "@team"]
 
 
+@pytest.mark.parametrize("name", ["zk-{user}@" + sambas.REALM, "CORP\\zk-{user}", "{user}@x.test"])
+def test_only_accounts_that_fit_the_bind_name_log_in(make, samba, name):
+    provider = make(user_base=None, user_dn=name)
+    assert outcome(provider, f"ann:{PASSWORD}") is AuthFailed
+    if "zk-" in name:
+        dn = samba.add_user("zk-ann", PASSWORD)
+        found = outcome(provider, f"ann:{PASSWORD}")
+        samba.delete(dn)
+        assert found == ["zk-ann"]
+
+
 def test_rechecks_do_not_prevent_a_lock(make, samba):
     dn, provider = samba.add_user("bob", PASSWORD), make()
     first = login(provider, f"bob:{PASSWORD}")

@@ -71,22 +71,30 @@ class Cache:
     def current(
         self,
         credential: Credential,
-        is_fresh: Callable[[Verdict], bool],
+        oldest: float,
+        needs_bind: Callable[[Answer], bool],
         ask: Callable[[Verdict | None], Answer],
     ) -> Verdict:
         """Return the verdict if it is fresh, or else the result of `ask`, which gets the verdict.
 
-        Concurrent calls for one credential share one call of `ask`, and its exception.
+        A verdict is fresh if its question is not older than the monotonic time `oldest`. If
+        `needs_bind` holds, only a question with a bind counts. Concurrent calls for one credential
+        share one call of `ask`, and its exception.
         """
         key = self._key(credential)
         own: Future[Verdict] = Future()
-        with self._lock:
-            known = self._find(key)
-            if known is not None and is_fresh(known):
-                return known
-            shared = self._asking.setdefault(key, own)
-        if shared is not own:
-            return shared.result()
+        while True:
+            with self._lock:
+                if known := self._find(key):
+                    since = known.bound_at if needs_bind(known.answer) else known.asked_at
+                    if since >= oldest:
+                        return known
+                shared = self._asking.setdefault(key, own)
+            if shared is own:
+                break
+            verdict = shared.result()
+            if verdict.answer.bound or not needs_bind(verdict.answer):
+                return verdict
         try:
             asked_at = time.monotonic()
             answer = ask(known)
@@ -97,8 +105,6 @@ class Cache:
                 guesses.clear()
             verdict = Verdict(answer, asked_at, bound_at, genuine, guesses)
             self._store(key, verdict)
-            own.set_result(verdict)
-            return verdict
         except BaseException as error:
             with self._lock:
                 guesses = self._guesses.get(credential.user, set())
@@ -109,6 +115,8 @@ class Cache:
         finally:
             with self._lock:
                 del self._asking[key]
+        own.set_result(verdict)  # after the removal, because a waiting call may ask again
+        return verdict
 
     def _key(self, credential: Credential) -> bytes:
         message = credential.user.encode() + b":" + credential.password

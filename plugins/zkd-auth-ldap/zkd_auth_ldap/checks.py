@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkd_auth_ldap import entries, results
+from zkd_auth_ldap import entries, names, results
 from zkd_auth_ldap.conversation import bind_service, domain
 from zkd_auth_ldap.errors import ServerDown
 from zkd_auth_ldap.link import Link
@@ -18,8 +18,7 @@ def faults(link: Link, options: Options, *, thorough: bool) -> list[str]:
     if options.user_dn_is_name and options.service_dn:
         domain(link)
     elif options.user_dn and options.service_dn and thorough:
-        parent = options.user_dn.rpartition("{user}")[2].partition(",")[2]
-        results.check("user.dn", link.read(parent, ["1.1"])[1])
+        results.check("user.dn", link.read(options.user_dn_base, ["1.1"])[1])
     searches = []
     if options.user_base:
         searches.append(("user", options.user_base, options.user_filter, options.user_attribute))
@@ -47,7 +46,13 @@ def _fault(link: Link, kind: str, base: str, query: str, attribute: str, *, thor
     if not thorough:
         return ""
     found = link.search(base, f"({attribute}=*)", [attribute], 1)[0]
-    if not any(attributes for _, attributes in found):
-        mend = f"check {kind}.attribute and the rights of the searching account"
-        return f"no entry below {kind}.base shows the attribute {attribute}; {mend}"
-    return ""
+    if any(attributes for _, attributes in found):
+        return ""
+    itself = link.read(base, ["hasSubordinates"])[0]
+    has_entries = [text for _, one in itself for text in names.texts(one, "hasSubordinates")]
+    if has_entries == ["FALSE"]:
+        return ""
+    mend = f"check {kind}.attribute and the rights of the searching account"
+    if not has_entries:
+        mend = f"unless the base is still empty, {mend}"
+    return f"no entry below {kind}.base shows the attribute {attribute}; {mend}"

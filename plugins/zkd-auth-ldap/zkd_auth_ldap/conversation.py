@@ -24,7 +24,7 @@ def look_up(
 ) -> Answer:
     """Return the server's answer. Raises Unavailable.
 
-    `last` is the previous answer. A new login does not rely on it unless it is a rejection.
+    `last` is the previous answer. `is_new` is false for rechecks and retries.
     """
     bind_service(link, options)
     bound_as = ""
@@ -33,18 +33,21 @@ def look_up(
         if refusal := _bind(link, bound_as, credential, State()):
             return Answer(refusal)
     entry = _find(link, options, credential.user, last)
-    if entry is None:
-        return _without_entry(link, options, credential, is_bound=bool(bound_as))
+    if isinstance(entry, Refusal):
+        if options.user_dn:
+            entry = _without_entry(link, options, credential, entry, is_bound=bool(bound_as))
+        return Answer(entry, last.dn if last else "")
     dn, attributes = entry
     # The state is read before the bind, so a change between the two shows in the next recheck.
     now = state.read_state(attributes, time.time()) if options.reads_state else State()
-    if last and not state.must_bind(last, now) and isinstance(last.outcome, Refusal):
+    binds = last is None or state.must_bind(last, now, is_new=is_new)
+    if last and not binds and isinstance(last.outcome, Refusal):
         return replace(last, bound=False)
-    binds = is_new or last is None or state.must_bind(last, now)
     # A name of Active Directory is bound again as a DN, which proves that the entry is the user's.
-    sends = binds and (not bound_as or options.user_dn_is_name)
-    if sends and (refusal := _bind(link, dn, credential, now)):
-        return Answer(refusal, dn, now, last.proven if last else None)
+    targets = [_bind_name(options, credential.user), dn] if options.user_dn_is_name else [dn]
+    for target in targets[bool(bound_as) :] if binds else ():
+        if refusal := _bind(link, target, credential, now):
+            return state.rejection(refusal, dn, now, last)
     user = entries.entry_name(dn, attributes, options.user_attribute, _others(options))
     if not names.is_user(user):
         return Answer(results.NAMELESS, dn)
@@ -82,6 +85,10 @@ def _bind_name(options: Options, user: str) -> str:
     return entries.fill_dn(options.user_dn, user)
 
 
+def _bind_name_without_domain(options: Options, user: str) -> str:
+    return options.user_dn.rpartition("\\")[2].partition("@")[0].replace("{user}", user)
+
+
 def _bind(link: Link, name: str, credential: Credential, now: State) -> Refusal | None:
     result = link.bind(name, credential.password)
     outcome = results.meaning(results.USER_BIND, result)
@@ -100,39 +107,43 @@ def _others(options: Options) -> list[str]:
     return [*["memberOf"] * options.member_of, *state.ATTRIBUTES * options.reads_state]
 
 
-def _find(link: Link, options: Options, user: str, last: Answer | None) -> Entry | None:
-    """Return the user's entry, or None unless there is exactly one."""
+def _find(link: Link, options: Options, user: str, last: Answer | None) -> Entry | Refusal:
+    """Return the user's entry, or a refusal unless there is exactly one."""
+
+    def is_absent(dn: str) -> bool:
+        return link.read(dn, ["1.1"])[1].code == results.NO_SUCH_OBJECT
+
     wanted = [options.user_attribute, *_others(options)]
     setting = "user.dn" if options.user_dn else "user.base"
+    known_dn = last.dn if last else ""
     if options.user_dn_is_name:
-        query = "(|(userPrincipalName={name})(sAMAccountName={user}))"
-        query = entries.fill_filter(query, name=_bind_name(options, user), user=user)
+        name = _bind_name(options, user)
+        query = "(|(userPrincipalName={name})(sAMAccountName={account}))"
+        account = _bind_name_without_domain(options, user)
+        query = entries.fill_filter(query, name=name, account=account)
         found, result = link.search(domain(link), query, wanted, limit=2)
     elif options.user_dn:
         found, result = link.read(_bind_name(options, user), wanted)
         if result.code in (results.NO_SUCH_OBJECT, results.INVALID_DN):
-            return None
+            lacks_base = known_dn and is_absent(options.user_dn_base)
+            return results.BASE_NOT_FOUND if lacks_base else results.NOT_FOUND
     else:
         query = entries.fill_filter(options.user_filter, user=user)
         found, result = link.search(options.user_base, query, wanted, limit=2)
-        if result.code == results.NO_SUCH_OBJECT and last and last.dn:
-            is_deleted = link.read(last.dn, ["1.1"])[1].code == results.NO_SUCH_OBJECT
-            if is_deleted:  # together with the base
-                return None
+        if result.code == results.NO_SUCH_OBJECT and known_dn and is_absent(known_dn):
+            return results.BASE_NOT_FOUND
     if result.code == results.SIZE_LIMIT and found:
-        return None
+        return results.NOT_FOUND
     check(setting, result)
-    return found[0] if len(found) == 1 else None
+    return found[0] if len(found) == 1 else results.NOT_FOUND
 
 
 def _without_entry(
-    link: Link, options: Options, credential: Credential, *, is_bound: bool
-) -> Answer:
-    """Return the rejection of a user without an entry, unless the entry is only hidden."""
-    if not options.user_dn:
-        return Answer(results.NOT_FOUND)
+    link: Link, options: Options, credential: Credential, missing: Refusal, *, is_bound: bool
+) -> Refusal:
+    """Return the rejection of a user without an entry at `user.dn`, unless it is only hidden."""
     name = _bind_name(options, credential.user)
     if not is_bound and (refusal := _bind(link, name, credential, State())):
-        return Answer(refusal)
+        return replace(refusal, doubtful=True) if missing.doubtful else refusal
     reader = "service.dn" if options.service_dn else "each user"
     raise WrongSettings(f"an account at user.dn binds but is not found; let {reader} read it")

@@ -26,6 +26,8 @@ from zkd_auth_ldap.errors import ServerDown
 
 _START_TLS: Final = b"\x30\x1d\x02\x01\x01\x77\x18\x80\x161.3.6.1.4.1.1466.20037"
 """The extended request of RFC 4511, section 4.14.1, with the message ID 1."""
+_HOSTNAME_MISMATCH: Final = 62
+"""OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH."""
 _PIECE_BYTES: Final = 65536
 """More than a TLS record, so that no decrypted byte stays behind after a read."""
 
@@ -101,6 +103,26 @@ def connect(endpoint: Endpoint, ca_file: str, deadline: float) -> socket.socket:
 
 
 def _opened(endpoint: Endpoint, ca_file: str, deadline: float) -> socket.socket:
+    """Return a connection. As in libldap, localhost may have a certificate for this machine."""
+    host = urlsplit(endpoint.url).hostname or ""
+    try:
+        return _opened_as(host, endpoint, ca_file, deadline)
+    except ssl.SSLCertVerificationError as error:
+        if host != "localhost" or error.verify_code != _HOSTNAME_MISMATCH:
+            raise
+    return _opened_as(_own_name(), endpoint, ca_file, deadline)
+
+
+@lru_cache(maxsize=1)
+def _own_name() -> str:
+    """Return this machine's canonical name (`ldap_pvt_get_fqdn` in util-int.c)."""
+    name = socket.gethostname()
+    with contextlib.suppress(OSError):
+        return socket.getaddrinfo(name, None, flags=socket.AI_CANONNAME)[0][3] or name
+    return name
+
+
+def _opened_as(name: str, endpoint: Endpoint, ca_file: str, deadline: float) -> socket.socket:
     try:
         context = tls_context(ca_file) if endpoint.encrypted else None
     except (OSError, ValueError):
@@ -114,7 +136,7 @@ def _opened(endpoint: Endpoint, ca_file: str, deadline: float) -> socket.socket:
         if endpoint.starttls:
             _start_tls(plain, deadline)
         plain.settimeout(_left_s(deadline))
-        return context.wrap_socket(plain, server_hostname=url.hostname)
+        return context.wrap_socket(plain, server_hostname=name)
 
 
 def _start_tls(plain: socket.socket, deadline: float) -> None:

@@ -89,6 +89,11 @@ class Options:
     def user_dn_is_name(self) -> bool:
         return is_domain_name(self.user_dn)
 
+    @property
+    def user_dn_base(self) -> str:
+        """The part of `user.dn` that all accounts share."""
+        return self.user_dn.rpartition("{user}")[2].partition(",")[2]
+
 
 def read_options(config: Config) -> Options:
     """Return the options in `config`. Raises SettingError."""

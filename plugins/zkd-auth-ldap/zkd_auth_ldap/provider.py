@@ -5,6 +5,7 @@ Therefore a login that the cache answers is checked again, and ends, as early as
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Sequence
@@ -46,13 +47,12 @@ class LdapProvider(AuthProvider):
     def authenticate(self, data: bytes, origin: Origin) -> Login:
         credential = names.parse_credential(data)
         # The directory's lockout sees no guess during an outage, so the cache must not confirm one.
-        return self._login(
-            credential, is_new=True, cached=not self._cache.is_guessed(credential.user)
-        )
+        cached = not self._cache.is_guessed(credential.user)
+        return self._login(credential, is_new=not origin.is_retry, cached=cached)
 
     def recheck(self, login: Login) -> Login:
         assert isinstance(login.state, Credential)
-        current = self._login(login.state, is_new=False)
+        current = self._login(login.state, is_new=False, is_running=True)
         if current.identities[0] != login.identities[0]:
             raise AuthFailed("the account has been renamed")
         return current
@@ -97,22 +97,23 @@ class LdapProvider(AuthProvider):
     def close(self) -> None:
         self._directory.close()
 
-    def _login(self, credential: Credential, *, is_new: bool, cached: bool = True) -> Login:
+    def _login(
+        self, credential: Credential, *, is_new: bool, is_running: bool = False, cached: bool = True
+    ) -> Login:
         directory = self._directory
         options = directory.options
         oldest = max(self._loaded_at, time.monotonic() - FRESH * options.recheck_s)
 
-        def is_fresh(known: Verdict) -> bool:
-            # Only a bind shows that a password has expired, so rechecks do not admit new logins.
-            needs_bind = is_new and isinstance(known.answer.outcome, Account)
-            return cached and (known.bound_at if needs_bind else known.asked_at) >= oldest
+        def needs_bind(answer: Answer) -> bool:
+            return is_new and not answer.is_replaced
 
         def ask(known: Verdict | None) -> Answer:
-            last = known.answer if known and self._is_basis(known, options) else None
-            return self._ask(directory, credential, last, is_new=is_new)
+            return self._ask(directory, credential, known.answer if known else None, is_new=is_new)
 
         try:
-            verdict = self._cache.current(credential, is_fresh, ask)
+            verdict = self._cache.current(
+                credential, oldest if cached else math.inf, needs_bind, ask
+            )
             due_s = verdict.asked_at + options.recheck_s - time.monotonic()
         except Unavailable:
             last = self._cache.last(credential) if cached else None
@@ -125,7 +126,7 @@ class LdapProvider(AuthProvider):
             if _closes(verdict, options):
                 raise AuthFailed(outcome.reason)
             raise Expired(outcome.reason, retry_s=options.recheck_s if answer.can_wait else None)
-        if answer.fault and is_new:
+        if answer.fault and not is_running:
             raise Unavailable(answer.fault)
         ids = [outcome.user, *(GROUP + group for group in outcome.groups)]
         return Login(
@@ -134,13 +135,6 @@ class LdapProvider(AuthProvider):
             recheck_s=max(due_s, (1 - FRESH) * options.recheck_s),
             state=credential,
         )
-
-    def _is_basis(self, verdict: Verdict, options: Options) -> bool:
-        """Return whether the next question builds on a verdict. A reload ends rejections."""
-        answer = verdict.answer
-        is_wrong = isinstance(answer.outcome, Refusal) and not answer.state.bars
-        is_forgotten = is_wrong and verdict.asked_at < self._loaded_at
-        return not is_forgotten and not _closes(verdict, options)
 
     def _ask(
         self, directory: Directory, credential: Credential, last: Answer | None, *, is_new: bool

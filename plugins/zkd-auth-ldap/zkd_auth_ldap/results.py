@@ -41,10 +41,13 @@ class Refusal:
 
 WRONG: Final = Refusal("the directory rejects the user name or the password")
 NOT_FOUND: Final = Refusal(WRONG.reason, repeatable=True)
+BASE_NOT_FOUND: Final = Refusal(WRONG.reason, repeatable=True, doubtful=True)
+"""The account was deleted together with its base, or the server is an empty replica."""
 NAMELESS: Final = Refusal("the account has no single, valid value of user.attribute")
 MUST_CHANGE: Final = Refusal("the password must be changed first")
 IN_GRACE: Final = Refusal("the password has expired, and rechecks would use up its grace logins")
-_EXPIRED: Final = Refusal("the password has expired", repeatable=True)
+_EXPIRED: Final = Refusal("the password has expired")
+"""The overlay ppolicy clears the failures for a right password before it checks the expiry."""
 _LOCKED: Final = Refusal(WRONG.reason, repeatable=True)
 """A directory reports a lock for any password, so the reason must not reveal the account."""
 
@@ -53,7 +56,7 @@ _POLICY_ERRORS: Final = {0: _EXPIRED, 1: _LOCKED, 2: MUST_CHANGE}
 _SUBCODES: Final = {
     "530": Refusal("the account may not log in at this time", repeatable=True),
     "531": Refusal("the account may not log in from this machine", repeatable=True),
-    "532": _EXPIRED,
+    "532": Refusal(_EXPIRED.reason, repeatable=True),
     "533": Refusal("the account is disabled", repeatable=True),
     "701": Refusal("the account has expired", repeatable=True),
     "773": Refusal(MUST_CHANGE.reason, repeatable=True),

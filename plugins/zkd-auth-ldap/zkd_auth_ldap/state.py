@@ -1,7 +1,8 @@
 """The state of an account, and the rule for when a password is sent again. No I/O.
 
 A successful bind clears the directory's count of failures and can use a grace login. A failed bind
-counts toward a lock. Therefore a password is sent again only if the state suggests another answer.
+counts toward a lock. Therefore rechecks and retries bind only if the state suggests another answer.
+The state does not show everything, so a new login binds unless its password has been replaced.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from zkd_auth_ldap.names import Account, Attributes, texts, values
-from zkd_auth_ldap.results import Refusal
+from zkd_auth_ldap.results import WRONG, Refusal
 
 _COMPUTED: Final = "msDS-User-Account-Control-Computed"
 _STAMPS: Final = ("entryUUID", "pwdChangedTime", "objectGUID", "pwdLastSet")
@@ -50,6 +51,11 @@ class State:
     tracked: bool = False
     paused: bool = False
 
+    @property
+    def is_barred(self) -> bool:
+        """Whether a bar can make the directory reject the right password as a wrong one."""
+        return bool(self.bars - {_RESET})
+
 
 @dataclass(frozen=True)
 class Answer:
@@ -57,7 +63,7 @@ class Answer:
 
     - `outcome`: the account, or the reason for the rejection.
     - `state`: the state before the latest bind.
-    - `proven`: `State.password` when the password was last accepted.
+    - `proven`: `State.password` when the password was last accepted; see `rejection`.
     - `bound`: whether the password was sent for this answer.
     - `fault`: the wrong setting because of which the account's groups are missing, or "".
     """
@@ -74,19 +80,30 @@ class Answer:
         """Whether the question can be repeated without an effect on the account."""
         return self.state.tracked or (isinstance(self.outcome, Refusal) and self.outcome.repeatable)
 
+    @property
+    def is_replaced(self) -> bool:
+        """Whether the password was accepted before a change, and was found wrong after it."""
+        has_changed = self.proven not in (None, self.state.password)
+        return has_changed and self.outcome == WRONG and not self.state.is_barred
 
-def must_bind(last: Answer, now: State) -> bool:
-    """Return whether only a bind can show that the answer `last` still holds."""
+
+def rejection(refusal: Refusal, dn: str, now: State, last: Answer | None) -> Answer:
+    """Return the answer for a failed bind. A failure without a visible cause voids `proven`."""
+    proven = last.proven if last else None
+    is_unexplained = refusal == WRONG and not now.is_barred and proven == now.password
+    return Answer(refusal, dn, now, None if is_unexplained else proven)
+
+
+def must_bind(last: Answer, now: State, *, is_new: bool) -> bool:
+    """Return whether the password is sent again. `is_new` is false for rechecks and retries."""
     then = last.state
-    if not now.tracked or now.password != then.password:
+    if not now.tracked or now.password != then.password or (is_new and not last.is_replaced):
         return True
     if isinstance(last.outcome, Account):
         return now.age != then.age or bool(now.bars - (then.bars & {_RESET}))
     if _TIMED_LOCK in now.bars:
         return last.proven == now.password
-    if then.bars:
-        return now.bars != then.bars
-    return last.outcome.repeatable and not now.bars
+    return bool(then.bars - now.bars) or (last.outcome.repeatable and not now.is_barred)
 
 
 def read_state(attributes: Attributes, now: float) -> State:
