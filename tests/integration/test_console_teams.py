@@ -136,7 +136,9 @@ def test_whoever_may_delete_undoes_it_and_gains_nothing(
     assert ann.get("/history/subtree", path="/teams/a")["changes"][0]["paths"] == [top]
     assert ann.get("/history/znode", path=top, zxid=zxid)["data"] == "dG9w"
     for name in ("secret", "late"):
-        assert ann.code("GET", "/history/znode", path=f"{top}/{name}", zxid=zxid) == "no_auth"
+        for at in (zxid, hex(ops.exists("/teams/a").pzxid)):
+            assert ann.code("GET", "/history/znode", path=f"{top}/{name}", zxid=at) == "no_auth"
+        assert ann.code("GET", "/history", path=f"{top}/{name}", cursor="0x7fffffff") == "no_auth"
     for route in ("/history", "/history/subtree", "/history/znode", "/restore"):
         assert api["bob"].code("GET", route, path=top, zxid=zxid) == "no_auth"
     query = {"path": top, "zxid": zxid, "scope": "missing"}
@@ -159,6 +161,19 @@ def test_a_reader_sees_no_deleted_znode(api: dict[str, Api], ops: KazooClient) -
     page = api["ann"].get("/history/subtree", path="/teams/a/fixed/row")
     assert (page["shows_deleted"], "gone" in str(page)) == (False, False)
     assert api["ann"].code("GET", "/history", path="/teams/a/fixed/row/gone") == "no_auth"
+
+
+def test_a_new_parent_does_not_open_the_past(api: dict[str, Api], ops: KazooClient) -> None:
+    ops.create("/teams/b/shared", acl=acl("ann", "cr"))
+    top, path = "/teams/b/shared/closed", "/teams/b/shared/closed/config"
+    ops.create(top, acl=CLOSED)
+    zxid = hex(ops.create(path, b"password", include_data=True)[1].czxid)
+    ops.delete(top, recursive=True)
+    ops.create(top, acl=acl("ann"))
+    assert api["ann"].get("/history", path=path)["changes"] == []
+    for route in ("/history/znode", "/history/acl", "/restore"):
+        assert api["ann"].code("GET", route, path=path, zxid=zxid) == "no_auth"
+    ops.delete("/teams/b/shared", recursive=True)
 
 
 def test_a_deletion_says_why_it_cannot_be_undone(api: dict[str, Api], ops: KazooClient) -> None:

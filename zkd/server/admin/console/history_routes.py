@@ -3,7 +3,8 @@
 Old data needs READ by the ACL of their time, and by the last ACL of their znode: a secret that was
 closed too late stays closed. No ACL of the root exempts a caller, because on a new tree every
 client can change that ACL. A deleted znode also needs DELETE on the nearest znode above it, so that
-whoever has deleted it can find it, or else ADMIN on the root.
+whoever has deleted it can find it, or else ADMIN on the root. DELETE opens only the time since its
+znode was created, because whoever creates a znode chooses its ACL.
 """
 
 from __future__ import annotations
@@ -60,7 +61,8 @@ def changes(call: Call) -> Json:
                 break
         shown = _readable(call, timeline, found, node, is_newest=upto == MAX_ZXID)
         earlier = past.earlier_changes(timeline)
-    if found and not shown and node is None and upto == MAX_ZXID:
+    is_refusable = node is None and (upto == MAX_ZXID or not call.may_on_root(Perm.ADMIN))
+    if found and not shown and is_refusable:
         raise closed(path)
     return {
         "path": path,
@@ -174,18 +176,20 @@ def znode_at(call: Call) -> Json:
             omits = Omission(call.config.history_omit).omits(path, node.data)
             data = placeholder(stat.dataLength) if omits else node.data
             return head | _state(True, stat.version, stat.mtime, data, limit)
-        if zxid < stat.czxid:
-            demand_deleted(call, path)
+    demand_later(call, zxid, after)
     deadline = time.monotonic() + FIND_WITHIN_S
     searched = zxid
     with past.opened(call.config, last) as timeline:
         for step, searched in past.backwards(timeline, path, after, zxid):
             if one := next((one for one in step if one.op != "setAcl"), None):
-                if one.op != "delete" and not call.caller.may_read_everything():
-                    both = past_acls.then_and_last(timeline, path, zxid, node)
+                is_deleted = one.op == "delete"
+                is_open = is_deleted and call.may_on_root(Perm.ADMIN)
+                if not is_open and not call.caller.may_read_everything():
+                    then = one.zxid - 1 if is_deleted else zxid
+                    both = past_acls.then_and_last(timeline, path, then, node)
                     if not call.caller.may_read(*both, path=path):
                         raise closed(path, is_known=UNKNOWN not in both)
-                return head | _state(one.op != "delete", one.version, one.time_ms, one.data, limit)
+                return head | _state(not is_deleted, one.version, one.time_ms, one.data, limit)
             if searched and time.monotonic() > deadline:
                 text = (
                     "The search for the last change before this zxid timed out. Specify the exact "
@@ -202,11 +206,10 @@ def znode_at(call: Call) -> Json:
 def acl_at(call: Call) -> Json:
     """The ACL of a znode just after a transaction, without the hashes of passwords."""
     path, zxid = call.path(), call.hexadecimal("zxid")
-    node, _ = allowed(call, path)
+    node, after = allowed(call, path)
     if not 0 <= zxid <= (last := committed(call)):
         raise ApiError("no_history", "This server has not committed this zxid.")
-    if node is not None and zxid < Stat.from_bytes(node.stat).czxid:
-        demand_deleted(call, path)
+    demand_later(call, zxid, after)
     with past.opened(call.config, last) as timeline:
         both = past_acls.then_and_last(timeline, path, zxid, node)
     if not call.caller.may_read(*both, path=path):
@@ -234,34 +237,49 @@ def _state(
 def allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[Znode | None, int]:
     """The znode as it is now, and the zxid above which the caller may see its changes."""
     node = call.console.frontends.znodes([path], data_bytes).get(path)
+    if node is not None:
+        call.caller.demand(node.acl, Perm.READ, path)
+    since = _deleted_since(call, path)
     if node is None:
-        demand_deleted(call, path)
-        return None, 0
-    call.caller.demand(node.acl, Perm.READ, path)
-    created = Stat.from_bytes(node.stat).czxid
-    return node, 0 if sees_deleted(call, path) else max(0, created - 1)
+        if since is None:
+            raise _deleted_hidden(call)
+        return None, since
+    own = max(0, Stat.from_bytes(node.stat).czxid - 1)
+    return node, own if since is None else min(own, since)
+
+
+def demand_later(call: Call, zxid: int, after: int) -> None:
+    """Raise Denied unless the caller may see the state at a zxid. `after` is from `allowed`."""
+    if after and zxid <= after:
+        raise _deleted_hidden(call)
 
 
 def sees_deleted(call: Call, path: str, *, or_below: bool = False) -> bool:
     """Whether the caller may ask for the znodes that were deleted at a path. `or_below`: DELETE on
     the znode at this path is enough too. The ACLs of the deleted znodes apply in any case."""
-    if call.may_on_root(Perm.ADMIN):
+    if _deleted_since(call, path) is not None:
         return True
-    beginning = "/".join(path.split("/", DEPTH_MAX + 1)[: DEPTH_MAX + 1])
-    places = [*above(beginning), parent_and_name(path)[0]]
-    nodes = call.console.frontends.znodes([*places, path])
-    nearest = next(nodes[place] for place in reversed(places) if place in nodes)
-    if call.caller.may(nearest.acl, Perm.DELETE, path):
-        return True
-    own = nodes.get(path) if or_below else None
+    own = call.console.frontends.znodes([path]).get(path) if or_below else None
     return own is not None and call.caller.may(own.acl, Perm.DELETE, path.rstrip("/") + "/")
 
 
-def demand_deleted(call: Call, path: str) -> None:
-    """Raise Denied unless the caller may ask for the znodes that were deleted at a path."""
-    if not sees_deleted(call, path):
-        hint = "" if call.caller.signed else "Sign in as a user who has one of these permissions."
-        raise Denied("no_auth", DELETED_HIDDEN, hint)
+def _deleted_since(call: Call, path: str) -> int | None:
+    """The zxid above which the caller may see the former znodes at a path, or None."""
+    if call.may_on_root(Perm.ADMIN):
+        return 0
+    beginning = "/".join(path.split("/", DEPTH_MAX + 1)[: DEPTH_MAX + 1])
+    places = [*above(beginning), parent_and_name(path)[0]]
+    found = call.console.frontends.znodes(places)
+    nodes = [found[place] for place in places if place in found]
+    granting = [one for one in nodes if call.caller.may(one.acl, Perm.DELETE, path)]
+    if not granting or granting[-1] is not nodes[-1]:
+        return None
+    return max(0, Stat.from_bytes(granting[0].stat).czxid - 1)
+
+
+def _deleted_hidden(call: Call) -> Denied:
+    hint = "" if call.caller.signed else "Sign in as a user who has one of these permissions."
+    return Denied("no_auth", DELETED_HIDDEN, hint)
 
 
 def committed(call: Call) -> int:

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 WITHIN_S: Final = 1.0
 BORDERS_MAX: Final = 20_000
+ACL_BYTES_MAX: Final = 2 << 20
+"""The limit of the borders' distinct ACLs, which each request has to examine."""
 CHILDREN_STEP: Final = 500
 """After this many children of one znode, the search continues with the other znodes."""
 _CHILDREN: Final = (
@@ -40,16 +42,20 @@ class Borders(NamedTuple):
 
 
 def find_borders(reader: TreeReader) -> Borders:
-    """The borders of a tree, for all callers. The search is breadth-first, and ends at WITHIN_S or
-    BORDERS_MAX. Its rows are not verified."""
+    """The borders of a tree, for all callers. The search is breadth-first, and ends at WITHIN_S,
+    BORDERS_MAX or ACL_BYTES_MAX. Its rows are not verified."""
     paths: dict[tuple[bytes | None, bytes | None], list[str]] = {}
     root, count, deadline = reader.node(ROOT), 0, time.monotonic() + WITHIN_S
     waiting = deque([("", root[2] if root else None, "")])
+    acl_bytes = 0
     while waiting and count < BORDERS_MAX and time.monotonic() < deadline:
         parent, above, after = waiting.popleft()
         rows: list[Any] = reader.db.execute(_CHILDREN, (parent, after, CHILDREN_STEP)).fetchall()
         for name, stat, acl in rows:
             if acl != above:
+                acl_bytes += 0 if (acl, above) in paths else len(acl or b"")
+                if acl_bytes > ACL_BYTES_MAX:
+                    return Borders(paths, is_complete=False)
                 paths.setdefault((acl, above), []).append(join(parent, name))
                 count += 1
             if num_children(stat):

@@ -28,6 +28,7 @@ FIELDS: Final = {
     "minutes": ("integer", "How far the samples reach back: 1 to 1440, by default 10."),
     "zxid": ("string", "A zxid, such as 0x1a2b."),
     "op": ("string", "`delete` lists only deletions."),
+    "until": ("string", "The last zxid of an entry of /history/subtree, to undo only that entry."),
     "scope": ("string", "What is restored: subtree (the default), missing or znode."),
     "plan": ("string", "The field `plan` of the plan that was shown."),
     "version": ("integer", "The expected version of the znode."),

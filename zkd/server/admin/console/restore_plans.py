@@ -13,18 +13,20 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from typing import Final
 
+from zkd.archive.changes import ChangeFinder
 from zkd.archive.history import History, Moment, time_text
 from zkd.archive.replay import tree_at
+from zkd.archive.server import ServerTimeline
 from zkd.base.errors import OperatorError
 from zkd.base.omitted import is_omitted
 from zkd.base.units import size
-from zkd.jute.records import Stat
 from zkd.restore import live
 from zkd.restore.as_user import UNDOABLE, Reducer, User, UserPlan
 from zkd.server.admin.console import history_routes, past, restore_warnings, subtree_acls
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.restore_warnings import Warnings
+from zkd.server.admin.console.visibility import above
 from zkd.snapshots.current import open_current
 from zkd.storage.reader import Node
 from zkd.storage.rows import Row, Rows, subtree
@@ -46,18 +48,23 @@ PLAN_BYTES_MAX: Final = 64 << 20
 @dataclass(frozen=True, slots=True)
 class Wish:
     """The request to return `path` to its state just after `zxid`. `scope` is one of SCOPES.
-    `op`: one of UNDOABLE, to undo only the changes of this operation."""
+    `op`: one of UNDOABLE, to undo only the changes of this operation. `until`: the last zxid of
+    an entry of the subtree's changes, to write only the znodes of that entry."""
 
     path: str
     zxid: int
     scope: str
     op: str | None
+    until: int | None
 
     @classmethod
     def of(cls, call: Call) -> Wish:
         """The arguments of a call. Raises ApiError."""
         scope, op = call.text("scope") or SUBTREE, call.text("op") or None
-        wish = cls(call.path(), call.hexadecimal("zxid"), scope, op)
+        until = call.hexadecimal("until") if call.text("until") else None
+        wish = cls(call.path(), call.hexadecimal("zxid"), scope, op, until)
+        if until is not None and op is None and scope != MISSING:
+            raise ApiError("bad_request", "`until` requires `op` or `scope=missing`.")
         if op is not None and (op not in UNDOABLE or scope == MISSING):
             text = f"`op` must be one of {', '.join(UNDOABLE)}, and conflicts with `scope=missing`."
             raise ApiError("bad_request", text)
@@ -126,12 +133,11 @@ class _Limited:
 
 def make(call: Call, wish: Wish) -> Planned:
     """Plan a restore for the caller. Raises ApiError and Denied."""
-    node, _ = history_routes.allowed(call, wish.path)
+    _, after = history_routes.allowed(call, wish.path)
     committed = history_routes.committed(call)
     if not 0 <= wish.zxid <= committed:
         raise ApiError("no_history", "This server has not committed this zxid.")
-    if node is not None and wish.zxid < Stat.from_bytes(node.stat).czxid:
-        history_routes.demand_deleted(call, wish.path)
+    history_routes.demand_later(call, wish.zxid, after)
     limits = _Limits(wish, call.config.console_restore_znodes)
     shows_deleted = history_routes.sees_deleted(call, wish.path, or_below=True)
     with past.opened(call.config, committed, limits.check_tree) as timeline:
@@ -143,13 +149,29 @@ def make(call: Call, wish: Wish) -> Planned:
             text = f"The history of this server does not have the tree at this zxid.{reach}"
             raise ApiError("no_history", text) from None
         settings = call.console.settings
+        only = None if wish.until is None else _of_entry(timeline, limits, wish.until)
         with tree_at(point, settings, wish.path, limits.check_time, partial=True) as reader:
-            plan, warnings = _compare(call, _Limited(reader, limits), point.zxid, shows_deleted)
+            then = _Limited(reader, limits)
+            plan, warnings = _compare(call, then, point.zxid, shows_deleted, only)
         return Planned(plan, point.time_ms(), shows_deleted, warnings)
 
 
+def _of_entry(timeline: ServerTimeline, limits: _Limits, until: int) -> set[str]:
+    """The znodes that the session of the transaction `until` has changed since the wish's zxid.
+    A deleted znode cannot return without its ancestors, so they are included."""
+    wish, session = limits.wish, None
+    paths: set[str] = set()
+    for part in past.parts(timeline, wish.zxid, until):
+        limits.check_time()
+        for change in reversed(list(ChangeFinder(wish.path, recursive=True).changes(part))):
+            session = change.session if session is None else session
+            if (change.session, change.op) == (session, wish.op or "delete"):
+                paths.update([change.path, *(() if wish.op else above(change.path))])
+    return paths
+
+
 def _compare(
-    call: Call, then: _Limited, zxid: int, shows_deleted: bool
+    call: Call, then: _Limited, zxid: int, shows_deleted: bool, only: set[str] | None
 ) -> tuple[UserPlan, Warnings]:
     config, settings, limits = call.config, call.console.settings, then.limits
     path, only_missing = limits.wish.path, limits.wish.scope == MISSING
@@ -162,8 +184,7 @@ def _compare(
         now = _Limited(tree, limits)
         for _ in limits.rows(now):
             pass
-        above = [path[:at] for at in range(1, len(path)) if path[at] == "/"]
-        missing = [one for one in above if now.node(one) is None]
+        missing = [one for one in above(path) if now.node(one) is None]
         found = subtree_acls.opened(config, tree.zxid, [*missing, *kinds], limits.deadline)
         user = _user(call, stack.enter_context(found), zxid, shows_deleted)
         for one in (*missing, path):
@@ -178,7 +199,7 @@ def _compare(
             text = "A parent is missing, and history.omit has left out its value. Create it first."
             raise ApiError("refused", text)
         reducer = Reducer(
-            user, now, then, settings, path, only_missing=only_missing, op=limits.wish.op
+            user, now, then, settings, path, only_missing=only_missing, op=limits.wish.op, only=only
         )
         request = live.Request(config, path, only_missing, False, False, keeps_types=True)
         try:

@@ -162,8 +162,8 @@ def _matches(
     for a candidate that does not match."""
     limit, cursors = call.number("limit", 100, 1, PAGE_MAX), call.console.cursors
     begun, place = cursors.place(call.text("cursor")) if call.text("cursor") else ("", None)
-    own_tops = [] if call.text("path") else list(_homes(call)[0])
-    tops = own_tops
+    own, has_all_homes = ({}, True) if call.text("path") else _homes(call)
+    tops = own_tops = list(own)
     if not own_tops or call.may_on_root(Perm.READ):
         tops = [call.path(ROOT), *own_tops]
         call.znode(tops[0])
@@ -173,8 +173,8 @@ def _matches(
         for top in (one for one in tops if one >= begun):
             after = place if top == begun else None
             listable = dict.fromkeys((top.rstrip("/"), top.rpartition("/")[0]), True)
-            own = scans.own_row(reader, top, columns) if top in own_tops and not after else []
-            for rows in chain([own], scans.slices(reader, top, columns, after)):
+            first = scans.own_row(reader, top, columns) if top in own_tops and not after else []
+            for rows in chain([first], scans.slices(reader, top, columns, after)):
                 for row in rows:
                     if not is_candidate(*row):
                         continue
@@ -186,7 +186,7 @@ def _matches(
                         return {"matches": matches, "next": cursors.add((top, row[:2]))}
                 if rows and time.monotonic() > deadline:
                     return {"matches": matches, "next": cursors.add((top, rows[-1][:2]))}
-    return {"matches": matches, "next": None}
+    return {"matches": matches, "next": None, "has_all_homes": has_all_homes}
 
 
 def _may_list(caller: Requester, reader: TreeReader, path: str, known: dict[str, bool]) -> bool:

@@ -28,8 +28,9 @@ from zkd.server.admin.console import (
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.files import tree_path
+from zkd.tree import ephemeral
 from zkd.tree.paths import is_below, parent_and_name
-from zkd.tree.stat import CVERSION, data_length, num_children
+from zkd.tree.stat import CVERSION, data_length, num_children, owner
 from zkd.tree.tenants import TenantIdentities
 
 
@@ -64,7 +65,13 @@ def _of_history(call: Call) -> Iterator[str]:
 
 def _of_znodes(call: Call, nodes: Sequence[SnapshotNode]) -> Iterator[str]:
     above = parent_and_name(nodes[0].path)[0]
-    acl_of = {one.path: one.acl for one in nodes} | {above: call.console.frontends.znode(above).acl}
+    holder = call.console.frontends.znode(above)
+    acl_of = {one.path: one.acl for one in nodes} | {above: holder.acl}
+    kind = ephemeral.kind(owner(holder.stat), call.console.settings)
+    if kind in (ephemeral.CONTAINER, ephemeral.TTL) and num_children(holder.stat) == 1:
+        higher = call.console.frontends.znode(parent_and_name(above)[0]).acl
+        if not all(call.caller.may(higher, bit, above) for bit in (Perm.CREATE, Perm.DELETE)):
+            yield f"The server will remove {above} when it is empty, and you may not restore it."
     for one in nodes:
         parent = parent_and_name(one.path)[0]
         if not call.caller.may(acl_of[parent], Perm.CREATE, one.path):

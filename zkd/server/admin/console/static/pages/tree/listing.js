@@ -172,6 +172,7 @@ export function Matches({ q, under, chosen, tab }) {
         : html`<${Empty} icon="search" title=${scan.more ? "No match so far" : "No znode matches"}>The search covers the znodes that you may list, and the values that you may read.<//>`
     }
     <${More} scan=${scan} title="Continue searching" />
+    ${scan.page?.has_all_homes === false && html`<div class="card-foot">You may have more subtrees than were searched. Open one by its path, and search there.</div>`}
   `;
   return html`
     <div class="listing-head">

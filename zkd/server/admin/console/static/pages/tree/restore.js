@@ -121,11 +121,11 @@ function Plan({ plan }) {
   `;
 }
 
-function Restore({ path, zxid, scope: first, op: firstOp, offersParts, onDone, onClose }) {
+function Restore({ path, zxid, scope: first, op: firstOp, until, offersParts, onDone, onClose }) {
   const [op, setOp] = useState(firstOp);
   const [scope, setScope] = useState(first);
   const [round, setRound] = useState(0);
-  const parameters = { path, zxid, scope, ...(op && { op }) };
+  const parameters = { path, zxid, scope, ...(op && { op }), ...(until && (op || scope === "missing") && { until }) };
   const [title, kept] = UNDOABLE[op] ?? [scope === "znode" ? "Restore this version?" : "Restore the earlier state?"];
   // An error is part of the result: a plan is too expensive to be repeated unasked.
   const load = () => send("GET", "restore", parameters, undefined, PATIENCE_MS).catch((error) => ({ error }));
@@ -146,7 +146,7 @@ function Restore({ path, zxid, scope: first, op: firstOp, offersParts, onDone, o
       tone=${data?.deleted || data?.widened ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore} onClose=${onClose}>
       <p>
         <span class="mono"><${Text} value=${path} /></span> as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}zxid <span class="mono">${zxid}</span>.
-        ${scope === "znode" && " Its children stay as they are."}${kept && ` ${kept}`}
+        ${scope === "znode" && " Its children stay as they are."}${kept && ` ${kept}`}${parameters.until && " Only the znodes of this entry are written."}
       </p>
       ${scope !== "znode" && !op && html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`}
       ${offersParts && html`<div><${Choice} label="What to restore" options=${PARTS} value=${op} onChange=${setOp} /></div>`}
@@ -158,7 +158,7 @@ function Restore({ path, zxid, scope: first, op: firstOp, offersParts, onDone, o
 }
 
 /**
- * Returns `ask({ path, zxid, scope, op, offersParts })`, which opens the dialog, and `view`, which has the dialog and
+ * Returns `ask({ path, zxid, scope, op, until, offersParts })`, which opens the dialog, and `view`, which has the dialog and
  * the result of the last restore. `restores` counts the restores.
  */
 export function useRestore(onChange) {

@@ -42,7 +42,7 @@ function Entry({ change, onUndo }) {
   // Before its creation a znode has no state to return to.
   const canUndo = onUndo && complete && op !== "reconfig" && !(op === "create" && tops === 1);
   const scope = op === "delete" ? "missing" : znodes === 1 ? "znode" : "subtree";
-  const undo = () => onUndo({ path, zxid: zxidBefore(first_zxid), scope, op: op in UNDOABLE ? op : undefined });
+  const undo = () => onUndo({ path, zxid: zxidBefore(first_zxid), scope, op: op in UNDOABLE ? op : undefined, until: change.zxid });
   return html`
     <li class="run">
       <span><${Badge} tone=${TONES[op]}>${OPERATIONS[op] ?? op}<//></span>
