@@ -28,6 +28,7 @@ DOWN_PAUSE_S: Final = 1.0
 IDLE_PAUSE_S: Final = 10.0
 
 _log: Final = logging.getLogger("zkd_auth_ldap")
+_log.setLevel(logging.INFO)
 
 
 class Server:
