@@ -388,6 +388,11 @@ def test_https_alone_or_beside_http(tmp_path: Path) -> None:
         assert ask_all(port, "/readyz").status == 400
         with pytest.raises((ssl.SSLError, ConnectionError)):
             ask_all(port, "/readyz", tls=trusting)
+        for _ in range(OF_ONE_ADDRESS_MAX + 1):  # a failed handshake gives its place back
+            with socket.create_connection(("127.0.0.1", port)) as failing:
+                failing.sendall(b"\x16 is the first byte of a handshake")
+                with contextlib.suppress(ConnectionError):
+                    failing.recv(100)
         assert ask_all(port, "/readyz", tls=named).status == 200
         for name, status in (("CN=other,O=zkd", 403), ("CN=client,O=zkd", 200)):
             acls = [make_acl("x509", name, all=True), make_acl("world", "anyone", admin=True)]

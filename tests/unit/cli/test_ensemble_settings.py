@@ -165,7 +165,7 @@ def test_settings_and_files_are_replaced_in_an_installed_member(create, plugin, 
     config.write_text(config.read_text() + "server.2=127.0.0.2:1:2\n")
     said = create()
     assert "zkd ensemble install main/127.0.0.1 --replace-settings" in said
-    assert "zkd ensemble restart" in said
+    assert "zkd ensemble restart" not in said
     assert "kept" in install()
     assert not load(config).role_monitor
     assert "needs a restart" in install("--replace-settings")
@@ -196,3 +196,12 @@ def test_what_new_settings_do_not_reach_is_named(create):
     assert "127.0.0.1 has no directory here" in said
     assert "no setting names staff-password" in said
     assert "install main/127.0.0.1 --replace-settings" in create("", "127.0.0.1")
+
+
+def test_members_on_other_machines_are_restarted(run, create):
+    run("create", "main", "zk1")
+    assert "zkd ensemble restart" in create()
+
+
+def test_members_of_one_machine_need_their_own_admin_addresses(create):
+    assert "admin.serverAddress" in create("admin.serverAddress=0.0.0.0\n", "127.0.0.2")

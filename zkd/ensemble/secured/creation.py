@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
 from zkd.config import dynamic_files
 from zkd.config.reader import is_dynamic
@@ -242,6 +243,11 @@ def _warnings(
             raise OperatorError("the profiles require a secureClientPort", where)
         if names.OPERATOR not in (config.super_user, *config.super_users.values()):
             found.append(f"{names.OPERATOR} is not a superuser; name others in superUser.NAME")
+        is_shared = len(members.servers) > 1 and names.is_loopback(line.addresses[0].host)
+        if is_shared and config.admin_server_address in WILDCARDS:
+            found.append(
+                "only one member of a machine gets the admin port; unset admin.serverAddress"
+            )
         found += [f"grade {grade([risk])}: {risk.key}: {risk.what}" for risk in risks(config)]
     voters = len(members.voters())
     if voters == 1:
@@ -258,7 +264,8 @@ def next_steps(directory: Path, written: Written) -> Iterator[str]:
     is_rewritten = len(written.members) > len(written.joiners)
     replaces = written.has_new_settings and (bool(written.changed) or is_rewritten)
     option = ["--replace-settings"] if replaces else []
-    for host in dict.fromkeys((*changed, *hosts)):
+    installed = dict.fromkeys((*changed, *hosts))
+    for host in installed:
         if names.is_loopback(host):
             yield shlex.join(["zkd", "ensemble", "install", str(directory / host), *option])
         else:
@@ -266,7 +273,7 @@ def next_steps(directory: Path, written: Written) -> Iterator[str]:
             yield shlex.join(["scp", "-qr", str(directory / host), f"{place}:"])
             yield shlex.join(["ssh", host, "zkd", "ensemble", "install", host, *option])
     profile = ["--profile", str(directory / names.PROFILE)]
-    if replaces:
+    if replaces and not all(map(names.is_loopback, installed)):  # `restart` needs ssh
         yield shlex.join(["zkd", "ensemble", "restart", *profile])
     for line in written.joiners:
         value = str(line).removesuffix(f":{PARTICIPANT}")

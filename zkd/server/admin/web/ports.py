@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from tornado.httpserver import HTTPServer
 from tornado.httputil import HTTPServerConnectionDelegate
-from tornado.iostream import IOStream, StreamClosedError
+from tornado.iostream import IOStream, SSLIOStream, StreamClosedError
 
 from zkd.logs import Log
 from zkd.metrics.descriptors import Reserve
@@ -102,7 +102,12 @@ class Port(HTTPServer):
         try:
             async with asyncio.timeout(FIRST_BYTE_WITHIN_S):
                 if await _first_byte(stream.socket) == HANDSHAKE:
-                    stream = await stream.start_tls(True, self._tls())
+                    # After `start_tls` has failed or was canceled, no stream could be closed.
+                    secured = self._tls().wrap_socket(
+                        stream.socket, server_side=True, do_handshake_on_connect=False
+                    )
+                    stream = SSLIOStream(secured, max_buffer_size=stream.max_buffer_size)
+                    await stream.wait_for_handshake()
                 elif self._plain:
                     self._insecure()
                 else:

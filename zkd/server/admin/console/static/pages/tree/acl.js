@@ -72,7 +72,7 @@ function Entry({ entry, number, schemes, asksPassword, onChange, onRemove }) {
         ${[...new Set([...schemes, scheme])].map((name) => html`<option value=${name}>${visible(name)}</option>`)}
       </select>
       <div class="acl-id">
-        <input class="mono" aria-label="ID" value=${id} placeholder=${EXAMPLES[scheme] ?? "user or group"}
+        <input class="mono" aria-label="ID" value=${id} placeholder=${EXAMPLES[scheme] ?? "user or @group"}
           readonly=${Object.hasOwn(FIXED_IDS, scheme)} onInput=${({ target }) => onChange({ id: target.value })}
           autocomplete="off" autocapitalize="off" spellcheck=${false} />
         ${

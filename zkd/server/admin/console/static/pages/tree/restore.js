@@ -142,7 +142,7 @@ function Restore({ path, zxid, scope: first, op: firstOp, until, offersParts, on
   }
 
   return html`
-    <${Confirm} title=${title} verb="Restore" kind="wide"
+    <${Confirm} title=${title} verb=${op === "create" ? "Delete" : "Restore"} kind="wide"
       tone=${data?.deleted || data?.widened ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore} onClose=${onClose}>
       <p>
         <span class="mono"><${Text} value=${path} /></span> as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}zxid <span class="mono">${zxid}</span>.
