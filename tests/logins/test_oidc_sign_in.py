@@ -50,14 +50,14 @@ def load(plugin, idp):
 
 
 @pytest.fixture
-def skip(monkeypatch):
+def advance(monkeypatch):
     """Moves the wall clock of the plugin and of the identity provider."""
 
-    def skip(seconds):
+    def advance(seconds):
         earlier = time.time
         monkeypatch.setattr(time, "time", lambda: earlier() + seconds)
 
-    return skip
+    return advance
 
 
 def sign_in(provider, idp):
@@ -70,15 +70,15 @@ def sign_in(provider, idp):
 
 
 @pytest.mark.parametrize("rotates", [True, False])
-def test_a_sign_in_is_renewed_at_half_life_with_its_present_groups(idp, load, skip, rotates):
+def test_a_sign_in_is_renewed_at_half_life_with_its_present_groups(idp, load, advance, rotates):
     provider = load()
     login = sign_in(provider, idp)
     idp.answer = {} if rotates else {"refresh_token": None}
     for renewals, groups in enumerate((["dev"], None, ["ops"])):
         idp.groups = groups
-        skip(100)
+        advance(100)
         assert (provider.recheck(login), idp.renewals) == (login, renewals)
-        skip(60)
+        advance(60)
         login = provider.recheck(login)
         assert login.identities == (ANN, *(("oidc", f"@{name}") for name in groups or ()))
         assert login.expires_at > time.time() + 200
@@ -87,27 +87,27 @@ def test_a_sign_in_is_renewed_at_half_life_with_its_present_groups(idp, load, sk
 @pytest.mark.parametrize(
     ("lasts_s", "answer", "due_s"), [(86400, {}, 300), (3600, {"refresh_expires_in": 120}, 60)]
 )
-def test_a_long_token_is_renewed_before_an_idle_timeout(idp, load, skip, lasts_s, answer, due_s):
+def test_a_long_token_is_renewed_before_an_idle_timeout(idp, load, advance, lasts_s, answer, due_s):
     idp.lasts_s, idp.answer = lasts_s, answer
     login = sign_in(provider := load(), idp)
-    skip(due_s)
+    advance(due_s)
     provider.recheck(login)
     assert idp.renewals == 1
 
 
-def test_calls_at_once_and_a_dropped_result_use_a_refresh_token_once(idp, load, skip):
+def test_calls_at_once_and_a_dropped_result_use_a_refresh_token_once(idp, load, advance):
     login = sign_in(provider := load(), idp)
-    skip(1000)
+    advance(1000)
     with ThreadPoolExecutor(8) as pool:
         renewed = list(pool.map(provider.recheck, [login] * 8))
     assert (renewed, idp.renewals) == ([provider.recheck(login)] * 8, 1)
     assert renewed[0].expires_at > time.time()
 
 
-def test_an_outage_ends_no_sign_in_and_a_refusal_does(idp, load, skip):
+def test_an_outage_ends_no_sign_in_and_a_refusal_does(idp, load, advance):
     idp.groups, idp.user_info = None, (200, {"sub": "ann", "groups": ["ops"]})
     login = sign_in(provider := load(), idp)
-    skip(160)
+    advance(160)
     for fault, status in (("down", 503), ("", 503), ("", 401)):
         idp.fault, idp.user_info = fault, (status, {})
         with pytest.raises(Unavailable):
@@ -115,7 +115,7 @@ def test_an_outage_ends_no_sign_in_and_a_refusal_does(idp, load, skip):
     idp.user_info = 200, {"sub": "ann", "groups": ["dev"]}
     assert provider.recheck(login).identities == (ANN, DEV), "with the newest refresh token"
     idp.refresh_tokens.clear()
-    skip(160)
+    advance(160)
     with pytest.raises(AuthFailed, match="invalid_grant"):
         provider.recheck(login)
 
@@ -123,34 +123,34 @@ def test_an_outage_ends_no_sign_in_and_a_refusal_does(idp, load, skip):
 @pytest.mark.parametrize(
     "claims", [{"sub": "bob"}, {"name": "bob"}, {"nonce": "x"}, {"aud": "zkd"}, {"azp": "other"}]
 )
-def test_a_renewal_for_another_user_or_client_ends_the_sign_in(idp, load, skip, claims):
+def test_a_renewal_for_another_user_or_client_ends_the_sign_in(idp, load, advance, claims):
     idp.id_claims = {"name": "ann"}
     login = sign_in(provider := load(userClaim="name"), idp)
     idp.id_claims |= claims
-    skip(160)
+    advance(160)
     with pytest.raises(AuthFailed):
         provider.recheck(login)
 
 
-def test_a_renewal_without_an_id_token_needs_the_groups_from_user_info(idp, load, skip):
+def test_a_renewal_without_an_id_token_needs_the_groups_from_user_info(idp, load, advance):
     idp.id_claims = {"name": "ann"}
     login = sign_in(provider := load(userClaim="name"), idp)
     idp.answer, idp.user_info = {"id_token": None}, (200, {"sub": "ann"})
-    skip(160)
+    advance(160)
     with pytest.raises(Unavailable, match="groups"):
         provider.recheck(login)
     idp.user_info = 200, {"sub": "ann", "groups": ["dev"]}
     login = provider.recheck(login)
     assert (login.identities, login.expires_at > time.time() + 200) == ((ANN, DEV), True)
     idp.user_info = 200, {"sub": "ann"}
-    skip(160)
+    advance(160)
     assert provider.recheck(login).identities == (ANN,)
 
 
-def test_without_a_refresh_token_a_sign_in_ends_with_its_id_token(idp, load, skip, caplog):
+def test_without_a_refresh_token_a_sign_in_ends_with_its_id_token(idp, load, advance, caplog):
     idp.answer = {"refresh_token": None}
     login = sign_in(provider := load(), idp)
-    skip(160)
+    advance(160)
     assert provider.recheck(login).expires_at == login.expires_at < time.time() + 141
     assert "offline_access" in caplog.text
 
@@ -173,12 +173,12 @@ def test_a_withdrawn_key_needs_a_renewal_at_once(idp, load):
         provider.recheck(login)
 
 
-def test_a_wrong_client_secret_is_trouble_and_ends_no_sign_in(idp, load, skip, caplog):
+def test_a_wrong_client_secret_is_trouble_and_ends_no_sign_in(idp, load, advance, caplog):
     idp.client_secret = "first"
     login = sign_in(provider := load(clientSecret="first"), idp)
     assert provider.probe() == []
     idp.client_secret = "second"
-    skip(160)
+    advance(160)
     with pytest.raises(Unavailable):
         provider.recheck(login)
     for text in (provider.trouble(), caplog.text, provider.probe()[0]):
@@ -235,14 +235,14 @@ def test_user_info_that_fails_or_refuses(idp, load, caplog):
     assert not provider.trouble()
 
 
-def test_the_id_token_withdraws_its_groups_while_user_info_fails(idp, load, skip):
+def test_the_id_token_withdraws_its_groups_while_user_info_fails(idp, load, advance):
     login = sign_in(provider := load(), idp)
     idp.groups, idp.user_info = None, (503, {})
-    skip(160)
+    advance(160)
     login = provider.recheck(login)
     assert login.identities == (ANN,)
     idp.user_info = 200, {"sub": "ann", "groups": ["dev"]}
-    skip(160)
+    advance(160)
     assert provider.recheck(login).identities == (ANN, DEV)
 
 

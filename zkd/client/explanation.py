@@ -82,7 +82,7 @@ class Evidence:
 
     identities: Sequence[Identity]
     is_own: bool
-    """Whether the identities are those of the asker."""
+    """Whether these are the identities of the asker."""
     entries: Sequence[Entry] | None
     """The deciding ACL as getACL shows it to the asker; None if getACL is refused."""
     registry: AuthRegistry

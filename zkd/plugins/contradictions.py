@@ -31,7 +31,7 @@ _OWN_SUPERUSERS = {
 
 
 def contradictions(config: Config, providers: Iterable[Loaded[AuthProvider]]) -> list[Finding]:
-    """Return the findings. `providers` includes at least those of all third-party plugins."""
+    """Return the findings. `providers` includes at least all third-party providers."""
     foreign = [one.item for one in providers if not one.source.shipped]
     logins = [one.scheme for one in foreign if overrides(one, "authenticate")]
     return [

@@ -6,7 +6,7 @@ const TIMEOUT_MS = 15000;
 /** Emits "answer" for each answer, "away" if there is none, "login" if a sign-in is required. */
 export const server = new EventTarget();
 
-/** A request that failed. `code` and `why` are those of the API. `code` is "away" if the server did not answer. */
+/** A request that failed. `code` and `why` come from the API. `code` is "away" if the server did not answer. */
 export class ApiError extends Error {
   constructor(status, code, message, why) {
     super(message);
