@@ -47,7 +47,9 @@ def token(data: bytes) -> None:
     with suppress(AuthFailed, Expired, Unavailable):
         signed = _signed(data) if b"\n" in data else data
         found = rules.read_token(signed, ISSUER, [AUDIENCE], NOW, 30)
-        found.verify(KEY)
+        found.check_holder(None)
+        if found.signer([KEY]) is None:
+            return
         for _, name in rules.identities(found.claims, "sub", "realm.roles"):
             name.encode()
 

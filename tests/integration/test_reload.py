@@ -83,6 +83,7 @@ def test_limits_and_whitelists_change_at_once_in_every_front_end(served: Served)
     assert "not in the whitelist" in four_letters(served.port, "stat")
     changes = {
         "4lw.commands.whitelist": "ruok,stat",
+        "4lw.operators": "*",
         "maxClientCnxns": "2",
         "slow.request.ms": "0",
         "watch.limit.connection": "1",
@@ -140,6 +141,7 @@ def test_every_reloadable_key_changes_at_once_and_the_server_goes_on(served: Ser
         "trusted.proxies": "10.0.0.0/8",
         "4lw.loopback.whitelist": "ruok",
         "4lw.commands.whitelist": "ruok,stat",
+        "4lw.operators": "*",
         "autopurge.purgeInterval": "2h",
         "history.retain": "1d",
         "console.login.timeout": "1h",
