@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import importlib
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,22 +11,16 @@ from kazoo.security import make_acl
 
 from tests.console.browser import Tab, chromium, expect
 from tests.harness.admin import ON, ask, port_of
-from tests.harness.plugin_packages import installed
 from tests.harness.waiting import until
 from tests.logins.identity_provider import CLIENT, IdentityProvider
+from tests.logins.test_oidc import plugin
 from zkd import testing
 from zkd.plugins.api import AuthFailed, Origin, Unavailable
 
+__all__ = ["plugin"]
+
 ANN, OPS, DEV = ("oidc", "ann"), ("oidc", "@ops"), ("oidc", "@dev")
 BUTTON = "Sign in with OpenID Connect"
-
-
-@pytest.fixture(scope="module", autouse=True)
-def plugin():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.syspath_prepend(installed("zkd-auth-oidc"))
-        patch.setenv("PYTHONPATH", str(installed("zkd-auth-oidc")))
-        yield importlib.import_module("zkd_auth_oidc")
 
 
 @pytest.fixture

@@ -80,7 +80,7 @@ def get(
 
 
 def read_object(data: bytes) -> dict[str, Any]:
-    """Return the JSON object in `data`, or {} if there is none."""
+    """Return the JSON object in `data`, or {} if `data` is not a JSON object."""
     try:
         document = json.loads(data)
     except (ValueError, RecursionError):

@@ -140,7 +140,7 @@ class Planner:
         self._may = may
         self._stored = stored
         self._results: dict[tuple[Acl, Acl], Acl | str] = {}
-        """By old ACL and default ACL: the new ACL, or the reason for which there is none."""
+        """By old ACL and default ACL: the new ACL, or the reason to skip the znode."""
         self._shared: dict[Acl, Acl] = {}
 
     def add(self, path: str, old: Acl) -> None:

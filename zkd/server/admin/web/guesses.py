@@ -25,7 +25,7 @@ KEPT_MAX: Final = 10_000
 class Guesses:
     """Limits how quickly one address can try new credentials. Credentials that it has already tried
     in vain have a second limit of the same size, so that a script with an old password keeps nobody
-    else out. Credentials that were accepted are exempt, unless the address goes on guessing that
+    else out. Credentials that were accepted are exempt, unless the address keeps guessing that
     user's password: the exemption would reveal the right guess. It is for one thread."""
 
     def __init__(self) -> None:
