@@ -141,7 +141,7 @@ clients: $(VENV)/.dev $(VENV)/.compiled system
 # Further seeds and variants of tests of `make test` that no other target runs.
 repetitions: $(VENV)/.dev $(VENV)/.compiled system
 	ZKD_WRITER_PAUSE_S=0 $(BIN)/python -m pytest -m slow tests/chaos tests/simulation tests/unit \
-	    --ignore tests/unit/archive/test_restore_model.py \
+	    --ignore tests/unit/ops/archive/test_restore_model.py \
 	    tests/integration/test_apache_peers.py tests/integration/test_checks_by_root.py \
 	    tests/integration/test_config_check.py \
 	    tests/integration/test_duplicate_id.py tests/integration/test_ensemble_changes.py \
@@ -201,7 +201,7 @@ large: $(VENV)/.dev $(VENV)/.compiled
 
 # Restores to many random zxids under load, of the tree and of subtrees, against a model.
 moments: $(VENV)/.dev $(VENV)/.compiled
-	$(BIN)/python -m pytest -m slow -s tests/unit/archive/test_restore_model.py
+	$(BIN)/python -m pytest -m slow -s tests/unit/ops/archive/test_restore_model.py
 	$(BIN)/python -m pytest -m slow tests/integration/test_deleted_data.py \
 	    tests/integration/test_restore_fencing.py \
 	    tests/integration/test_restore_moments.py

@@ -119,7 +119,7 @@ def _no_default_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Non
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("ZKD_PROFILE", raising=False)
         absent = tmp_path_factory.getbasetemp() / "no-service" / "zoo.cfg"
-        patch.setattr("zkd.client.target.SERVICE_CONFIG", absent)
+        patch.setattr("zkd.ops.client.target.SERVICE_CONFIG", absent)
         yield
 
 

@@ -23,8 +23,8 @@ from pathlib import Path
 from typing import Final
 
 from zkd.base.escape import printable
+from zkd.base.system.rights import open_log
 from zkd.plugins.api import AuditEvent, AuditSink, Config, flag, hookimpl, settings
-from zkd.system.rights import open_log
 
 FILE_NAME: Final = "zookeeper_audit.log"
 MAX_BYTES: Final = 10 * 1024 * 1024

@@ -11,8 +11,8 @@ from __future__ import annotations
 import socket
 from typing import Final
 
+from zkd.base.system import network
 from zkd.plugins.api import AuditEvent, AuditSink, Config, hookimpl, settings
-from zkd.system import network
 from zkd_audit_json import json_line
 
 AUTHPRIV: Final = 10 << 3

@@ -1,7 +1,7 @@
 """The provider of the sasl scheme, built from the configuration.
 
 A client's first token determines the mechanism: DIGEST-MD5 starts with an empty token. The
-credentials come from zkd's users file, a keytab or a JAAS file (zkd/sasl/logins.py).
+credentials come from zkd's users file, a keytab or a JAAS file (zkd/base/sasl/logins.py).
 (server/auth/SASLAuthenticationProvider.java, SaslServerCallbackHandler.java, and processSasl in
 server/ZooKeeperServer.java)
 """
@@ -12,6 +12,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from zkd.base.errors import OperatorError
+from zkd.base.sasl import gss, principals
+from zkd.base.sasl.digest import CLIENTS, DigestServer, Keys, keys
+from zkd.base.sasl.logins import KnownLogins, Logins
+from zkd.base.sasl.mechanism import SaslFailed, ServerSide
+from zkd.base.sasl.principals import Naming
 from zkd.plugins.api import (
     SUPER,
     AuthExchange,
@@ -22,11 +27,6 @@ from zkd.plugins.api import (
     Origin,
     flag,
 )
-from zkd.sasl import gss, principals
-from zkd.sasl.digest import CLIENTS, DigestServer, Keys, keys
-from zkd.sasl.logins import KnownLogins, Logins
-from zkd.sasl.mechanism import SaslFailed, ServerSide
-from zkd.sasl.principals import Naming
 
 SUPER_USER: Final = "super"
 """The DIGEST-MD5 user whose password can be set in the configuration. This ID matches every ACL

@@ -29,6 +29,7 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.config.omission import Omission, read_paths
+from zkd.ops.snapshots.current import CurrentTree, open_current
 from zkd.plugins.api import (
     Commit,
     CommitObserver,
@@ -41,7 +42,6 @@ from zkd.plugins.api import (
     hookimpl,
     settings,
 )
-from zkd.snapshots.current import CurrentTree, open_current
 from zkd.tree.paths import is_valid
 from zkd.tree.settings import TreeSettings
 from zkd_change_stream.store import MAX_ZXID, OMITTED, Event, Reading, Store

@@ -19,9 +19,9 @@ from typing import Any, Final, NamedTuple
 import apsw
 
 from zkd.base.ensemble_identity import EPOCH_JUMP
+from zkd.base.system import rights
 from zkd.config.omission import Omission
 from zkd.plugins.api import Change, Commit, SnapshotNode
-from zkd.system import rights
 
 SCHEMA: Final = """
 CREATE TABLE meta(key TEXT PRIMARY KEY, value) WITHOUT ROWID;

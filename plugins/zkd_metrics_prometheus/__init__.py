@@ -15,11 +15,11 @@ are the same, the first byte of a connection selects HTTP or HTTPS.
 Paths, users and session IDs (`zkd_top_*` and the label of `zkd_sequence_highest`) are shown only to
 local scrapers and to scrapers with a certificate, unless `metrics.top.public=true`. If clients must
 authenticate, a local scraper is not trusted either, and the names of namespaces and tenants are
-also withheld (`zkd.metrics.names`). If the configuration lists scrapers, only their certificates
-are trusted.
+also withheld (`zkd.telemetry.metrics.names`). If the configuration lists scrapers, only their
+certificates are trusted.
 
-Cross-site requests are refused (`zkd.http.guard`). Any host name is accepted, because a scraper may
-use a name that the server does not know.
+Cross-site requests are refused (`zkd.server.http.guard`). Any host name is accepted, because a
+scraper may use a name that the server does not know.
 """
 
 from __future__ import annotations
@@ -49,9 +49,8 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
-from zkd.http import guard
-from zkd.http.host_names import add_machine_names
-from zkd.metrics.names import LOGIN_REQUIRED, SCRAPERS, has_names
+from zkd.base.system import network
+from zkd.config.tls.names import common_names
 from zkd.plugins.api import (
     Config,
     HistogramValue,
@@ -63,8 +62,9 @@ from zkd.plugins.api import (
     flag,
     hookimpl,
 )
-from zkd.system import network
-from zkd.tls.names import common_names
+from zkd.server.http import guard
+from zkd.server.http.host_names import add_machine_names
+from zkd.telemetry.metrics.names import LOGIN_REQUIRED, SCRAPERS, has_names
 from zkd_metrics_prometheus.exposition import Exposition
 
 if TYPE_CHECKING:
@@ -418,7 +418,7 @@ def zkd_metrics_exporters(config: Config) -> list[MetricsExporter]:
 def _secure_endpoint(config: Config, host: str, port: int) -> Endpoint:
     """Return the HTTPS endpoint. Raises OperatorError if the key or trust store is unusable."""
     from zkd.config import load
-    from zkd.tls.contexts import server_context
+    from zkd.config.tls.contexts import server_context
 
     own = {key: value for key, value in config.items() if key.startswith(PREFIX)}
     return Endpoint(host, port, server_context(load(None, own).metrics_tls, PREFIX + "ssl."))

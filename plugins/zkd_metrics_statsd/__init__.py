@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 from zlib import crc32
 
+from zkd.base.system import network
 from zkd.plugins.api import (
     SERVER_ID,
     Config,
@@ -31,7 +32,6 @@ from zkd.plugins.api import (
     settings,
 )
 from zkd.plugins.pushing import interval_s
-from zkd.system import network
 
 PACKET_BYTES: Final = 1432
 """The payload size that fits in one Ethernet frame."""

@@ -3,7 +3,7 @@
 The file is named `snapshot.ZXID` (in hexadecimal), followed by `.gz` or `.snappy` according to
 `snapshot.compression.method`. To start an Apache ZooKeeper server from it, put it in
 `dataDir/version-2`. Do not rename it, because Apache ZooKeeper takes the zxid from the name.
-(`FileSnap.java`, `SnapStream.java`; the codec is `zkd/storage/apache_format.py`)
+(`FileSnap.java`, `SnapStream.java`; the codec is `zkd/storage/apache/apache_format.py`)
 
 Settings: `snapshot.compression.method` (none; gz, snappy) and `serializeLastProcessedZxid.enabled`
 (true: the file ends with the zxid, which a restore over HTTP requires in Apache ZooKeeper 3.9).
@@ -26,14 +26,14 @@ from zkd.plugins.api import (
     flag,
     hookimpl,
 )
-from zkd.storage.apache_format import (
+from zkd.storage.apache.apache_format import (
     FormatError,
     SnapshotReader,
     open_snapshot,
     write_snapshot,
     zxid_of,
 )
-from zkd.storage.snappy import SnappyWriter
+from zkd.storage.apache.snappy import SnappyWriter
 from zkd.tree.digest import MASK, node_digest
 
 SUFFIXES: Final = {"": "", "gz": ".gz", "snappy": ".snappy"}

@@ -16,6 +16,8 @@ from typing import Any, Final
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.base.system.files import sync_file, sync_folder
+from zkd.ops.snapshots.trees import TreeSource
 from zkd.plugins.api import (
     Config,
     SnapshotFormat,
@@ -24,12 +26,10 @@ from zkd.plugins.api import (
     flag,
     hookimpl,
 )
-from zkd.snapshots.trees import TreeSource
-from zkd.storage import schema
-from zkd.storage.check import check_tree_file
 from zkd.storage.identity import META_KEY
-from zkd.storage.reader import TreeReader
-from zkd.system.files import sync_file, sync_folder
+from zkd.storage.repair.check import check_tree_file
+from zkd.storage.treefile import schema
+from zkd.storage.treefile.reader import TreeReader
 from zkd.tree import ephemeral, stat
 from zkd.tree.settings import TreeSettings
 

@@ -19,7 +19,7 @@ from tests.harness import wire
 from tests.harness.generations import fill
 from tests.harness.raw_stat import RAW_STAT
 from tests.harness.servers import folder_for
-from zkd.storage.generation import NodeRow
+from zkd.storage.treefile.generation import NodeRow
 
 SIZE = 100
 """Bytes of data of each znode."""

@@ -43,14 +43,14 @@ NAMES: Final = {
     "together": "together",
 }
 """The lines of the table. Those in ms are the parts of a slow write
-(zkd/server/frontend/slow_requests.py)."""
+(zkd/server/frontend/reporting/slow_requests.py)."""
 
 
 def serve(config: str) -> None:
     """Run a server that writes the parts of its requests to the file."""
     from zkd.cli import main as zkd
-    from zkd.server.frontend import slow_requests
-    from zkd.storage.reader import TreeReader
+    from zkd.server.frontend.reporting import slow_requests
+    from zkd.storage.treefile.reader import TreeReader
 
     waiting: list[str] = []
 

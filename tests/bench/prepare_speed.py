@@ -14,9 +14,9 @@ from collections.abc import Callable
 
 from tests.harness.multis import encode_multi
 from tests.harness.raw_stat import RAW_STAT
-from zkd.jute.codec import buffer, int_, string
-from zkd.jute.protocol import Op
-from zkd.jute.records import WORLD_ALL, CreateRequest, SetDataRequest
+from zkd.base.jute.codec import buffer, int_, string
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.records import WORLD_ALL, CreateRequest, SetDataRequest
 from zkd.tree.prepare import Prepared, Preparer
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState

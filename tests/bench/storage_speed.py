@@ -24,7 +24,7 @@ from storage_model import effects_of
 
 from tests.harness.raw_stat import RAW_STAT
 from zkd.storage.engine import Engine, StorageSettings
-from zkd.storage.reader import open_tree
+from zkd.storage.treefile.reader import open_tree
 from zkd.tree.effects import CHANGED, CREATED, STAT
 from zkd.tree.settings import TreeSettings
 

@@ -17,7 +17,7 @@ from tests.bench.fake import FakeServer, fake_server
 from tests.bench.generator import BenchError, Case, Result, Timing
 from zkd.base.errors import OperatorError
 from zkd.cli import bench
-from zkd.client import load as benchload
+from zkd.ops.client import load as benchload
 
 SECONDS = (0.2, 1.0, 5.0)
 """So long is measured; the first will do, unless the machine stands still just then."""

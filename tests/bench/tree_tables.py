@@ -15,11 +15,11 @@ from pathlib import Path
 
 from tests.harness.raw_stat import RAW_STAT
 from zkd.storage import database, formats
-from zkd.storage.counters import TopCounters
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.noderows import NodeRows
-from zkd.storage.reader import TreeReader
-from zkd.storage.schema import FRESH_NODES
+from zkd.storage.treefile.counters import TopCounters
+from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.noderows import NodeRows
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.schema import FRESH_NODES
 from zkd.tree.effects import CHANGED, STAT, Effect
 from zkd.tree.settings import TreeSettings
 

@@ -38,7 +38,7 @@ SETTINGS = {"flush.interval": "20", "log.retain": "200", "preAllocSize": "1024"}
 
 def names() -> list[str]:
     """All fail points that a standalone server passes under load."""
-    for package in ("zkd.server", "zkd.storage", "zkd.bus"):
+    for package in ("zkd.server", "zkd.storage", "zkd.base.bus"):
         for module in pkgutil.iter_modules(importlib.import_module(package).__path__):
             importlib.import_module(f"{package}.{module.name}")
     return sorted(name for name in failpoints.NAMES if not name.startswith(NOT_REACHED))

@@ -13,13 +13,13 @@ from tests.harness.generations import new_generation
 from tests.harness.servers import Zkd
 from tests.harness.waiting import until
 from zkd import cli
-from zkd.archive.callers import read_journal
-from zkd.storage.aside import Folders, common_zxid, move, moves_aside
+from zkd.ops.archive.callers import read_journal
 from zkd.storage.engine import Engine
-from zkd.storage.reader import open_tree
-from zkd.storage.replay import replayer
+from zkd.storage.repair.aside import Folders, common_zxid, move, moves_aside
 from zkd.storage.settings import StorageSettings
-from zkd.storage.stored_settings import is_member
+from zkd.storage.treefile.reader import open_tree
+from zkd.storage.treefile.stored_settings import is_member
+from zkd.storage.txnlog.replay import replayer
 
 pytestmark = pytest.mark.slow  # not every machine has loop devices
 

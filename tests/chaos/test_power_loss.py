@@ -35,7 +35,7 @@ from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters_async
 from zkd import cli
 from zkd.storage.files import find_log
-from zkd.storage.log import LogReader
+from zkd.storage.txnlog.log import LogReader
 
 pytestmark = pytest.mark.slow  # not every machine has loop devices
 

@@ -27,10 +27,10 @@ from tests.harness.waiting import until
 from tests.harness.words import four_letters, mode
 from tests.integration.test_file_ownership import NOBODY, as_nobody
 from zkd.base.errors import OperatorError
-from zkd.client.access import Access
-from zkd.client.java_client import JavaClient
-from zkd.container.java_flags import read_flags
-from zkd.local import daemon
+from zkd.ops.client.access import Access
+from zkd.ops.client.java_client import JavaClient
+from zkd.ops.container.java_flags import read_flags
+from zkd.ops.local import daemon
 
 BIN = Path(__file__).parents[2] / "conf" / "bin"
 DEBIANS_BIN = Path("/usr/share/zookeeper/bin")

@@ -17,7 +17,7 @@ from tests.conformance.player import Player
 from tests.conformance.shadow import ADMIN, CREATE, DELETE, READ, SUPER, WRITE, digest_id
 from tests.conformance.steps import Open, Send, Step
 from tests.harness import wire
-from zkd.sasl.digest import CLIENTS, DigestClient, keys
+from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
 
 NO_AUTH, NO_WATCHER = -102, -121
 PERMISSIONS = (0, READ, WRITE, CREATE, DELETE, ADMIN, 31)

@@ -22,7 +22,7 @@ from tests.conformance.witness import watching
 from tests.harness import wire
 from tests.harness.servers import Server
 from tests.harness.waiting import until
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 KIND = os.environ.get("HOSTILE_SERVER", "zkd")
 GROWTH_BYTES_MAX = 96 << 20

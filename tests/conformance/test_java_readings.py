@@ -14,8 +14,8 @@ import pytest
 from tests.harness import maven, reference
 from zkd.base import java_patterns
 from zkd.base.errors import OperatorError
-from zkd.sasl import jaas
-from zkd.sasl.principals import Naming, parse_rules
+from zkd.base.sasl import jaas
+from zkd.base.sasl.principals import Naming, parse_rules
 
 pytestmark = pytest.mark.apache
 

@@ -16,7 +16,7 @@ from tests.harness.admin import ON, port_of
 from tests.harness.console_api import Api
 from tests.harness.waiting import until
 from zkd import testing
-from zkd.client.subtree import lines
+from zkd.ops.client.subtree import lines
 
 pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
 

@@ -148,7 +148,7 @@ def _picked(pick: Callable[[ast.AST], object]) -> set[str]:
 def metrics() -> Surface:
     """All metrics, also those that appear only once something has happened, by kind and label."""
     try:
-        from zkd.metrics.table import TABLE
+        from zkd.telemetry.metrics.table import TABLE
     except ImportError:  # commits before the metrics had a package of their own
         from zkd.server.metrics_table import TABLE
 

@@ -17,7 +17,7 @@ import pytest
 from tests.contract import surface
 from tests.contract.record import RELEASES, ROOT, record_file
 from tests.contract.surface import Surface
-from zkd import installation
+from zkd.base import installation
 
 MENDED: dict[str, str] = {
     "reply.large": "a multiRead with a large result gets an error, and its client stays",

@@ -30,13 +30,13 @@ from tests.harness.process_tree import still
 from tests.harness.release_sources import unpacked
 from tests.harness.waiting import until
 from zkd import cli
-from zkd.archive.filed_callers import segment_files
-from zkd.archive.store import FolderStore
 from zkd.config import load
-from zkd.local import authors as lookup
-from zkd.local import members as questions
+from zkd.ops.archive.filed_callers import segment_files
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.local import authors as lookup
+from zkd.ops.local import members as questions
 from zkd.server.admin.author_collector import distant
-from zkd.storage.log import MAX_ZXID
+from zkd.storage.txnlog.log import MAX_ZXID
 
 __all__ = ["pytestmark"]
 

@@ -11,7 +11,7 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble, seen, wipe
 from tests.harness.waiting import until
 from tests.harness.words import last_zxid, metric, mode
-from zkd.storage.reader import open_tree
+from zkd.storage.treefile.reader import open_tree
 
 DAMAGE = "UPDATE node SET data = CAST('900' AS BLOB) WHERE name = 'balance'"
 

@@ -20,8 +20,8 @@ from tests.harness import wire
 from tests.harness.mixed_ensemble import APACHE, MixedEnsemble, ensemble
 from tests.harness.waiting import until_async
 from zkd.cli.doctor import doctor
-from zkd.storage import sums
-from zkd.storage.reader import open_tree
+from zkd.storage.treefile import sums
+from zkd.storage.treefile.reader import open_tree
 
 WITHIN_S = 60.0
 

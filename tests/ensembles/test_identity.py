@@ -15,8 +15,8 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble, copy_data, go_back, lines, member, seen, wipe
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, last_zxid, metric, mode
-from zkd.archive.store import FolderStore
-from zkd.archive.timeline import timelines
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.archive.timeline import timelines
 from zkd.storage import identity
 from zkd.testing.throwaway import Server
 

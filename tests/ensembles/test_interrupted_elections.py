@@ -22,12 +22,12 @@ from tests.harness import process_tree, wire
 from tests.harness.ensemble import Ensemble, lines, member
 from tests.harness.waiting import WITHIN_S, until
 from tests.harness.words import metric
+from zkd.base.bus.queries import MoveLeader
 from zkd.base.errors import OperatorError
-from zkd.bus.queries import MoveLeader
+from zkd.base.jute.quorum import Kind, LearnerInfo, PacketDecoder, name
 from zkd.config import Config, load
-from zkd.jute.quorum import Kind, LearnerInfo, PacketDecoder, name
-from zkd.local.leadership import move_leader
-from zkd.local.processes import ask
+from zkd.ops.local.leadership import move_leader
+from zkd.ops.local.processes import ask
 
 DEFAULTS = {
     "tickTime": 2000,

@@ -20,7 +20,7 @@ from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.wired import wired
 from tests.harness.words import metric, mode
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 slow = pytest.mark.slow
 SESSION_MS = 2000

@@ -10,7 +10,7 @@ from tests.ensembles.scenes import cases, need
 from tests.harness import wire
 from tests.harness.mixed_ensemble import APACHE, MixedEnsemble, ensemble
 from tests.harness.wire import OPEN
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 
 def connect(members: MixedEnsemble, sid: int, had: wire.Connected | None = None) -> wire.Client:

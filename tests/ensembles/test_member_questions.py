@@ -15,8 +15,8 @@ from tests.harness.release_sources import unpacked
 from tests.harness.secured import secured, zkd
 from tests.harness.waiting import WITHIN_S, until
 from zkd.config import load
-from zkd.local.members import Replies, ask
-from zkd.local.processes import folder_of_server
+from zkd.ops.local.members import Replies, ask
+from zkd.ops.local.processes import folder_of_server
 
 __all__ = ["pytestmark"]
 

@@ -15,8 +15,8 @@ from tests.ensembles.test_rolling_upgrade import pytestmark
 from tests.harness.mixed_ensemble import ensemble
 from tests.harness.release_sources import unpacked
 from zkd import config as configuration
-from zkd.bus.queries import Statistics
-from zkd.local.processes import ask, committed_of
+from zkd.base.bus.queries import Statistics
+from zkd.ops.local.processes import ask, committed_of
 
 __all__ = ["pytestmark"]
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.waiting import until
-from zkd.sasl import users
+from zkd.base.sasl import users
 
 ROUNDS = ("enableSasl", "learnerRequireSasl", "serverRequireSasl")
 

@@ -24,7 +24,7 @@ from tests.harness.network import Network
 from tests.harness.waiting import until_async
 from tests.harness.wire import OPEN
 from tests.harness.words import four_letters_async
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 SETTINGS = {
     "maxSessionTimeout": "60000",

@@ -20,10 +20,10 @@ from tests.harness.console_api import Api
 from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters_async
-from zkd.client.addresses import joined
-from zkd.client.server_status import inquire
-from zkd.jute.neighbours import RELAYED_VERSION
-from zkd.jute.quorum import Kind, LearnerInfo, encode
+from zkd.base.jute.neighbors import RELAYED_VERSION
+from zkd.base.jute.quorum import Kind, LearnerInfo, encode
+from zkd.ops.client.addresses import joined
+from zkd.ops.client.server_status import inquire
 
 WITHIN_S = 60.0
 EAST = (4, 5, 6)

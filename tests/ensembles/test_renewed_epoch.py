@@ -14,8 +14,8 @@ import pytest
 from tests.ensembles.scenes import DIFF, SNAP, Rejoin, need, same_trees
 from tests.harness import wire
 from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
+from zkd.base.jute.protocol import Op
 from zkd.cli import main
-from zkd.jute.protocol import Op
 
 pytestmark = [pytest.mark.slow, pytest.mark.apache]
 KINDS = "AZZ"

@@ -26,11 +26,11 @@ from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.wired import wired
 from tests.harness.words import four_letters, metric, mode
+from zkd.base.jute.protocol import Err
 from zkd.cli.doctor import doctor
 from zkd.cli.leader import leader as leader_command
-from zkd.client.server_status import inquire
-from zkd.jute.protocol import Err
-from zkd.storage.tree import open_tree
+from zkd.ops.client.server_status import inquire
+from zkd.storage.treefile.tree import open_tree
 
 PATIENT = {"election.wait": "25s"}
 """A busy machine may take longer than the default."""

@@ -16,29 +16,29 @@ import apsw
 
 from tests.fuzz import samples
 from tests.fuzz.samples import CALLERS, SETTINGS, TIME_MS, TREE_ZXID, scratch
-from zkd.archive import callers
-from zkd.archive.changes import ChangeFinder
-from zkd.archive.filed_callers import callers_in
-from zkd.archive.manifest import Manifest, Origin
-from zkd.archive.names import SegmentFile, SnapshotFile
-from zkd.archive.packing import packed
-from zkd.archive.replay import write_tree_at
-from zkd.archive.segment import Segment
-from zkd.archive.store import Store
-from zkd.archive.timeline import Timeline
-from zkd.backup import status
-from zkd.backup.state import State
 from zkd.base.errors import OperatorError
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.protocol import Op
 from zkd.base.omitted import placeholder
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.codec import Malformed
-from zkd.jute.protocol import Op
-from zkd.logs import event_file
+from zkd.ops.archive import callers
+from zkd.ops.archive.changes import ChangeFinder
+from zkd.ops.archive.filed_callers import callers_in
+from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.names import SegmentFile, SnapshotFile
+from zkd.ops.archive.packing import packed
+from zkd.ops.archive.replay import write_tree_at
+from zkd.ops.archive.segment import Segment
+from zkd.ops.archive.store import Store
+from zkd.ops.archive.timeline import Timeline
+from zkd.ops.backup import status
+from zkd.ops.backup.state import State
 from zkd.server.admin.console.sample_file import FILE_NAME, SampleFile
 from zkd.server.admin.console.sample_store import FIELDS, Sample, SampleStore
-from zkd.status.events import read_events
-from zkd.storage import schema, sums
+from zkd.storage.treefile import schema, sums
+from zkd.telemetry.logs import event_file
+from zkd.telemetry.status.events import read_events
 from zkd_snapshot_zkd import ZkdFormat
 
 TIMELINE = "0123abcd"

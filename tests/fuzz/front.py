@@ -17,19 +17,19 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.harness.certificates import Authority
-from zkd import logs
-from zkd.bus import messages as bus
+from zkd.base.bus import messages as bus
+from zkd.base.jute.protocol import Op
+from zkd.base.sasl import users
 from zkd.config import load
 from zkd.config.derived import storage_settings
-from zkd.jute.protocol import Op
-from zkd.sasl import users
 from zkd.server.child import Board, Child
-from zkd.server.frontend import states
-from zkd.server.frontend.client import Client
-from zkd.server.frontend.connection import Connection
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.connections.connection import Connection
 from zkd.server.frontend.process import FrontEnd
 from zkd.storage.engine import Engine
-from zkd.storage.replay import replayer
+from zkd.storage.txnlog.replay import replayer
+from zkd.telemetry import logs
 from zkd.tree.prepare import Preparer
 from zkd.tree.state import TreeState
 

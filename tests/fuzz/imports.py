@@ -14,19 +14,20 @@ from zlib import adler32
 
 from tests.fuzz import samples
 from tests.fuzz.samples import SETTINGS, TREE_ZXID, quiet, scratch
-from zkd.apache.folders import ApacheFolders
-from zkd.apache.importing import ImportOptions, import_folders
-from zkd.apache.model import ApacheModel
 from zkd.base.errors import OperatorError
-from zkd.client.subtree import key_values, lines
+from zkd.base.jute import records as rec
+from zkd.base.jute.codec import Malformed
 from zkd.config import load
-from zkd.jute import records as rec
-from zkd.jute.codec import Malformed
-from zkd.storage import apache_format, restore
-from zkd.storage.apache_log import FOLDER, logged_above
-from zkd.storage.replay import replayer
+from zkd.ops.apache.folders import ApacheFolders
+from zkd.ops.apache.importing import ImportOptions, import_folders
+from zkd.ops.apache.model import ApacheModel
+from zkd.ops.client.subtree import key_values, lines
+from zkd.storage.apache import apache_format
+from zkd.storage.apache.apache_log import FOLDER, logged_above
+from zkd.storage.apache.snappy import SnappyWriter
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snappy import SnappyWriter
+from zkd.storage.snapshots import restore
+from zkd.storage.txnlog.replay import replayer
 from zkd_snapshot_apache import ApacheFormat
 
 SNAPSHOT = f"snapshot.{TREE_ZXID:x}"

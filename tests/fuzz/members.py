@@ -13,18 +13,18 @@ from functools import cache
 from tests.fuzz import samples
 from tests.fuzz.samples import CALLERS, IDENTITY, SESSION, TIME_MS, TREE_ZXID, scratch
 from tests.zab.group import SETTINGS, Group
-from zkd.archive.callers import Caller
 from zkd.base.errors import OperatorError
-from zkd.jute import member_questions, neighbours, quorum
-from zkd.jute.codec import Malformed
-from zkd.jute.quorum import Kind
-from zkd.local import authors, views
-from zkd.local.members import Replies, Silence, checked
+from zkd.base.jute import member_questions, neighbors, quorum
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.quorum import Kind
+from zkd.ops.archive.callers import Caller
+from zkd.ops.local import authors, views
+from zkd.ops.local.members import Replies, Silence, checked
 from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
-from zkd.status.events import Event, text_without_paths
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.reader import TreeReader
-from zkd.storage.snap_stream import read_stream, write_stream
+from zkd.storage.apache.snap_stream import read_stream, write_stream
+from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.reader import TreeReader
+from zkd.telemetry.status.events import Event, text_without_paths
 from zkd.zab import inputs
 from zkd.zab.peer import Peer
 from zkd_snapshot_zkd import ZkdFormat
@@ -70,24 +70,24 @@ def extensions(data: bytes) -> None:
     for kind, zxid, body, _ in packets:
         if kind == Kind.NEIGHBOUR:
             with suppress(Malformed):
-                peer.step(inputs.NeighbourAsks(1, neighbours.Status.read(body)), now_ms)
+                peer.step(inputs.NeighbourAsks(1, neighbors.Status.read(body)), now_ms)
         else:
             peer.step(inputs.Received(conn, [(kind, zxid, body, None)]), now_ms)
     peer.step(inputs.Tick(), now_ms)
 
 
 def extension_packets() -> Iterator[bytes]:
-    zxid, status = (1 << 32) + 1, neighbours.Status(5, neighbours.Stage.SERVING, 3, 1, 0, 7)
+    zxid, status = (1 << 32) + 1, neighbors.Status(5, neighbors.Stage.SERVING, 3, 1, 0, 7)
     packets: list[quorum.Packet] = [
         (Kind.NEIGHBOUR, 0, status.encode(), None),
         (Kind.SIDE, 0, b"side 1 1 1", None),
         (Kind.QUESTION, 1, None, None),
-        (Kind.FEEDS, 0, neighbours.feeds((5,)), None),
-        (Kind.MOVED, 0, neighbours.moved(SESSION, 1), None),
+        (Kind.FEEDS, 0, neighbors.feeds((5,)), None),
+        (Kind.MOVED, 0, neighbors.moved(SESSION, 1), None),
         (Kind.BEAT, 400, quorum.beat(300, False), None),
         (Kind.PING, 1, quorum.touches({SESSION: 30_000}), None),
-        (Kind.SYNC, 1, neighbours.delay(5), None),
-        (Kind.COMMIT, zxid, neighbours.delay(5), None),
+        (Kind.SYNC, 1, neighbors.delay(5), None),
+        (Kind.COMMIT, zxid, neighbors.delay(5), None),
         (Kind.IDENTITY, zxid, IDENTITY.text().encode(), None),
         (Kind.DIFFERS, zxid, quorum.differs(7), None),
         (Kind.HAND_OVER, 0, None, None),

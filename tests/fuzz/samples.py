@@ -9,14 +9,14 @@ from contextlib import closing, contextmanager
 from functools import cache
 from pathlib import Path
 
-from zkd.archive.callers import OPEN, Caller
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.protocol import Op
-from zkd.snapshots.current import CurrentTree
-from zkd.storage.apache_tree import write_tree_file
-from zkd.storage.reader import TreeReader
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.protocol import Op
+from zkd.ops.archive.callers import OPEN, Caller
+from zkd.ops.snapshots.current import CurrentTree
+from zkd.storage.apache.apache_tree import write_tree_file
+from zkd.storage.treefile.reader import TreeReader
 from zkd.tree.settings import TreeSettings
 
 SETTINGS = TreeSettings(extended_types_enabled=True)

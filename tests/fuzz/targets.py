@@ -21,17 +21,17 @@ from tests.zab.group import SETTINGS, Group
 from tests.zab.hand import Hand, ack_epoch
 from tests.zab.rows import rows
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.jute import election, member_questions, quorum
-from zkd.jute.codec import Malformed
-from zkd.jute.quorum import Kind
-from zkd.sasl.digest import SERVERS, DigestClient, DigestServer, keys
+from zkd.base.jute import election, member_questions, quorum
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.quorum import Kind
+from zkd.base.sasl.digest import SERVERS, DigestClient, DigestServer, keys
 from zkd.server.peer.wire.compression import FRAME_BYTES, Deflater, Inflater, stored
 from zkd.server.peer.wire.login import ERROR, GOES_ON, ServerLogin, packet
 from zkd.server.peer.wire.remote_packets import Position, Terms
-from zkd.status import four_letter_words
+from zkd.telemetry.status import four_letter_words
 from zkd.zab import inputs
-from zkd.zab.votes import Notification as Vote
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import Notification as Vote
+from zkd.zab.electing.votes import ServerState
 
 NONCE = b"N" * 40
 """Stands for what the server has just made up."""

@@ -10,17 +10,18 @@ import pytest
 
 from tests.fuzz import samples
 from tests.fuzz.imports import LOG, SNAPSHOT
-from zkd.apache.folders import ApacheFolders
-from zkd.apache.importing import ImportOptions, import_folders
 from zkd.base.errors import OperatorError
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.protocol import Op
 from zkd.config import load
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.protocol import Op
-from zkd.storage import apache_format, restore, snappy
-from zkd.storage.apache_log import FOLDER
-from zkd.storage.replay import replayer
+from zkd.ops.apache.folders import ApacheFolders
+from zkd.ops.apache.importing import ImportOptions, import_folders
+from zkd.storage.apache import apache_format, snappy
+from zkd.storage.apache.apache_log import FOLDER
 from zkd.storage.settings import StorageSettings
+from zkd.storage.snapshots import restore
+from zkd.storage.txnlog.replay import replayer
 from zkd.tree import acl as acls
 from zkd_snapshot_apache import ApacheFormat
 

@@ -10,11 +10,11 @@ from click.testing import CliRunner
 
 from tests.harness import wire
 from tests.harness.waiting import until
-from zkd.archive.history import History
-from zkd.archive.server import ServerTimeline
-from zkd.archive.timeline import timelines
 from zkd.cli.history.changes import history
-from zkd.storage.log import MAX_ZXID
+from zkd.ops.archive.history import History
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.archive.timeline import timelines
+from zkd.storage.txnlog.log import MAX_ZXID
 
 Author = tuple[str, str, int]
 """The host, the identity and the server."""

@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from zkd.config.sections.security import TlsSettings
-from zkd.tls import authority
-from zkd.tls.contexts import Stores
+from zkd.config.tls import authority
+from zkd.config.tls.contexts import Stores
 
 PASSWORD = "changeit"
 

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from zkd.storage.engine import Engine
-from zkd.storage.generation import GenerationWriter, NodeRow
-from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
+from zkd.storage.treefile.generation import GenerationWriter, NodeRow
+from zkd.storage.txnlog.replay import replayer
 
 
 def new_generation(engine: Engine) -> GenerationWriter:

@@ -1,6 +1,6 @@
 """The body of a multi, for tests that write their operations as records."""
 
-from zkd.jute.messages import join_multi
+from zkd.base.jute.messages import join_multi
 
 
 def encode_multi(ops):

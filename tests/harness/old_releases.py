@@ -11,7 +11,7 @@ from typing import Any
 from tests.harness import wire
 from tests.harness.raw_stat import RAW_STAT
 from tests.harness.trees import CONFIG, read_tree
-from zkd.storage.reader import open_tree
+from zkd.storage.treefile.reader import open_tree
 from zkd.testing.throwaway import Server
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import client_stat

@@ -7,10 +7,10 @@ import random
 from collections.abc import Callable
 
 from tests.harness.ports import free_port
+from zkd.base.jute import election, quorum
+from zkd.base.jute.election import Notification
+from zkd.base.jute.quorum import Kind, Packet, encode
 from zkd.config.servers import parse_membership
-from zkd.jute import election, quorum
-from zkd.jute.election import Notification
-from zkd.jute.quorum import Kind, Packet, encode
 from zkd.server.peer.wire.election_port import ElectionNet, ElectionSettings
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener

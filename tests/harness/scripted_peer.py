@@ -25,7 +25,7 @@ from typing import Any, Self
 import zmq
 
 from tests.harness.trees import zxid_on_disk
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     ACCEPT,
     BEGIN,
     COMMITTED,
@@ -40,15 +40,15 @@ from zkd.bus.messages import (
     TXNS,
     decode,
 )
-from zkd.bus.places import listen
-from zkd.bus.sockets import Inbox, StreamOutbox
-from zkd.jute.protocol import Op
+from zkd.base.bus.places import listen
+from zkd.base.bus.sockets import Inbox, StreamOutbox
+from zkd.base.jute.protocol import Op
 from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.log import LOG_NAME, LogReader
-from zkd.storage.schema import FRESH_NODES
-from zkd.storage.tree import TreeReader, open_tree
+from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.schema import FRESH_NODES
+from zkd.storage.treefile.tree import TreeReader, open_tree
+from zkd.storage.txnlog.log import LOG_NAME, LogReader
 from zkd.testing.ports import stable_ports
 from zkd.tree.prepare import Preparer
 from zkd.tree.settings import TreeSettings

@@ -11,11 +11,11 @@ import sys
 from pathlib import Path
 
 from zkd import config as configuration
-from zkd import logs
+from zkd.base.bus.places import listen
 from zkd.base.errors import OperatorError
-from zkd.bus.places import listen
 from zkd.server.child import Board, Child, SupervisorGone, quiet_collector
 from zkd.server.supervisor import client_ports
+from zkd.telemetry import logs
 
 
 def main() -> int:

@@ -9,8 +9,8 @@ import apsw
 
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
-from zkd.snapshots import taking
-from zkd.storage.snapshot import opened
+from zkd.ops.snapshots import taking
+from zkd.storage.snapshots.snapshot import opened
 from zkd.tree.settings import TreeSettings
 from zkd_snapshot_zkd import ZkdFormat
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from tests.harness import plants, wire
 from tests.harness.plants import Login, Session
 from tests.harness.process_tree import descendants
-from zkd.status.four_letter_words import WORDS
+from zkd.telemetry.status.four_letter_words import WORDS
 from zkd.testing.ports import HOST
 
 LISTEN = "0A"

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from tests.harness import wire
 from tests.harness.raw_stat import RAW_STAT
 from tests.harness.wire import Client
-from zkd.storage.reader import open_tree
+from zkd.storage.treefile.reader import open_tree
 
 CONFIG = "/zookeeper/config"
 READER = (b"digest", b"reader:secret")

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.harness import words
 from tests.harness.waiting import until
-from zkd.metrics.table import BY_NAME, SETS, SUMMARIES, Kind
+from zkd.telemetry.metrics.table import BY_NAME, SETS, SUMMARIES, Kind
 from zkd.testing.throwaway import Server
 
 HERE = Path(__file__).parent

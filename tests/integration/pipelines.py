@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 
 from tests.harness import wire
 from zkd import testing
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 NAMES = ("a", "b", "c")
 LONG, LONG_CHILDREN = "/long", 2500

@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
 from zkd import cli
-from zkd.client.session import Client, Event
+from zkd.ops.client.session import Client, Event
 from zkd.testing import server as zkd_server
 
 WITHIN_S = 20.0
@@ -41,7 +41,7 @@ def run(
 ) -> Callable[..., tuple[int, str, str]]:
     """One-shot use: the exit status, standard output and standard error of a command."""
     monkeypatch.setattr(
-        "zkd.client.server_status.PATIENCE_S", WITHIN_S
+        "zkd.ops.client.server_status.PATIENCE_S", WITHIN_S
     )  # tests know what is printed
 
     def one_shot(*words: str, options: tuple[str, ...] = ()) -> tuple[int, str, str]:

@@ -23,8 +23,8 @@ from tests.harness.words import complete
 from zkd.server.admin.metrics import Starts
 from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import BATCH_BYTES, LogPurged
-from zkd.status.health import lag
-from zkd.storage.log import LOG_NAME, LogReader, LogWriter
+from zkd.storage.txnlog.log import LOG_NAME, LogReader, LogWriter
+from zkd.telemetry.status.health import lag
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
 

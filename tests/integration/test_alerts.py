@@ -18,7 +18,7 @@ import yaml
 from tests.alerts.faults import FAULTS
 from tests.harness import monitoring
 from tests.harness.monitoring import CONF, RULE_FILES
-from zkd.metrics.table import SECONDS, TABLE
+from zkd.telemetry.metrics.table import SECONDS, TABLE
 
 ROOT = CONF.parent
 ALERTS = monitoring.alerts()

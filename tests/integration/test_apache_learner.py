@@ -12,11 +12,11 @@ import uvloop
 
 from tests.harness import apache, words
 from tests.harness.scripted_member import Script, members
-from zkd.jute import election, quorum, txn
-from zkd.jute import records as rec
-from zkd.jute.protocol import Op
-from zkd.jute.quorum import Kind, encode
-from zkd.jute.txn import TxnHeader
+from zkd.base.jute import election, quorum, txn
+from zkd.base.jute import records as rec
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.quorum import Kind, encode
+from zkd.base.jute.txn import TxnHeader
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings
 

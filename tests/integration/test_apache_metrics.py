@@ -15,7 +15,7 @@ from tests.harness.wire import Client, watched
 from tests.harness.words import four_letters
 from tests.integration import test_apache_metrics_ensemble as ensemble_tests
 from tests.integration.apache_metrics import ELSEWHERE, HERE, STILL, moves, numbers
-from zkd.metrics.table import TABLE
+from zkd.telemetry.metrics.table import TABLE
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
 

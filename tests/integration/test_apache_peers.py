@@ -22,18 +22,18 @@ from tests.harness.generations import new_generation
 from tests.harness.raw_stat import RAW_STAT
 from tests.harness.scripted_member import Script, members
 from tests.harness.variants import slow
+from zkd.base.jute import election, quorum, txn
+from zkd.base.jute.quorum import Kind, LearnerInfo, encode
 from zkd.config.servers import parse_membership
-from zkd.jute import election, quorum, txn
-from zkd.jute.quorum import Kind, LearnerInfo, encode
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.server.peer.wire.snapshots import receive_snapshot, send_snapshot
-from zkd.storage.apache_format import SnapshotReader, open_snapshot
-from zkd.storage.check import check
+from zkd.storage.apache.apache_format import SnapshotReader, open_snapshot
 from zkd.storage.engine import Engine
-from zkd.storage.reader import TreeReader, open_tree
-from zkd.storage.replay import replayer
+from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.txnlog.replay import replayer
 from zkd.tree import acl
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState

@@ -20,7 +20,7 @@ from tests.harness.plugins import PluginFolder
 from tests.harness.plugins import plugins as plugins
 from tests.harness.waiting import until
 from zkd import testing
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 from zkd.plugins.auth import LATE_MAX
 
 STUCK = """

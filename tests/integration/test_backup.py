@@ -25,16 +25,16 @@ from tests.harness.small_disk import fill, mounted
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import testing
-from zkd.archive.replay import write_tree_at
-from zkd.archive.segment import Segment
-from zkd.archive.store import FolderStore
-from zkd.archive.timeline import Timeline, put_segment, timelines
-from zkd.backup.retention import covered
-from zkd.backup.status import BACKUP, VERIFY, configured_name
-from zkd.backup.status import read as read_status
+from zkd.ops.archive.replay import write_tree_at
+from zkd.ops.archive.segment import Segment
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.archive.timeline import Timeline, put_segment, timelines
+from zkd.ops.backup.retention import covered
+from zkd.ops.backup.status import BACKUP, VERIFY, configured_name
+from zkd.ops.backup.status import read as read_status
 from zkd.storage.files import HISTORY_NAME, find_log
-from zkd.storage.log import LogWriter
-from zkd.storage.reader import TreeReader
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.txnlog.log import LogWriter
 from zkd.testing import Server
 from zkd.tree.settings import TreeSettings
 

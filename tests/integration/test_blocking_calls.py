@@ -23,8 +23,8 @@ from tests.harness.plants import OWNER, PASSWORDS, Session
 from tests.harness.plugin_packages import PLUGINS
 from tests.harness.plugins import PluginFolder
 from tests.harness.waiting import until
-from zkd.jute.protocol import Err
-from zkd.status.four_letter_words import WORDS
+from zkd.base.jute.protocol import Err
+from zkd.telemetry.status.four_letter_words import WORDS
 from zkd.testing.ports import HOST
 
 ALL_WORDS = {"4lw.commands.whitelist": "*"}

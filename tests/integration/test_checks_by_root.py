@@ -17,9 +17,9 @@ from tests.integration.conftest import RunZkd
 from tests.integration.test_file_ownership import NOBODY, as_nobody
 from tests.logins.test_settings import Site
 from zkd.base.errors import OperatorError
-from zkd.system import service_user, textfiles
-from zkd.system.service_user import User
-from zkd.tls.stores import Store, read_identity
+from zkd.base.system import service_user, textfiles
+from zkd.base.system.service_user import User
+from zkd.config.tls.stores import Store, read_identity
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
 
@@ -114,7 +114,7 @@ def test_a_draft_for_the_service_may_be_root_s_alone(
     place: Path, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service_user, "SERVICE_NAME", "nobody")
-    monkeypatch.setattr("zkd.local.service_files.HIDDEN", (place,))
+    monkeypatch.setattr("zkd.ops.local.service_files.HIDDEN", (place,))
     typed("chmod 600 zoo.cfg", place)
     assert run_zkd("config", "check", place / "zoo.cfg")[0] == 0
 

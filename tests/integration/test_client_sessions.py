@@ -11,11 +11,11 @@ from tests.harness.forwarder import Forwarder
 from tests.harness.waiting import until
 from tests.integration.shells import WITHIN_S, connected
 from zkd import testing
-from zkd.client import requests as rq
-from zkd.client.session import ZkError
-from zkd.jute.codec import buffer
-from zkd.jute.protocol import CreateMode, Err, Op
-from zkd.jute.records import WORLD_ALL, ConnectResponse, ReplyHeader
+from zkd.base.jute.codec import buffer
+from zkd.base.jute.protocol import CreateMode, Err, Op
+from zkd.base.jute.records import WORLD_ALL, ConnectResponse, ReplyHeader
+from zkd.ops.client import requests as rq
+from zkd.ops.client.session import ZkError
 
 
 @pytest.fixture(scope="module")

@@ -123,7 +123,7 @@ def test_an_interrupted_restore_names_its_undo_with_json_too(
     client = server.client()
     before = client.create("/changed", include_data=True)[1].czxid
     client.set("/changed", b"new")
-    monkeypatch.setattr("zkd.local.rewriting.write", write_one)
+    monkeypatch.setattr("zkd.ops.local.rewriting.write", write_one)
     status, said = run_zkd("restore", config, "--path=/changed", f"--at={before:#x}", "--json")
     assert status == 130, said
     assert "  progress: writes: 0 of " in said

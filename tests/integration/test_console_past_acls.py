@@ -17,12 +17,12 @@ from tests.harness.admin import ON, port_of
 from tests.harness.console_api import Api
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.archive.server import ServerTimeline
 from zkd.config.gate import UNKNOWN
+from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import history_routes, past, past_acls
 from zkd.server.admin.console.frontends import Znode
 from zkd.storage.files import HISTORY_NAME, find_log
-from zkd.storage.log import LogWriter
+from zkd.storage.txnlog.log import LogWriter
 from zkd.testing import Server, server
 from zkd.tree.acl import WORLD_ALL
 

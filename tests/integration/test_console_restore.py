@@ -16,8 +16,8 @@ from tests.harness.admin import ON, Answer, port_of
 from tests.harness.console_api import Api, interrupted
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.client.target import Target
-from zkd.local import rewriting
+from zkd.ops.client.target import Target
+from zkd.ops.local import rewriting
 from zkd.testing import Server, server
 from zkd.tree import rewrite
 

@@ -14,7 +14,7 @@ from tests.harness.admin import ON, port_of
 from tests.harness.console_api import Api
 from tests.harness.waiting import until
 from zkd.server.admin.console import homes
-from zkd.storage.reader import open_tree
+from zkd.storage.treefile.reader import open_tree
 from zkd.testing import Server, server
 
 SETTINGS = ON | {

@@ -16,7 +16,7 @@ from tests.harness.admin import ON, Answer, port_of
 from tests.harness.console_api import Api, interrupted
 from tests.harness.passes import Passes
 from tests.harness.waiting import until
-from zkd.client.subtree.writing import BATCH
+from zkd.ops.client.subtree.writing import BATCH
 from zkd.server.admin.console.subtree_routes import BYTES_MAX
 from zkd.testing import server
 from zkd.testing.throwaway import Server

@@ -14,9 +14,9 @@ from tests.harness.trees import zxid_on_disk
 from tests.harness.waiting import until
 from zkd import cli, testing
 from zkd import config as configuration
-from zkd.client.target import Target
-from zkd.container import health
-from zkd.local import own_port
+from zkd.ops.client.target import Target
+from zkd.ops.container import health
+from zkd.ops.local import own_port
 from zkd.testing.throwaway import Server, ServerFailed
 
 

@@ -27,11 +27,11 @@ from tests.harness import process_tree
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli, testing
-from zkd.archive.store import FolderStore
-from zkd.archive.timeline import timelines
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.archive.timeline import timelines
 from zkd.storage.database import PAGE_BYTES
-from zkd.storage.log import LogReader, LogWriter
-from zkd.storage.reader import TreeReader
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.testing.throwaway import Server, ServerFailed
 
 FIRST, SECOND = 30, 40

@@ -31,8 +31,8 @@ from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import testing
 from zkd.config.keys import TABLE
-from zkd.logs.event_file import FILE_NAME
-from zkd.status.events import read_events
+from zkd.telemetry.logs.event_file import FILE_NAME
+from zkd.telemetry.status.events import read_events
 from zkd.testing.throwaway import Server
 
 PLANTED = "hunter2"

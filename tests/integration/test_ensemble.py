@@ -11,7 +11,7 @@ import pytest
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
-from zkd.bus.places import TRANSPORTS
+from zkd.base.bus.places import TRANSPORTS
 
 
 @pytest.fixture(name="ensemble", scope="module", params=TRANSPORTS)

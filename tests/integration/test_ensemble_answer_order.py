@@ -10,7 +10,7 @@ from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 NO_HEARTBEATS = {"heartbeat.timeout": 0}
 """Members stand still in these tests, and the leader has to stay."""

@@ -16,7 +16,7 @@ from tests.harness.ensemble import Writer, seen
 from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 pytestmark = pytest.mark.apache
 

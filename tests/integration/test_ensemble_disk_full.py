@@ -15,8 +15,8 @@ from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.small_disk import fill, mounted
 from tests.harness.variants import slow
 from tests.harness.waiting import until
-from zkd.client.server_status import inquire
-from zkd.status.four_letter_words import NOT_SERVING
+from zkd.ops.client.server_status import inquire
+from zkd.telemetry.status.four_letter_words import NOT_SERVING
 
 SIZE_MIB = 24
 

@@ -12,7 +12,7 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.harness.words import complete
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 SYNC, CLOSE = 9, -11
 TICK_MS = 200

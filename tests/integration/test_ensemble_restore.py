@@ -20,8 +20,8 @@ from tests.harness.ensemble import Ensemble
 from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.trees import CONFIG, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
+from zkd.base.jute.protocol import Err, Op
 from zkd.cli import main
-from zkd.jute.protocol import Err, Op
 from zkd.testing.throwaway import Server
 from zkd_snapshot_zkd import ZkdFormat
 

@@ -12,7 +12,7 @@ import pytest
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.waiting import quickest, until
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 TICK_MS = 200
 TIMEOUT_MS = 1000

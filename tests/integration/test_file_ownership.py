@@ -16,12 +16,12 @@ import pytest
 from tests.harness.ports import free_port
 from tests.harness.process_tree import hold, processes
 from tests.harness.waiting import until
-from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD
+from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
+from zkd.base.system import ownership
 from zkd.cli import main
 from zkd.storage.engine import Engine
-from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
-from zkd.system import ownership
+from zkd.storage.txnlog.replay import replayer
 
 NOBODY = 65534
 

@@ -18,16 +18,16 @@ from tests.harness import wire
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from zkd import cli
+from zkd.base.system.rights import writable_by_others
 from zkd.cli.snapshot import snapshot
 from zkd.config import load
 from zkd.config.exposures import Exposure, writable
 from zkd.server.peer.session_passwords import fingerprint
 from zkd.server.storage.exposed_files import LOOK_EVERY_S, ExposedFiles
-from zkd.system.rights import writable_by_others
 from zkd.testing import server as running
 from zkd.testing.members import Ensemble
 from zkd.testing.throwaway import ServerFailed
-from zkd.zab.sessions import password_of
+from zkd.zab.sessions.tracker import password_of
 
 
 @pytest.fixture(autouse=True)

@@ -12,7 +12,7 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 from tests.harness.admin import ON, ask, ask_all, port_of
 from tests.harness.console_api import Api
 from tests.harness.waiting import until
-from zkd.sasl import users
+from zkd.base.sasl import users
 from zkd.server.admin.web.guesses import GUESSES_MAX
 from zkd.testing import server
 

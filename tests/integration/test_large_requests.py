@@ -14,10 +14,10 @@ from tests.harness.admin import ON
 from tests.harness.waiting import until
 from tests.integration.test_audit import AUDIT, zkd_lines
 from tests.integration.test_change_stream import STREAM, Listener, began
+from zkd.base.jute.protocol import Err
 from zkd.cli.check import check
-from zkd.diagnosis.transactions import newest
-from zkd.jute.protocol import Err
-from zkd.server.frontend.unread import OUT_LIMIT_BYTES
+from zkd.ops.diagnosis.transactions import newest
+from zkd.server.frontend.flow.unread import OUT_LIMIT_BYTES
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
 

@@ -16,7 +16,7 @@ from tests.harness import wire
 from tests.harness.generations import fill
 from tests.harness.raw_stat import RAW_STAT
 from tests.harness.waiting import quickest
-from zkd.storage.generation import NodeRow
+from zkd.storage.treefile.generation import NodeRow
 from zkd.testing.throwaway import Server
 
 READY_S = 5.0

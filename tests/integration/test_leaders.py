@@ -12,7 +12,7 @@ from tests.harness.console_api import Api
 from tests.harness.leaders import LEADERS, plant, recorded
 from tests.harness.waiting import until
 from zkd import testing
-from zkd.client.session import Client
+from zkd.ops.client.session import Client
 from zkd.server.admin.console.lock_routes import LOCKS_MAX
 
 EXPECTED = {

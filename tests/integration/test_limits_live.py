@@ -18,10 +18,10 @@ from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.words import last_zxid, metric
 from zkd import testing
-from zkd.bus.queries import Statistics
+from zkd.base.bus.queries import Statistics
+from zkd.base.jute.protocol import Err
 from zkd.config import load
-from zkd.jute.protocol import Err
-from zkd.local.processes import ask
+from zkd.ops.local.processes import ask
 from zkd.server.admin.metrics import as_families
 
 QUICK = {"frontends": "1", "fsync.warningthresholdms": "60000"}

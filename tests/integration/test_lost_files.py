@@ -18,7 +18,7 @@ from tests.harness.ensemble import RETRY
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from zkd import cli, testing
-from zkd.storage.reader import open_tree
+from zkd.storage.treefile.reader import open_tree
 from zkd.testing.throwaway import Server
 
 WRITES = 30

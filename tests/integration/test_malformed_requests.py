@@ -11,7 +11,7 @@ from tests.harness import wire
 from tests.harness.waiting import until
 from tests.harness.wire import OPEN, create, int_, multi, text
 from zkd import testing
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute.protocol import Err, Op
 
 TTL = wire.create_ttl("/a", b"", OPEN, 5, 1000)
 KEEPERS = (502, create("/a", b"", OPEN, 0))

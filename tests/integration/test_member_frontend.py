@@ -14,7 +14,7 @@ from tests.harness import wire
 from tests.harness.process_tree import hold
 from tests.harness.scripted_peer import FRONTEND, Member, Tree
 from tests.harness.waiting import until
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     ACCEPT,
     ANSWERS,
     ATTACHED,
@@ -38,7 +38,7 @@ from zkd.bus.messages import (
     TRUNCATED,
     TXNS,
 )
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute.protocol import Err, Op
 
 SESSION = 0x1_0000_0000_0001
 PASSWORD = bytes(range(16))

@@ -22,8 +22,8 @@ from tests.harness.waiting import WITHIN_S, until
 from zkd import testing
 from zkd.base.errors import OperatorError
 from zkd.config import load
-from zkd.local.members import Replies, ask
-from zkd.local.processes import folder_of_server
+from zkd.ops.local.members import Replies, ask
+from zkd.ops.local.processes import folder_of_server
 from zkd.testing.throwaway import Server
 
 ALL = {1: 1, 2: 2, 3: 3}

@@ -10,18 +10,18 @@ import pytest
 
 from tests.harness.waiting import WITHIN_S, until
 from zkd import testing
-from zkd.archive.callers import Caller
 from zkd.config import load
-from zkd.diagnosis.member_reports import problems_in
-from zkd.local import authors, views
-from zkd.local.member_shapes import BY_ARGUMENTS, SHAPES
-from zkd.local.members import Replies, Silence, ask, checked
-from zkd.local.processes import folder_of_server
+from zkd.ops.archive.callers import Caller
+from zkd.ops.diagnosis.member_reports import problems_in
+from zkd.ops.local import authors, views
+from zkd.ops.local.member_shapes import BY_ARGUMENTS, SHAPES
+from zkd.ops.local.members import Replies, Silence, ask, checked
+from zkd.ops.local.processes import folder_of_server
 from zkd.server.admin.console import backup_routes, ensemble_routes, tenant_routes
 from zkd.server.admin.member_answers import TOPICS
-from zkd.status.connections import ORDERS, Paging
-from zkd.status.contacts import Contacts, absent_since_ms
-from zkd.status.events import text_without_paths
+from zkd.telemetry.status.connections import ORDERS, Paging
+from zkd.telemetry.status.contacts import Contacts, absent_since_ms
+from zkd.telemetry.status.events import text_without_paths
 
 OTHER_VALUES = (None, True, -1, 1 << 70, 1.5, float("inf"), "x", [], [1], {}, {"later": 1})
 SETTINGS = {"tenant.shop.paths": "/shop", "tenant.shop.bytes": 1000, "slow.request.ms": 0}

@@ -13,7 +13,7 @@ import pytest
 
 from tests.harness.scripted_peer import LIMIT_S, Member, Tree
 from tests.harness.waiting import until
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     COMMITTED,
     DURABLE,
     EPOCHS,
@@ -27,7 +27,7 @@ from zkd.bus.messages import (
     TXNS,
     decode,
 )
-from zkd.bus.sockets import Inbox
+from zkd.base.bus.sockets import Inbox
 
 SNAP = 7 << 32 | 5
 

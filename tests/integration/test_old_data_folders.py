@@ -15,7 +15,7 @@ from tests.harness.old_releases import expected, tree_of, unpacked
 from tests.harness.waiting import until
 from tests.harness.wire import Client
 from zkd import cli, testing
-from zkd.client.server_status import inquire
+from zkd.ops.client.server_status import inquire
 from zkd.testing.members import Ensemble, Member
 from zkd.testing.throwaway import Server
 

@@ -13,11 +13,11 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.bus.queries import Statistics
+from zkd.base.bus.queries import Statistics
 from zkd.config import load
-from zkd.local.processes import ask
+from zkd.ops.local.processes import ask
 from zkd.server.storage.warnings import EarlyWarnings, low_water
-from zkd.storage.sums import stat_sum
+from zkd.storage.treefile.sums import stat_sum
 from zkd.testing.throwaway import Server
 
 ROOT = Path(__file__).parents[2]

@@ -28,9 +28,9 @@ from tests.integration.pipelines import (
     prepare,
 )
 from zkd import testing
-from zkd.bus.queries import Statistics
+from zkd.base.bus.queries import Statistics
 from zkd.config import load
-from zkd.local.processes import ask
+from zkd.ops.local.processes import ask
 
 
 def disturb(server: testing.Server, rng: random.Random) -> None:

@@ -23,7 +23,7 @@ from tests.harness.waiting import quickest, until
 from tests.integration.directories import pss_bytes
 from zkd import testing
 from zkd.config import load
-from zkd.storage.check import check
+from zkd.storage.repair.check import check
 
 pytestmark = pytest.mark.unforked
 

@@ -20,9 +20,9 @@ from tests.harness.words import again
 from tests.integration.conftest import RunZkd
 from zkd import cli
 from zkd import config as configuration
-from zkd.client.server_status import spoken_at
-from zkd.container.health import fault
-from zkd.sasl import users
+from zkd.base.sasl import users
+from zkd.ops.client.server_status import spoken_at
+from zkd.ops.container.health import fault
 from zkd.testing.members import Ensemble, Member
 from zkd.testing.ports import stable_ports
 from zkd.testing.throwaway import Server
@@ -129,7 +129,7 @@ def test_commands_find_the_service(
     closed: Closed, capsys: Capture, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("zkd.client.target.SERVICE_CONFIG", Path(closed.config))
+    monkeypatch.setattr("zkd.ops.client.target.SERVICE_CONFIG", Path(closed.config))
     for words in (
         "status", "shell ls /", "sessions", "timeline", "log stats", "check", "snapshot",
         "purge --plan", "backup --to backup", "doctor --bundle all.tar.gz",

@@ -13,7 +13,7 @@ from tests.harness.ensemble import Ensemble, seen
 from tests.harness.kerberos import environment
 from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.waiting import until
-from zkd.sasl import users
+from zkd.base.sasl import users
 
 DIGEST = """\
 QuorumServer {

@@ -20,9 +20,9 @@ from tests.harness.ports import free_port
 from tests.harness.process_tree import processes
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
+from zkd.base.jute.protocol import Err
 from zkd.config import keys
 from zkd.config.pending import is_pending
-from zkd.jute.protocol import Err
 
 FIRST = {
     "clientPortAddress": "127.0.0.1",

@@ -13,11 +13,11 @@ import pytest
 from tests.harness.ports import free_port
 from tests.harness.waiting import until
 from tests.unit.cli.test_status import NOT_ALLOWED, SRVR, answering
-from zkd.client.access import Access
-from zkd.client.server_status import ServerStatus
-from zkd.ensemble import stop_watch
-from zkd.ensemble.rolling import failure_of
-from zkd.ensemble.stop_watch import StopWatch
+from zkd.ops.client.access import Access
+from zkd.ops.client.server_status import ServerStatus
+from zkd.ops.ensemble import stop_watch
+from zkd.ops.ensemble.rolling import failure_of
+from zkd.ops.ensemble.stop_watch import StopWatch
 
 
 def runs(pid: int) -> bool:

@@ -18,7 +18,7 @@ import zkd.testing
 from tests.harness import wire
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.restore.live import LiveRestore
+from zkd.ops.restore.live import LiveRestore
 from zkd.testing import Server
 
 MAXBUFFER = 20_000

@@ -20,8 +20,8 @@ import zkd.testing
 from tests.harness import small_disk
 from tests.harness.moments import OTHER, Load, content, served
 from tests.harness.waiting import until
-from zkd.archive.history import time_text
-from zkd.archive.names import SegmentFile, SnapshotFile, parse
+from zkd.ops.archive.history import time_text
+from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
 from zkd.testing import Server
 
 OFTEN = {"log.retain": 300, "flush.interval": 100}

@@ -14,8 +14,8 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.harness.variants import slow
-from zkd.client.server_status import inquire
 from zkd.config import Level, examine
+from zkd.ops.client.server_status import inquire
 from zkd.testing.ports import HOST, stable_ports
 
 CONF = Path(__file__).resolve().parents[2] / "conf"

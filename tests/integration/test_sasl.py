@@ -26,10 +26,10 @@ from tests.harness.kerberos import Realm, environment
 from tests.harness.waiting import until
 from tests.harness.words import complete
 from zkd import testing
-from zkd.client import session as zkclient
-from zkd.jute.protocol import Err, Op
-from zkd.sasl import users
-from zkd.sasl.digest import CLIENTS, DigestClient, keys
+from zkd.base.jute.protocol import Err, Op
+from zkd.base.sasl import users
+from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
+from zkd.ops.client import session as zkclient
 from zkd.testing.throwaway import Server, ServerFailed
 
 PASSWORDS = {"ann": "secret of ann", "root": "secret of root", "jörg": "größer"}

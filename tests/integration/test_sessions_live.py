@@ -14,8 +14,8 @@ from tests.harness import wire
 from tests.harness.raw_stat import RAW_STAT
 from tests.harness.waiting import quickest, until
 from zkd import testing
-from zkd.bus.places import TRANSPORTS
-from zkd.jute.protocol import Err
+from zkd.base.bus.places import TRANSPORTS
+from zkd.base.jute.protocol import Err
 
 TICK_MS = 500
 """Where the time of sessions is measured. The ticks of the shared server are longer, so that its

@@ -14,11 +14,11 @@ from tests.integration.shells import Run, Target, connected
 from tests.integration.shells import root as root
 from tests.integration.shells import run as run
 from tests.integration.shells import target as target
+from zkd.base.jute.protocol import Err
+from zkd.base.jute.records import WORLD_ALL
 from zkd.cli.shell_session import Shell
-from zkd.client.session import Client, ZkError
-from zkd.client.subtree.reading import walk
-from zkd.jute.protocol import Err
-from zkd.jute.records import WORLD_ALL
+from zkd.ops.client.session import Client, ZkError
+from zkd.ops.client.subtree.reading import walk
 
 # -- one-shot ------------------------------------------------------------------------------------
 
@@ -86,7 +86,7 @@ def test_deep_and_wide_trees_are_walked_in_few_round_trips(target: Target, root:
 
 
 def _create(client: Client, path: str):  # type: ignore[no-untyped-def]
-    from zkd.client import requests as zkrequests
+    from zkd.ops.client import requests as zkrequests
 
     return zkrequests.create(client.full(path), None, WORLD_ALL, 0, 0)
 
@@ -203,7 +203,7 @@ class Person:
 def test_many_znodes_are_listed_in_order_with_several_requests_under_way(
     run: Run, root: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkd.client.session.LISTING_BATCH", 2)
+    monkeypatch.setattr("zkd.ops.client.session.LISTING_BATCH", 2)
     paths = [f"{root}/many", *(f"{root}/many/{n:02}" for n in range(11))]
     below = [f"{root}/many/{n:02}/below" for n in (0, 1, 9, 10)]
     for path in paths + below:

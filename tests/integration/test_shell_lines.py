@@ -25,10 +25,10 @@ from tests.integration.shells import root as root
 from tests.integration.shells import run as run
 from tests.integration.shells import target as target
 from zkd import cli
+from zkd.base.jute.records import WORLD_ALL
 from zkd.cli.shell_prompt import ShellCompleter, open_history
 from zkd.cli.shell_session import Shell
-from zkd.client.session import Client
-from zkd.jute.records import WORLD_ALL
+from zkd.ops.client.session import Client
 
 # -- lines from a pipe, beside zkCli -------------------------------------------------------------
 
@@ -225,7 +225,7 @@ def test_a_server_that_is_not_there_is_status_1(
 def test_a_wait_for_a_server_is_not_silent(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkd.client.server_status.PATIENCE_S", 0.1)
+    monkeypatch.setattr("zkd.ops.client.server_status.PATIENCE_S", 0.1)
     hosts = f"127.0.0.1:{free_port()}"
     assert cli.main(["shell", "-s", hosts, "-t", "2.5", "ls", "/"]) == 1
     first, last = capsys.readouterr().err.splitlines()

@@ -20,8 +20,8 @@ from tests.integration.shells import WITHIN_S, Run, Target, connected
 from tests.integration.shells import root as root
 from tests.integration.shells import run as run
 from tests.integration.shells import target as target
-from zkd.client.requests import REQUEST_MAX, set_data
-from zkd.jute.records import WORLD_ALL
+from zkd.base.jute.records import WORLD_ALL
+from zkd.ops.client.requests import REQUEST_MAX, set_data
 
 BINARY = bytes(range(256)) + b"\r\n\n"
 

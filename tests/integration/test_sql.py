@@ -22,7 +22,7 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.storage.reader import TreeReader
+from zkd.storage.treefile.reader import TreeReader
 from zkd.testing import Server, server
 
 SETTINGS = {"flush.interval": "1h", "extendedTypesEnabled": "true", "maxSessionTimeout": "600000"}

@@ -17,7 +17,7 @@ from tests.harness.waiting import quickest, until
 from tests.harness.words import four_letters, metric
 from tests.integration.test_limits_live import answers, created, sets
 from zkd import cli, testing
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 from zkd.testing.throwaway import Server, ServerFailed
 
 ONE = {"frontends": "1"}

@@ -13,10 +13,10 @@ from kazoo.security import make_acl, make_digest_acl
 
 from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
-from zkd.client.session import Client, ZkError
-from zkd.client.subtree.lines import Znode
-from zkd.client.subtree.writing import Writer
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
+from zkd.ops.client.session import Client, ZkError
+from zkd.ops.client.subtree.lines import Znode
+from zkd.ops.client.subtree.writing import Writer
 from zkd.testing import Server
 from zkd.testing import server as zkd_server
 

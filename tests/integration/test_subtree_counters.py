@@ -15,9 +15,9 @@ from kazoo.security import make_acl
 from tests.harness.admin import ON, port_of
 from tests.harness.console_api import Api
 from tests.integration.conftest import RunZkd
-from zkd.client.subtree import counters, exporting, importing, lines
-from zkd.client.target import Target
-from zkd.local import rewriting
+from zkd.ops.client.subtree import counters, exporting, importing, lines
+from zkd.ops.client.target import Target
+from zkd.ops.local import rewriting
 from zkd.testing import Server, server
 from zkd.tree import rewrite
 

@@ -21,7 +21,7 @@ from tests.harness.servers import Zkd, running
 from tests.harness.waiting import until
 from tests.harness.words import complete
 from tests.integration.conftest import RunZkd
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 TENANTS = {
     "tenant.shop.paths": "/apps/shop,/cart",

@@ -6,7 +6,7 @@ import re
 
 from tests.harness import wire
 from tests.harness.words import complete
-from zkd.status.four_letter_words import WORDS
+from zkd.telemetry.status.four_letter_words import WORDS
 from zkd.testing import Server
 
 CONTROLS = "\nforged\t1\r\x1b[2J\x00\x7f\x85\x9b\u2028\u202e"

@@ -103,7 +103,7 @@ def run(python: Path, code: str) -> str:
 
 def test_the_wheel_of_zkd_carries_all_of_zkd_and_its_plugins(python: Path) -> None:
     code = """
-        import sys, zkd, zkd.metrics.registry, zkd.tree.state
+        import sys, zkd, zkd.telemetry.metrics.registry, zkd.tree.state
         from zkd.plugins import loader
         assert zkd.__file__.startswith(sys.prefix), zkd.__file__
         assert zkd.tree.state.__file__.endswith(".so"), zkd.tree.state.__file__

@@ -23,7 +23,7 @@ from tests.harness.kazoo_states import later_states
 from tests.harness.tls_server import WITHIN_S, Secured, is_cut_off, secured
 from tests.harness.waiting import until
 from tests.harness.wire import connect_request, frame
-from zkd.jute.protocol import Op
+from zkd.base.jute.protocol import Op
 from zkd.testing.ports import HOST
 
 SUPER = "CN=root,O=zkd"

@@ -13,10 +13,10 @@ import pytest
 
 from tests.harness.ensemble import Ensemble
 from zkd.base.errors import OperatorError
-from zkd.client.profile import read_profile
-from zkd.client.target import Target
 from zkd.config import holder
-from zkd.diagnosis.checkup import local_files
+from zkd.ops.client.profile import read_profile
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.checkup import local_files
 from zkd.testing.throwaway import Server
 
 
@@ -75,7 +75,7 @@ def test_the_server_in_the_current_directory_is_the_default(
     server, run_zkd, tmp_path, monkeypatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("zkd.client.target._is_default_port_taken", lambda: False)
+    monkeypatch.setattr("zkd.ops.client.target._is_default_port_taken", lambda: False)
     (tmp_path / "zkd-data").symlink_to(server.data_dir)
     assert Target().hosts.endswith(f":{server.port}")
     assert json.loads(run_zkd("sessions", "--json")[1])["sessions"]
@@ -179,7 +179,7 @@ def test_status_waits_for_the_server_of_a_data_directory(
 ) -> None:
     data = tmp_path / "data"
     monkeypatch.setattr(
-        "zkd.diagnosis.checkup.time",
+        "zkd.ops.diagnosis.checkup.time",
         SimpleNamespace(monotonic=time.monotonic, sleep=lambda _: data.symlink_to(server.data_dir)),
     )
     assert run_zkd("status", "--data", data)[0] == 2

@@ -14,7 +14,7 @@ from tests.harness.ports import free_port
 from tests.harness.process_tree import still
 from tests.harness.scrape import Scraped, exporting
 from tests.harness.waiting import until
-from zkd.metrics.shares import FREQUENT
+from zkd.telemetry.metrics.shares import FREQUENT
 from zkd.testing import server as zkd_server
 
 TOLD = {

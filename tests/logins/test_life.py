@@ -20,7 +20,7 @@ from tests.harness.ensemble import Ensemble
 from tests.harness.plugins import PluginFolder
 from tests.harness.waiting import until
 from zkd import testing
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 PLUGIN = """
     import asyncio, json, pathlib, time

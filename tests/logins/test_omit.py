@@ -23,9 +23,9 @@ from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
 from tests.integration.test_change_stream import Listener, began
 from zkd import testing
-from zkd.archive.packing import unpacked
+from zkd.ops.archive.packing import unpacked
 from zkd.storage.files import find_log
-from zkd.storage.log import LogReader
+from zkd.storage.txnlog.log import LogReader
 
 # ruff: noqa: F811  the parameters name the imported fixture
 

@@ -23,7 +23,7 @@ from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
 from tests.integration.test_change_stream import Listener, began
 from zkd import testing
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute.protocol import Err, Op
 
 # ruff: noqa: F811  the parameters name the imported fixture
 

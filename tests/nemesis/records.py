@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from tests.chaos.checker import describe, told_at
 from tests.chaos.history import History, Kind, Op
-from zkd.archive.history import History as Archive
+from zkd.ops.archive.history import History as Archive
 
 UNSIGNED = (1 << 64) - 1
 Span = tuple[int, int]

@@ -58,7 +58,7 @@ class Safeguard:
         return plan(self.seed).only(self.episodes)
 
 
-_LEASES, _RESUMPTION = "zkd/zab/leases.py", "zkd/zab/resumption.py"
+_LEASES, _RESUMPTION = "zkd/zab/sessions/leases.py", "zkd/zab/sessions/resumption.py"
 SAFEGUARDS = {
     "leases": Safeguard(
         102,
@@ -85,7 +85,7 @@ SAFEGUARDS = {
         r"^log: .* client\.failed .*reply \d+ to request \d+",
         (
             Substitution(
-                "zkd/zab/observer_master.py",
+                "zkd/zab/leading/observer_master.py",
                 "self._inform_upto(zxid)\n",
                 "self._inform_upto(self.state.positions.delivered)\n",
             ),
@@ -99,8 +99,12 @@ SAFEGUARDS = {
             Substitution(
                 "zkd/base/ensemble_identity.py", "return self.id != other.id\n", "return False\n"
             ),
-            Substitution("zkd/zab/admission.py", "if own is None or theirs is None:", "if True:"),
-            Substitution("zkd/zab/catch_up.py", "own.settled and own.id != theirs.id:", "False:"),
+            Substitution(
+                "zkd/zab/leading/admission.py", "if own is None or theirs is None:", "if True:"
+            ),
+            Substitution(
+                "zkd/zab/learning/catch_up.py", "own.settled and own.id != theirs.id:", "False:"
+            ),
         ),
     ),
 }

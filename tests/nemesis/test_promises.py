@@ -145,4 +145,4 @@ def test_each_safeguard_can_be_switched_off(name: str) -> None:
 
 def test_a_substitution_that_does_not_match_is_an_error() -> None:
     with pytest.raises(Outdated, match="0 times"):
-        Substitution("zkd/zab/leases.py", "no such line", "").applied(ROOT)
+        Substitution("zkd/zab/sessions/leases.py", "no such line", "").applied(ROOT)

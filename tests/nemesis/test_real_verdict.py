@@ -23,8 +23,8 @@ from tests.nemesis import records, verdict
 from tests.nemesis.lifetimes import Promises
 from tests.nemesis.load import SHAPE, NemesisLoad
 from tests.nemesis.records import Change
-from zkd.archive.store import FolderStore
-from zkd.local.histories import backup_history
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.local.histories import backup_history
 
 TOP = "/top"
 TIMEOUT_MS = 30_000

@@ -17,10 +17,10 @@ from tests.harness.wire import SESSION_EXPIRED, SESSION_MOVED
 from tests.nemesis import connections, lifetimes, linearizability, locks, records
 from tests.nemesis.lifetimes import Promises
 from zkd import config as configuration
-from zkd.archive.history import History as Archive
-from zkd.archive.store import FolderStore
 from zkd.base.errors import OperatorError
-from zkd.local.histories import backup_history, server_history
+from zkd.ops.archive.history import History as Archive
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.local.histories import backup_history, server_history
 
 NO_PROMISES = Promises()
 

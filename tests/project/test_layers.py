@@ -18,35 +18,22 @@ ROOT = Path(zkd.__path__[0])
 UNIT = Path(__file__).parents[1] / "unit"
 
 LAYERS = (
-    {"zkd.testing", "zkd.__main__"},
-    {"zkd.cli"},
-    {"zkd.server.supervisor"},
-    {"zkd.server.frontend", "zkd.server.peer", "zkd.server.storage", "zkd.server.admin"},
-    {"zkd.diagnosis", "zkd.restore", "zkd.apache", "zkd.sql", "zkd.container"},
-    {"zkd.ensemble"},
-    {"zkd.client"},
-    {"zkd.local"},
-    {"zkd.status", "zkd.traces", "zkd.backup"},
-    {"zkd.snapshots"},
-    {"zkd.metrics", "zkd.audit", "zkd.server.child"},
-    {"zkd.server.stacks"},
-    {"zkd.logs", "zkd.plugins", "zkd.tls", "zkd.zab", "zkd.http"},
-    {"zkd.archive"},
-    {"zkd.config"},
-    {"zkd.storage"},
-    {"zkd.tree", "zkd.sasl"},
-    {"zkd.system", "zkd.installation"},
-    {"zkd.jute", "zkd.bus"},
-    {"zkd.base"},
-    {"zkd"},
-)
-"""The highest first. A module belongs to the longest of these names that its own begins with."""
+    "testing", "cli", "server", "ops", "telemetry", "plugins", "zab", "config", "storage", "tree",
+    "base",
+)  # fmt: skip
+"""The packages of zkd, the highest first."""
 
-EXCEPTIONS: dict[str, set[str]] = {}
-"""What is still imported upwards or sideways: the list may only shrink."""
-
-CIRCLES: list[set[str]] = []
-"""Modules that still import each other: the list may only shrink."""
+WITHIN = {
+    "server": ("supervisor", "frontend peer storage admin", "child http", "stacks"),
+    "ops": (
+        "diagnosis restore apache sql container", "ensemble", "client", "local", "backup",
+        "snapshots", "archive",
+    ),
+    "telemetry": ("status traces", "metrics audit", "logs"),
+    "base": ("sasl", "system installation", "jute bus"),
+}  # fmt: skip
+"""The order inside a package. The names of one string do not import each other. A module that is
+not named is below all that are."""
 
 
 def modules() -> dict[str, Path]:
@@ -80,14 +67,19 @@ def imports() -> dict[str, set[str]]:
     return {name: imported(path.read_text(), known) - {name} for name, path in known.items()}
 
 
-def package(module: str) -> str:
-    """The name in LAYERS to which a module belongs."""
-    names = [name for layer in LAYERS for name in layer]
-    return max((n for n in names if f"{module}.".startswith(f"{n}.")), key=len)
-
-
-def height(module: str) -> int:
-    return next(-i for i, layer in enumerate(LAYERS) if package(module) in layer)
+def may_import(module: str, other: str) -> bool:
+    (_, package, inner, *_), (_, other_package, other_inner, *_) = (
+        f"{name}..".split(".") for name in (module, other)
+    )
+    if package != other_package:
+        order = ("__main__", *LAYERS, "")
+        return order.index(package) < order.index(other_package)
+    rows = [row.split() for row in WITHIN.get(package, ())]
+    depth, other_depth = (
+        next((number for number, row in enumerate(rows) if name in row), len(rows))
+        for name in (inner, other_inner)
+    )
+    return depth < other_depth or inner == other_inner or depth == other_depth == len(rows)
 
 
 def circles(imports: Mapping[str, set[str]]) -> list[set[str]]:
@@ -110,17 +102,12 @@ def circles(imports: Mapping[str, set[str]]) -> list[set[str]]:
 
 def test_imports_go_downwards(imports: dict[str, set[str]]) -> None:
     """A process never imports another one: they share messages, and what is below them."""
-    wrong: dict[str, set[str]] = {}
-    for module, names in imports.items():
-        for name in names:
-            sideways = height(name) == height(module) and package(name) != package(module)
-            if height(name) > height(module) or sideways:
-                wrong.setdefault(module, set()).add(name)
-    assert wrong == EXCEPTIONS
+    pairs = [(module, name) for module, names in imports.items() for name in names]
+    assert [pair for pair in pairs if not may_import(*pair)] == []
 
 
 def test_no_modules_import_each_other(imports: dict[str, set[str]]) -> None:
-    assert sorted(map(sorted, circles(imports))) == sorted(map(sorted, CIRCLES))
+    assert circles(imports) == []
 
 
 def test_every_module_is_in_a_folder() -> None:

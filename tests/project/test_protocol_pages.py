@@ -18,10 +18,10 @@ from pathlib import Path
 import pytest
 
 from tests.harness.multis import encode_multi
-from zkd.jute import codec, election, quorum, records, txn
-from zkd.jute.messages import decode_multi
-from zkd.storage.mark import read_mark
-from zkd.zab.sessions import password_of
+from zkd.base.jute import codec, election, quorum, records, txn
+from zkd.base.jute.messages import decode_multi
+from zkd.storage.txnlog.mark import read_mark
+from zkd.zab.sessions.tracker import password_of
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted((ROOT / "docs/development").glob("*.md"))

@@ -31,13 +31,13 @@ from tests.scenarios.words import (
 )
 from tests.zab.group import membership, membership_of
 from tests.zab.rows import Rows
+from zkd.base.jute import quorum as q
+from zkd.base.jute.quorum import Kind, Packet
 from zkd.config.servers import Membership
-from zkd.jute import quorum as q
-from zkd.jute.quorum import Kind, Packet
 from zkd.zab import inputs as i
-from zkd.zab.lists import Served
+from zkd.zab.electing.lists import Served
+from zkd.zab.leading.synchronize import Limits
 from zkd.zab.settings import Settings
-from zkd.zab.synchronise import Limits
 
 HEAD = re.compile(r"(voters|observers|groups|weights|settings|begins|server \d+):")
 WRITES = ("logs ", "saves ", "truncates ", "receives ", "installs ")

@@ -24,13 +24,13 @@ from tests.scenarios.words import (
 )
 from tests.zab.hand import Hand
 from tests.zab.rows import Rows
+from zkd.base.jute.quorum import Kind, Packet
 from zkd.config.servers import Membership
-from zkd.jute.quorum import Kind, Packet
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.lists import Served
+from zkd.zab.electing.lists import Served
+from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.settings import Settings
-from zkd.zab.votes import Notification, ServerState
 
 _ROLES = {
     ServerState.LOOKING: "looks for a leader",

@@ -11,11 +11,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
+from zkd.base.jute import quorum as q
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet
 from zkd.config.servers import Membership, parse_membership
-from zkd.jute import quorum as q
-from zkd.jute.protocol import Op
-from zkd.jute.quorum import Kind, LearnerInfo, Packet
-from zkd.zab.votes import NOBODY, Notification, ServerState
+from zkd.zab.electing.votes import NOBODY, Notification, ServerState
 
 KINDS = {name: kind for kind, name in q.NAMES.items()}
 OPS = {key.lower().replace("_", ""): value for key, value in vars(Op).items() if key.isupper()}

@@ -18,7 +18,7 @@ from tests.zab.bodies import Body, Kind, write_body
 from tests.zab.checks import Violation
 from tests.zab.group import Group
 from tests.zab.node import Node
-from zkd.jute.protocol import Op
+from zkd.base.jute.protocol import Op
 
 TIMEOUT_MS = 2000
 

@@ -44,12 +44,12 @@ def install() -> None:
             setattr(module, name, type(name, (), {}))
     settings.Standing = _ignoring(settings.Standing, identity=None, new_id="")
     settings.Settings = _ignoring(settings.Settings, behind_master=False, side_connections=False)
-    leases = sys.modules["zkd.zab.leases"] = types.ModuleType("leases")
+    leases = sys.modules["zkd.zab.sessions.leases"] = types.ModuleType("leases")
     leases.NEVER = leases.Leases = None
-    neighbours = sys.modules["zkd.jute.neighbours"] = types.ModuleType("neighbours")
+    neighbours = sys.modules["zkd.base.jute.neighbors"] = types.ModuleType("neighbours")
     neighbours.Status = None
     outputs.Connect.relay = False
-    sys.modules["zkd.zab.resumption"] = types.ModuleType("resumption")
+    sys.modules["zkd.zab.sessions.resumption"] = types.ModuleType("resumption")
 
     from tests.simulation import plan
 

@@ -21,11 +21,11 @@ from tests.zab.checks import is_quorum
 from tests.zab.group import Group
 from tests.zab.ledger import ZNODES
 from tests.zab.node import Node
-from zkd.jute.protocol import Op
-from zkd.jute.quorum import read_request
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.quorum import read_request
 from zkd.zab import inputs as i
-from zkd.zab.owners import HERE
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import ServerState
+from zkd.zab.sessions.owners import HERE
 
 TRIAL_TIMEOUT_MS = 8000
 TRIAL_WAIT_MS = 5000

@@ -17,7 +17,7 @@ from tests.zab.front_end import LOCAL, Connection, Request
 from tests.zab.group import Group
 from tests.zab.ledger import ZNODES
 from tests.zab.node import Node
-from zkd.jute.protocol import Op
+from zkd.base.jute.protocol import Op
 from zkd.zab.zxid import text
 
 TIMEOUTS_MS = (1000, 2000, 2000, 4000)

@@ -16,30 +16,31 @@ from tests.simulation import resumption_mutations
 from tests.zab.disk import Disk
 from tests.zab.node import Node
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.jute.election import SILENT, Doubt
+from zkd.base.jute.quorum import Kind, Packet
 from zkd.config.servers import Membership
-from zkd.jute.election import SILENT, Doubt
-from zkd.jute.quorum import Kind, Packet
-from zkd.zab import admission, electorate, empty_voters
-from zkd.zab import leader as leading
 from zkd.zab import outputs as o
 from zkd.zab import peer as peers
 from zkd.zab import state as states
-from zkd.zab.catch_up import CatchUp, Phase
 from zkd.zab.disk_watch import DiskWatch
-from zkd.zab.establish import Establishing
-from zkd.zab.establish import Phase as Established
+from zkd.zab.electing import electorate, empty_voters
+from zkd.zab.electing.lists import established
+from zkd.zab.electing.suspicion import Suspicion
 from zkd.zab.faults import PeerFault
 from zkd.zab.inputs import Txn
-from zkd.zab.leader import Leader
-from zkd.zab.learner import Learner
-from zkd.zab.learner_link import LearnerLink, LinkPhase
-from zkd.zab.leases import NEVER, Leases
-from zkd.zab.lists import established
-from zkd.zab.neighbours import Neighbours
-from zkd.zab.reports import Reports
-from zkd.zab.sides import Sides
+from zkd.zab.leading import admission
+from zkd.zab.leading import leader as leading
+from zkd.zab.leading.establish import Establishing
+from zkd.zab.leading.establish import Phase as Established
+from zkd.zab.leading.leader import Leader
+from zkd.zab.leading.learner_link import LearnerLink, LinkPhase
+from zkd.zab.leading.sides import Sides
+from zkd.zab.learning.catch_up import CatchUp, Phase
+from zkd.zab.learning.learner import Learner
+from zkd.zab.learning.neighbors import Neighbours
+from zkd.zab.sessions.leases import NEVER, Leases
+from zkd.zab.sessions.reports import Reports
 from zkd.zab.state import State
-from zkd.zab.suspicion import Suspicion
 
 Patch = tuple[Any, str, Any]
 

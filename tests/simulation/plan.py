@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 from tests.zab.group import SETTINGS, Group, membership
 from zkd.config.servers import Membership
+from zkd.zab.leading.synchronize import Limits
 from zkd.zab.settings import Settings
-from zkd.zab.synchronise import Limits
 
 RECONFIGURED = 10_000
 """From this seed on members change. The seeds below were chosen for what they find without that."""

@@ -7,7 +7,7 @@ from then on no observer leaves its role
 from __future__ import annotations
 
 from tests.zab.group import Group
-from zkd.zab.learner import Learner
+from zkd.zab.learning.learner import Learner
 
 RETURN_MS = 80_000
 """Longer than an observer avoids a relay that has failed it."""

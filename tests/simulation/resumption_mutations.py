@@ -7,9 +7,9 @@ from typing import Any
 from tests.zab.bodies import Body
 from tests.zab.front_end import Connection, FrontEnd, Request
 from tests.zab.stale_front_end import StaleFrontEnd
-from zkd.jute.protocol import Op
-from zkd.zab import leases, resumption
-from zkd.zab.freshness import Freshness
+from zkd.base.jute.protocol import Op
+from zkd.zab.learning.freshness import Freshness
+from zkd.zab.sessions import leases, resumption
 
 Patch = tuple[Any, str, Any]
 

@@ -22,12 +22,12 @@ from tests.simulation.volumes import Volumes
 from tests.zab.checks import Violation, is_quorum
 from tests.zab.group import Group, membership_of
 from tests.zab.node import Node
+from zkd.base.jute.quorum import Kind
 from zkd.config.servers import Membership
-from zkd.jute.quorum import Kind
 from zkd.zab import inputs as i
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.faults import PeerFault
 from zkd.zab.peer import RETIRES_EVERY_MS
-from zkd.zab.votes import ServerState
 
 _TRAPS = [
     Kind.LEADER_INFO,

@@ -22,7 +22,7 @@ from tests.zab.checks import is_quorum
 from tests.zab.group import Group
 from tests.zab.network import Conn
 from tests.zab.node import Node
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import ServerState
 
 STEP_BACK_MS = 3000
 """Three times syncLimit."""

@@ -22,8 +22,8 @@ from tests.zab.guarantees import FOREIGN
 from tests.zab.node import Node
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
+from zkd.zab.electing.lists import Served
 from zkd.zab.inputs import Txn
-from zkd.zab.lists import Served
 from zkd.zab.zxid import epoch_of
 
 ONE_HISTORY = frozenset(

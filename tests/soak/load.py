@@ -13,7 +13,7 @@ from tests.harness import wire
 from tests.harness.secured import Secured
 from tests.soak.members import MEMBERS
 from tests.soak.tally import Tally
-from zkd.sasl.digest import CLIENTS, DigestClient, keys
+from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
 
 TOP = "/soak"
 REGISTERS, ITEMS = 100, 300

@@ -8,7 +8,7 @@ import pytest
 
 from tests.systemd.machine import ROOT
 from tests.systemd.pages import follow_here, no_room
-from zkd.sql.document import markdown
+from zkd.ops.sql.document import markdown
 
 
 def test_the_page_has_every_column() -> None:

@@ -9,10 +9,10 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass, replace
 
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.protocol import Op
 from zkd.config.servers import Membership
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.protocol import Op
 
 
 class Kind(enum.Enum):

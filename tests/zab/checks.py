@@ -25,12 +25,12 @@ from typing import TYPE_CHECKING
 
 from tests.zab.bodies import Kind as Body
 from tests.zab.bodies import read_body
+from zkd.base.jute.quorum import Kind, Packet, name, read_int
 from zkd.config.servers import Membership
-from zkd.jute.quorum import Kind, Packet, name, read_int
 from zkd.zab import outputs as o
+from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.inputs import Txn
 from zkd.zab.reconfiguration import last_configuration
-from zkd.zab.votes import Notification, ServerState
 from zkd.zab.zxid import counter_of, epoch_of, text
 
 if TYPE_CHECKING:

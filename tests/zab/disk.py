@@ -20,8 +20,8 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.electing.lists import Served
 from zkd.zab.inputs import Txn
-from zkd.zab.lists import Served
 
 
 @dataclass

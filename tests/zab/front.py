@@ -6,7 +6,7 @@
     delivered here
     all of it ends with the role
 
-Sessions are followed by the real tracker (`zkd.zab.sessions`): owners, touches, expiry.
+Sessions are followed by the real tracker (`zkd.zab.sessions.tracker`): owners, touches, expiry.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Protocol
 
 from tests.zab.bodies import Body, Kind, read_body, write_body
 from tests.zab.checks import Violation
-from zkd.jute.protocol import Op
-from zkd.jute.quorum import request, touches
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.quorum import request, touches
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Txn
-from zkd.zab.sessions import SessionTracker
-from zkd.zab.votes import ServerState
+from zkd.zab.sessions.tracker import SessionTracker
 
 if TYPE_CHECKING:
     from tests.zab.node import Node

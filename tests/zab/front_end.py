@@ -2,9 +2,9 @@
 
     WAITING -> CLAIMING -> BARRIER -> SERVING
 
-It decides by `zkd.zab.resumption` and `zkd.zab.leases`, and by session, cxid and kind of a
-transaction alone. It survives the peer. Everything for the peer leaves from `_work`, which never
-runs within a step of the core.
+It decides by `zkd.zab.sessions.resumption` and `zkd.zab.sessions.leases`, and by session, cxid and
+kind of a transaction alone. It survives the peer. Everything for the peer leaves from `_work`,
+which never runs within a step of the core.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Protocol
 
 from tests.zab.bodies import Body, Kind
 from tests.zab.ledger import znode_of
-from zkd.jute.protocol import Op
-from zkd.zab import resumption
-from zkd.zab.leases import NEVER, Leases
+from zkd.base.jute.protocol import Op
+from zkd.zab.sessions import resumption
+from zkd.zab.sessions.leases import NEVER, Leases
 
 if TYPE_CHECKING:
     from tests.zab.node import Node

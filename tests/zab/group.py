@@ -25,14 +25,14 @@ from tests.zab.guarantees import Guarantees
 from tests.zab.ledger import Ledger
 from tests.zab.network import Conn, Network
 from tests.zab.node import Node
+from zkd.base.jute.quorum import Packet, name
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
-from zkd.jute.quorum import Packet, name
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.election import ElectionSettings
+from zkd.zab.electing.election import ElectionSettings
+from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.inputs import Txn
 from zkd.zab.settings import Settings, Standing
-from zkd.zab.votes import Notification, ServerState
 from zkd.zab.zxid import counter_of, epoch_of
 
 TICK = 200

@@ -24,8 +24,8 @@ from tests.zab.bodies import Kind, read_body
 from tests.zab.disk import Order
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab import outputs as o
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Txn
-from zkd.zab.votes import ServerState
 from zkd.zab.zxid import text
 
 if TYPE_CHECKING:

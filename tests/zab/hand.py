@@ -8,14 +8,14 @@ from typing import TypeVar
 from tests.zab.group import membership
 from tests.zab.rows import Rows
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet
 from zkd.config.servers import Membership
-from zkd.jute.quorum import Kind, LearnerInfo, Packet
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.lists import Served
+from zkd.zab.electing.lists import Served
+from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.peer import Peer
 from zkd.zab.settings import Settings, Standing
-from zkd.zab.votes import Notification, ServerState
 
 SETTINGS = Settings(tick_ms=1000, init_limit=10, sync_limit=5)
 THREE = membership(3)

@@ -1,4 +1,4 @@
-"""A front that keeps the connection of a session only under its lease (`zkd.zab.leases`).
+"""A front that keeps the connection of a session only under its lease (`zkd.zab.sessions.leases`).
 
     a client that returns with a session waits for a confirmation before it is revalidated
     a lease begins at the time when the client asked, and its end closes the connection
@@ -17,7 +17,7 @@ from tests.zab.bodies import Body, Kind
 from tests.zab.front import HERE, Client, Front
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.leases import NEVER, Leases
+from zkd.zab.sessions.leases import NEVER, Leases
 
 if TYPE_CHECKING:
     from tests.zab.node import Node

@@ -18,8 +18,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from tests.zab.disk import Stream
-from zkd.jute.neighbours import Status
-from zkd.jute.quorum import Kind, Packet, PacketDecoder, encode
+from zkd.base.jute.neighbors import Status
+from zkd.base.jute.quorum import Kind, Packet, PacketDecoder, encode
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 

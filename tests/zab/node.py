@@ -17,17 +17,17 @@ from tests.zab.front import Front
 from tests.zab.leased_front import LeasedFront
 from tests.zab.network import Conn, Item
 from tests.zab.resuming_front import ResumingFront
-from zkd.jute.neighbours import Status
-from zkd.jute.quorum import Kind, Packet, differs
+from zkd.base.jute.neighbors import Status
+from zkd.base.jute.quorum import Kind, Packet, differs
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.establish import Phase
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Txn
-from zkd.zab.leader import Leader
-from zkd.zab.learner import Learner
+from zkd.zab.leading.establish import Phase
+from zkd.zab.leading.leader import Leader
+from zkd.zab.learning.learner import Learner
 from zkd.zab.peer import Peer
 from zkd.zab.settings import Standing
-from zkd.zab.votes import ServerState
 
 if TYPE_CHECKING:
     from tests.zab.group import Group

@@ -16,14 +16,14 @@ from tests.zab.front_end import LOCAL, TAGS, FrontEnd
 from tests.zab.leased_front import LeasedFront
 from tests.zab.network import Conn
 from tests.zab.stale_front_end import StaleFrontEnd
-from zkd.jute.protocol import Err, Op
-from zkd.jute.quorum import read_request, request
+from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.quorum import read_request, request
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab import owners
 from zkd.zab.inputs import Txn
-from zkd.zab.learner import Learner
-from zkd.zab.leases import GRACE_MS
+from zkd.zab.learning.learner import Learner
+from zkd.zab.sessions import owners
+from zkd.zab.sessions.leases import GRACE_MS
 
 if TYPE_CHECKING:
     from tests.zab.node import Node

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 
 from tests.zab.bodies import Body, Kind
 from tests.zab.front_end import Connection, FrontEnd, Phase
-from zkd.jute.protocol import Op
-from zkd.zab import resumption
-from zkd.zab.leases import NEVER
-from zkd.zab.votes import ServerState
+from zkd.base.jute.protocol import Op
+from zkd.zab.electing.votes import ServerState
+from zkd.zab.sessions import resumption
+from zkd.zab.sessions.leases import NEVER
 
 if TYPE_CHECKING:
     from tests.zab.node import Node

@@ -1,1 +1,1 @@
-"""Errors, escaping and other basics that all of zkd uses. Imports only the standard library."""
+"""What all other packages use: errors, the protocols' encodings, the bus, and system calls."""

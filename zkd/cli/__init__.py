@@ -140,7 +140,7 @@ def explain(error: OperatorError) -> str:
     if error.mend:
         lines.append(f"  to fix it: {printable(error.mend)}")
     if page := re.search(r"(?<![\w/])docs/([\w/-]+\.md)", f"{error.what} {error.mend}"):
-        from zkd.installation import manual
+        from zkd.base.installation import manual
 
         lines.append(f"  manual page: {manual() / page[1]}")
     return "\n".join(lines)

@@ -6,16 +6,16 @@ from pathlib import Path
 
 import click
 
-from zkd.apache import export_job
-from zkd.apache.folders import ID_MAX, MYID, read_number
 from zkd.base.escape import printable
+from zkd.base.system import rights
+from zkd.base.system.termination import unwound_on_sigterm
 from zkd.base.units import plural
 from zkd.cli import options
 from zkd.cli.progress import bar
-from zkd.client.target import Target
-from zkd.storage.apache_log import FOLDER
-from zkd.system import rights
-from zkd.system.termination import unwound_on_sigterm
+from zkd.ops.apache import export_job
+from zkd.ops.apache.folders import ID_MAX, MYID, read_number
+from zkd.ops.client.target import Target
+from zkd.storage.apache.apache_log import FOLDER
 
 
 @click.command()

@@ -7,15 +7,21 @@ from typing import Any
 
 import click
 
-from zkd.apache.folders import ApacheFolders
-from zkd.apache.importing import Imported, ImportOptions, import_folders, server_for, source_folders
 from zkd.base.escape import printable
+from zkd.base.system import rights
 from zkd.base.units import plural
 from zkd.cli import options
 from zkd.cli.progress import bar
-from zkd.client.target import Target
 from zkd.config import Config
-from zkd.system import rights
+from zkd.ops.apache.folders import ApacheFolders
+from zkd.ops.apache.importing import (
+    Imported,
+    ImportOptions,
+    import_folders,
+    server_for,
+    source_folders,
+)
+from zkd.ops.client.target import Target
 
 _DIGEST = {
     True: "the digest matches Apache ZooKeeper's",

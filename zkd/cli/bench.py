@@ -12,8 +12,8 @@ from rich.console import Console
 from rich.table import Table
 
 from zkd.cli import options
-from zkd.client.load import WORKLOADS, Plan, Result, plan_for, run
-from zkd.client.target import Target
+from zkd.ops.client.load import WORKLOADS, Plan, Result, plan_for, run
+from zkd.ops.client.target import Target
 
 LIMITED_FROM = 0.85
 """Share of a core from which the generator counts as the limit."""

@@ -6,19 +6,19 @@ from typing import Any
 
 import click
 
+from zkd.base.jute import txn
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal, plural
 from zkd.cli import options
 from zkd.cli.progress import bar
-from zkd.client.target import Target
 from zkd.config import Config
 from zkd.config.derived import storage_settings
-from zkd.jute import txn
-from zkd.jute.codec import Malformed
-from zkd.jute.protocol import Op
-from zkd.restore import log_end
-from zkd.storage.check import Finding
-from zkd.storage.check import check as check_files
-from zkd.storage.recovery import GivenUp
+from zkd.ops.client.target import Target
+from zkd.ops.restore import log_end
+from zkd.storage.repair.check import Finding
+from zkd.storage.repair.check import check as check_files
+from zkd.storage.repair.recovery import GivenUp
 
 ROWS_SHOWN = 20
 """The number of lost transactions that the text shows; JSON has all of them."""

@@ -177,7 +177,7 @@ class Subcommands(click.Group):
         inner = [name.split()[1] for name in TABLE if name.startswith(f"{first} ")]
         inner += getattr(self.get_command(ctx, first), "commands", ())
         if second.isalpha() and second not in inner and (similar := _similar(second, inner)):
-            from zkd.client.addresses import is_host
+            from zkd.ops.client.addresses import is_host
 
             if not os.path.lexists(second) and not is_host(second):
                 ctx.fail(_no_such_command(second, [f"{first} {name}" for name in similar]))
@@ -207,7 +207,7 @@ def _no_such_command(word: str, similar: list[str]) -> str:
 def _is_configuration(path: Path) -> bool:
     if not path.is_file():
         return False
-    from zkd.local.server_files import is_configuration
+    from zkd.ops.local.server_files import is_configuration
 
     return is_configuration(path)
 

@@ -14,14 +14,14 @@ from rich.text import Text
 from zkd.base.escape import printable
 from zkd.cli import options, terminal
 from zkd.cli.tables import plain
-from zkd.client.target import Target
 from zkd.config import risks
 from zkd.config.document import markdown, sample
 from zkd.config.explain import KeyRow, rows
 from zkd.config.findings import Finding, Level
 from zkd.config.loader import Examination
 from zkd.config.model import Config
-from zkd.diagnosis.config_check import examine_here
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.config_check import examine_here
 from zkd.plugins.checking import probe_back_ends
 
 INDENT = 4
@@ -125,7 +125,7 @@ def _security(config: Config) -> dict[str, Any]:
 
 
 def _risks(config: Config) -> list[risks.Risk]:
-    from zkd.tls.examine import share_a_ca  # cryptography is slow to import
+    from zkd.config.tls.examine import share_a_ca  # cryptography is slow to import
 
     return risks.risks(config, share_a_ca)
 

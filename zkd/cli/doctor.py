@@ -9,20 +9,20 @@ import click
 from zkd.cli import options
 from zkd.cli.diagnosis.bundle import bundle
 from zkd.cli.terminal import say, tell
-from zkd.client.addresses import is_host
-from zkd.client.target import Target
 from zkd.config import Config
 from zkd.config.exposures import Exposure
-from zkd.diagnosis import checkup
-from zkd.diagnosis.member_reports import problems_in, reports_of
-from zkd.diagnosis.tree_checks import (
+from zkd.ops.client.addresses import is_host
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis import checkup
+from zkd.ops.diagnosis.member_reports import problems_in, reports_of
+from zkd.ops.diagnosis.tree_checks import (
     KEPT_EVERY,
     Comparison,
     PortsUnknown,
     compare_trees,
     servers_of,
 )
-from zkd.local.members import Replies
+from zkd.ops.local.members import Replies
 
 _ALONE = (
     "warning: only one server was queried, so no trees were compared; specify the addresses of "

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from zkd.cli import options
-from zkd.local.first_directories import MYID, initialize
+from zkd.ops.local.first_directories import MYID, initialize
 
 
 @click.command()

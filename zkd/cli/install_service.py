@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from zkd.cli import options
-from zkd.local import units
+from zkd.ops.local import units
 
 
 @click.command("install-service")

@@ -7,8 +7,8 @@ import time
 import click
 
 from zkd.cli import options
-from zkd.client.target import Target
-from zkd.local.leadership import move_leader
+from zkd.ops.client.target import Target
+from zkd.ops.local.leadership import move_leader
 
 
 @click.group()

@@ -10,20 +10,20 @@ from typing import Any, Final
 
 import click
 
-from zkd.archive.history import time_text
 from zkd.base.escape import printable
+from zkd.base.jute.changes import TxnChange
+from zkd.base.jute.names import OP_LABELS
+from zkd.base.jute.protocol import Op
 from zkd.cli import options
 from zkd.cli.rows import RowPrinter
 from zkd.cli.znodes import data_text
-from zkd.client.target import Target
-from zkd.client.text import data_object
-from zkd.diagnosis.log_files import opened_log
-from zkd.diagnosis.log_statistics import LogStatistics
-from zkd.diagnosis.transactions import Selection, Transaction
-from zkd.jute.changes import TxnChange
-from zkd.jute.names import OP_LABELS
-from zkd.jute.protocol import Op
-from zkd.storage.log_scan import Fault
+from zkd.ops.archive.history import time_text
+from zkd.ops.client.target import Target
+from zkd.ops.client.text import data_object
+from zkd.ops.diagnosis.log_files import opened_log
+from zkd.ops.diagnosis.log_statistics import LogStatistics
+from zkd.ops.diagnosis.transactions import Selection, Transaction
+from zkd.storage.txnlog.log_scan import Fault
 from zkd.tree.paths import is_below
 
 _LINE: Final = "{:<24}  {:<11}  {:<17}  {:<14}  {:>7}  {:>7}  {:<10}  {}"

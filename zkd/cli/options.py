@@ -19,11 +19,11 @@ from typing import Any, Final, NoReturn
 import click
 
 from zkd.base.escape import printable
-from zkd.client.access import PASSWORD
-from zkd.client.profile import VARIABLE, named_profile
-from zkd.client.target import Target
-from zkd.client.tls import NO_CHECK
 from zkd.config import kinds
+from zkd.ops.client.access import PASSWORD
+from zkd.ops.client.profile import VARIABLE, named_profile
+from zkd.ops.client.target import Target
+from zkd.ops.client.tls import NO_CHECK
 from zkd.tree.paths import is_valid
 
 Command = Callable[..., Any]
@@ -107,8 +107,8 @@ class MomentType(_Type):
         self.expected = ", ".join(["a zxid like 0x1f"] * zxids + [a_time, an_age] * times)
 
     def read(self, text: str) -> object:
-        from zkd.archive.history import Moment
-        from zkd.archive.moments import time_in, zxid_in
+        from zkd.ops.archive.history import Moment
+        from zkd.ops.archive.moments import time_in, zxid_in
 
         if self._zxids and (moment := zxid_in(text.strip())):
             return Moment(max(0, (moment.zxid or 0) - self._before))

@@ -10,7 +10,7 @@ import click
 from zkd import config as configuration
 from zkd.base.escape import printable
 from zkd.cli import options, tables
-from zkd.client.target import Target
+from zkd.ops.client.target import Target
 from zkd.plugins.inventory import Row, rows
 from zkd.plugins.loader import unclaimed
 

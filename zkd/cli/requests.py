@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from zkd.cli import options, tables, terminal
-from zkd.client.target import Target
-from zkd.diagnosis.requests import RequestRow, last_requests
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.requests import RequestRow, last_requests
 
 _TITLES = ("Time", "Client", "Session", "Op", "Path", "Bytes", "Together", "ms", "Zxid", "Result")
 

@@ -11,28 +11,28 @@ from typing import Any, Final
 
 import click
 
-from zkd.archive.history import Moment
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.escape import printable
+from zkd.base.system import rights
+from zkd.base.system.termination import unwound_on_sigterm
 from zkd.base.units import hexadecimal, plural
 from zkd.cli import options, terminal
 from zkd.cli.progress import bar
-from zkd.client.target import Target
 from zkd.config import Config
-from zkd.local.processes import folder_of_server
-from zkd.local.server_files import arguments_for, is_configuration
-from zkd.restore import live
-from zkd.restore.last_change import last_change
-from zkd.restore.live import CHANGE, CREATE, DELETE, Plan, Preview, Request
-from zkd.restore.past import PastTree, RestoreSource
-from zkd.restore.stopped import StoppedServer, is_running
-from zkd.snapshots.current import require_data
+from zkd.ops.archive.history import Moment
+from zkd.ops.client.target import Target
+from zkd.ops.local.processes import folder_of_server
+from zkd.ops.local.server_files import arguments_for, is_configuration
+from zkd.ops.restore import live
+from zkd.ops.restore.last_change import last_change
+from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan, Preview, Request
+from zkd.ops.restore.past import PastTree, RestoreSource
+from zkd.ops.restore.stopped import StoppedServer, is_running
+from zkd.ops.snapshots.current import require_data
 from zkd.storage.files import find_log
-from zkd.storage.renewal import ZXID_MAX, Renewal, line_of
-from zkd.storage.restore import ExistingData, Restored
-from zkd.storage.undo import Undone
-from zkd.system import rights
-from zkd.system.termination import unwound_on_sigterm
+from zkd.storage.snapshots.renewal import ZXID_MAX, Renewal, line_of
+from zkd.storage.snapshots.restore import ExistingData, Restored
+from zkd.storage.snapshots.undo import Undone
 from zkd.tree.paths import ROOT
 
 _EFFECTS: Final = {

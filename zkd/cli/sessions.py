@@ -7,9 +7,9 @@ import click
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import options
-from zkd.client.target import Target
-from zkd.local.members import Replies
-from zkd.local.sessions import SessionRow, sessions_at, shed_at
+from zkd.ops.client.target import Target
+from zkd.ops.local.members import Replies
+from zkd.ops.local.sessions import SessionRow, sessions_at, shed_at
 
 
 @click.command()

@@ -23,10 +23,10 @@ from zkd.cli.shell_commands import COMMANDS, Typist
 from zkd.cli.shell_session import Quit, Shell, names, run_lines
 from zkd.cli.shell_text import Arguments, ShellError
 from zkd.cli.streams import as_printed
-from zkd.client.addresses import config_in
-from zkd.client.requests import REQUEST_MAX
-from zkd.client.session import Client, Event
-from zkd.client.target import Target
+from zkd.ops.client.addresses import config_in
+from zkd.ops.client.requests import REQUEST_MAX
+from zkd.ops.client.session import Client, Event
+from zkd.ops.client.target import Target
 
 _SERVER_OPTIONS = ("-s", "-server", "--server")
 _ADDRESSES = re.compile(r"(\[[^\]]+\]|[\w.-]+):\d{1,5}(,(\[[^\]]+\]|[\w.-]+):\d{1,5})*(/.*)?")
@@ -88,7 +88,7 @@ def shell(
     timeout = target.timeout_s if timeout_ms is None else timeout_ms / 1000
     target = replace(target, timeout_s=timeout, given=behind or target.given)
     if java_file is not None:
-        from zkd.client.java_client import JavaClient, read_properties
+        from zkd.ops.client.java_client import JavaClient, read_properties
 
         target = JavaClient(read_properties(java_file)).applied_to(target)
 

@@ -19,14 +19,17 @@ from typing import TYPE_CHECKING, Any, Protocol
 import click
 
 from zkd.base.escape import printable
+from zkd.base.jute.codec import wrap_int
+from zkd.base.jute.protocol import CreateMode, Err, WatcherType
+from zkd.base.jute.records import ACL, WORLD_ALL, Stat
 from zkd.cli import streams
 from zkd.cli.shell_follow import Follower, states
 from zkd.cli.shell_text import Arguments, ShellError, hex_dump, java_list, stat_lines
-from zkd.client import quotas, requests
-from zkd.client.session import ZkError
-from zkd.client.subtree.lines import TTL_MAX_MS
-from zkd.client.subtree.reading import walk
-from zkd.client.text import (
+from zkd.ops.client import quotas, requests
+from zkd.ops.client.session import ZkError
+from zkd.ops.client.subtree.lines import TTL_MAX_MS
+from zkd.ops.client.subtree.reading import walk
+from zkd.ops.client.text import (
     Tolerated,
     check_path,
     code_message,
@@ -37,9 +40,6 @@ from zkd.client.text import (
     some_of,
     stat_object,
 )
-from zkd.jute.codec import wrap_int
-from zkd.jute.protocol import CreateMode, Err, WatcherType
-from zkd.jute.records import ACL, WORLD_ALL, Stat
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -300,7 +300,7 @@ def whoami(shell: Surroundings, a: Arguments) -> None:
 def why(shell: Surroundings, a: Arguments) -> None:
     """Explain whether the ACLs allow an operation, such as get, set, create or delete; --as: for
     other identities. With -s CONFIG, the server's plugins, superusers and default ACLs count."""
-    from zkd.client.why import explain, identity_of  # the plugins are slow to import
+    from zkd.ops.client.why import explain, identity_of  # the plugins are slow to import
 
     operation, path, *more = a.words
     if more and not a.values:
@@ -337,7 +337,7 @@ def client_config(text: str) -> str:
 @command("version", "", most=0, reads=True)
 def version(shell: Surroundings, a: Arguments) -> None:
     """Show the version of this shell."""
-    from zkd.status.environment import full_version
+    from zkd.telemetry.status.environment import full_version
 
     _answer(shell, {"version": full_version()}, f"ZooKeeper CLI version: {full_version()}")
 

@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from typing import Final, Protocol, TypeVar
 
-from zkd.client.session import Client, ZkError
-from zkd.client.text import explain, json_line
-from zkd.jute.protocol import Err
-from zkd.jute.records import Stat
+from zkd.base.jute.protocol import Err
+from zkd.base.jute.records import Stat
+from zkd.ops.client.session import Client, ZkError
+from zkd.ops.client.text import explain, json_line
 
 Value = TypeVar("Value")
 

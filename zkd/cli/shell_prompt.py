@@ -19,8 +19,8 @@ from prompt_toolkit.patch_stdout import patch_stdout
 from zkd.base.escape import printable
 from zkd.cli.shell_commands import COMMANDS, Typist
 from zkd.cli.shell_session import Quit, Shell, names
-from zkd.client.session import ZkError
-from zkd.client.text import Refused
+from zkd.ops.client.session import ZkError
+from zkd.ops.client.text import Refused
 
 SECRETIVE = ("addauth",)
 """Commands that carry passwords: their lines are not written to the history file."""

@@ -19,15 +19,15 @@ from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.jute.protocol import Err
 from zkd.cli.shell_commands import COMMANDS, FILE, Command, Typist
 from zkd.cli.shell_text import Arguments, ShellError, harmless, split
-from zkd.client.connection import CLOSED
-from zkd.client.server_status import DIAGNOSIS_S, wait_for
-from zkd.client.server_status import reason as reasons
-from zkd.client.session import Client, Event, ZkError
-from zkd.client.text import Refused, explain
-from zkd.client.tls import Tls
-from zkd.jute.protocol import Err
+from zkd.ops.client.connection import CLOSED
+from zkd.ops.client.server_status import DIAGNOSIS_S, wait_for
+from zkd.ops.client.server_status import reason as reasons
+from zkd.ops.client.session import Client, Event, ZkError
+from zkd.ops.client.text import Refused, explain
+from zkd.ops.client.tls import Tls
 
 if TYPE_CHECKING:
     from zkd.config import Config

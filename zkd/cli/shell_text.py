@@ -10,9 +10,9 @@ import time
 from collections.abc import Iterable, Mapping
 
 from zkd.base.escape import printable
+from zkd.base.jute.records import Stat
 from zkd.base.units import hexadecimal
-from zkd.client.text import Refused
-from zkd.jute.records import Stat
+from zkd.ops.client.text import Refused
 
 _WORD = re.compile(r"""\s*([^"']\S*|"[^"]*"|'[^']*')\s*""")
 _RARE = re.compile(r"[^\n\t\\ -~]+")

@@ -1,7 +1,7 @@
 """`zkd snapshot` saves the whole tree in one file; `zkd purge` removes old snapshots.
 
 A snapshot is taken in a separate process with low priority. It contains every write that was
-acknowledged before it started. The logic is in zkd/snapshots/taking.py.
+acknowledged before it started. The logic is in zkd/ops/snapshots/taking.py.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from zkd.base.escape import printable
 from zkd.base.units import plural
 from zkd.cli import options
 from zkd.cli.progress import bar
-from zkd.client.target import Target
 from zkd.config import Config
 from zkd.config.derived import rank_among_members
-from zkd.local.processes import committed_of
-from zkd.snapshots.taking import DEFAULT_FORMAT, FOLDER, NICENESS, purge_by_hand, take
+from zkd.ops.client.target import Target
+from zkd.ops.local.processes import committed_of
+from zkd.ops.snapshots.taking import DEFAULT_FORMAT, FOLDER, NICENESS, purge_by_hand, take
 from zkd.storage.stagger import wait_for_slot
 
 

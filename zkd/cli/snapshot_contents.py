@@ -8,14 +8,14 @@ from pathlib import Path
 import click
 
 from zkd.base.errors import OperatorError
+from zkd.base.system.termination import unwound_on_sigterm
 from zkd.base.units import plural
 from zkd.cli import options, terminal
 from zkd.cli.znodes import difference_line, print_differences_json, print_node
-from zkd.client.target import Target
-from zkd.client.trees import opened_tree
-from zkd.diagnosis.znodes import Counts, differences
+from zkd.ops.client.target import Target
+from zkd.ops.client.trees import opened_tree
+from zkd.ops.diagnosis.znodes import Counts, differences
 from zkd.plugins.api import SnapshotNode, SnapshotSource
-from zkd.system.termination import unwound_on_sigterm
 from zkd.tree.paths import is_below
 
 

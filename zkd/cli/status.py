@@ -14,9 +14,9 @@ import click
 from zkd.base.escape import printable
 from zkd.base.units import duration, size
 from zkd.cli import options, terminal
-from zkd.client.server_status import ServerStatus
-from zkd.client.target import Target
-from zkd.diagnosis.checkup import awaited_statuses
+from zkd.ops.client.server_status import ServerStatus
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.checkup import awaited_statuses
 
 COLUMN_MIN = 14
 """Below this width the columns of the table are hard to read."""

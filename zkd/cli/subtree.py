@@ -13,15 +13,15 @@ from zkd.base.units import plural
 from zkd.cli import options, terminal
 from zkd.cli.progress import bar
 from zkd.cli.tables import show
-from zkd.client.access import connected, longest_request
-from zkd.client.requests import REQUEST_MAX
-from zkd.client.subtree import exporting, importing
-from zkd.client.subtree.counters import STEPS_MAX
-from zkd.client.subtree.stored import names_files, stored_subtree, znode_of
-from zkd.client.subtree.usage import Usages
-from zkd.client.subtree.writing import Writer
-from zkd.client.target import Target
-from zkd.client.text import explain, some_of
+from zkd.ops.client.access import connected, longest_request
+from zkd.ops.client.requests import REQUEST_MAX
+from zkd.ops.client.subtree import exporting, importing
+from zkd.ops.client.subtree.counters import STEPS_MAX
+from zkd.ops.client.subtree.stored import names_files, stored_subtree, znode_of
+from zkd.ops.client.subtree.usage import Usages
+from zkd.ops.client.subtree.writing import Writer
+from zkd.ops.client.target import Target
+from zkd.ops.client.text import explain, some_of
 
 _SERVER = options.server(options.SESSION_S)
 _FROM = click.option("--from", "files", type=click.Path(exists=True), hidden=True)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from zkd.cli import options
-from zkd.client.target import Target
-from zkd.local.tenants import TenantRow, tenants_at
+from zkd.ops.client.target import Target
+from zkd.ops.local.tenants import TenantRow, tenants_at
 
 
 @click.command()

@@ -10,14 +10,14 @@ import click
 from zkd import config as configuration
 from zkd.base.escape import printable
 from zkd.cli import options
-from zkd.client.target import Target
 from zkd.config.loader import read_members
-from zkd.ensemble.secured.directory import certificates_in
-from zkd.local.service_files import store_findings
-from zkd.tls import ca_directory
-from zkd.tls.authority import DAYS
-from zkd.tls.ca_directory import CA_CERTIFICATE, CA_KEY
-from zkd.tls.examine import Finding
+from zkd.config.tls import ca_directory
+from zkd.config.tls.authority import DAYS
+from zkd.config.tls.ca_directory import CA_CERTIFICATE, CA_KEY
+from zkd.config.tls.examine import Finding
+from zkd.ops.client.target import Target
+from zkd.ops.ensemble.secured.directory import certificates_in
+from zkd.ops.local.service_files import store_findings
 
 _DAY_S = 86400
 _DIRECTORY = click.argument("directory", type=click.Path(path_type=Path, file_okay=False))

@@ -12,9 +12,9 @@ import click
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.sasl import users as file_of_users
+from zkd.base.system import textfiles
 from zkd.cli import options
-from zkd.sasl import users as file_of_users
-from zkd.system import textfiles
 
 CLIENTS, SERVERS = "clients", "servers"
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import click
 
-from zkd import __version__, installation
+from zkd import __version__
+from zkd.base import installation
 from zkd.cli import options
-from zkd.status.environment import COMPATIBLE_WITH
+from zkd.telemetry.status.environment import COMPATIBLE_WITH
 
 
 @click.command()

@@ -8,8 +8,8 @@ from pathlib import Path
 from zkd.base.escape import printable
 from zkd.base.omitted import is_omitted
 from zkd.cli import options
-from zkd.client.text import data_object, stat_object
-from zkd.diagnosis.znodes import (
+from zkd.ops.client.text import data_object, stat_object
+from zkd.ops.diagnosis.znodes import (
     Counts,
     Difference,
     acl_entries,

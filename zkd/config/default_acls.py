@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from ipaddress import ip_network
 from typing import Final
 
+from zkd.base.jute.protocol import Perm
 from zkd.config import roles
 from zkd.config.findings import Finding, Level
-from zkd.jute.protocol import Perm
 from zkd.tree import acl as acls
 from zkd.tree.default_acls import DefaultAcl
 from zkd.tree.paths import SYSTEM, is_below, is_valid

@@ -14,10 +14,10 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
+from zkd.base.system.files import replacing
 from zkd.config import properties
 from zkd.config.reader import is_dynamic
 from zkd.config.servers import Membership, ServerLine
-from zkd.system.files import replacing
 
 _KEY: Final = "dynamicconfigfile"
 _REPLACED: Final = (_KEY, "peertype")

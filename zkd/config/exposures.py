@@ -17,9 +17,9 @@ from operator import attrgetter
 from pathlib import Path
 
 from zkd.base.errors import OperatorError
+from zkd.base.system import rights
 from zkd.config.model import Config
 from zkd.storage.files import LOG_NAME, OLD_LOG_NAME, SNAPSHOTS_NAME, TREES
-from zkd.system import rights
 
 STATE = tuple(f"{name}*" for name in (LOG_NAME, OLD_LOG_NAME, TREES, f"{SNAPSHOTS_NAME}/"))
 """The files of dataDir and dataLogDir that hold znodes."""

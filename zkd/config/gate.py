@@ -15,9 +15,9 @@ from enum import Enum, auto
 from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Final
 
+from zkd.base.jute.protocol import Perm
 from zkd.config.logins import client_port_accepts, distrusting_key, login_required, proves
 from zkd.config.roles import Role
-from zkd.jute.protocol import Perm
 from zkd.tree import acl as acls
 from zkd.tree.acl import NO_PATH
 from zkd.tree.paths import ROOT

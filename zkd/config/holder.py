@@ -17,10 +17,10 @@ import struct
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from zkd.base.bus.places import SOCKETS_NAME, is_answered, reach
 from zkd.base.errors import OperatorError
-from zkd.bus.places import SOCKETS_NAME, is_answered, reach
+from zkd.base.system.files import replace_bytes
 from zkd.storage.files import LOCK_NAME, is_locked
-from zkd.system.files import replace_bytes
 
 if TYPE_CHECKING:
     from zkd.config.model import Config

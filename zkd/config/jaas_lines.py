@@ -12,11 +12,11 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from zkd.base.errors import OperatorError
+from zkd.base.sasl import java_properties
+from zkd.base.sasl.java_properties import JAAS_FILE, PROPERTY
+from zkd.base.system import textfiles
 from zkd.config import keys
 from zkd.config.reader import GivenKey, is_dynamic
-from zkd.sasl import java_properties
-from zkd.sasl.java_properties import JAAS_FILE, PROPERTY
-from zkd.system import textfiles
 
 
 def resolved(lines: list[GivenKey], options: list[GivenKey]) -> tuple[list[GivenKey], ...]:

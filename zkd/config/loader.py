@@ -18,13 +18,13 @@ from typing import Any
 
 from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
+from zkd.base.system import rights, textfiles
 from zkd.config import jaas_lines, needs, reader, regions, remembered, resolve
 from zkd.config.findings import ConfigError, Finding, Level, UnknownKey
 from zkd.config.model import Config
 from zkd.config.reader import COMMAND_LINE, GivenKey, Settings
 from zkd.config.redaction import HIDDEN, Redactor, is_stray
 from zkd.config.servers import Membership, ServerLine, parse_membership
-from zkd.system import rights, textfiles
 
 
 @dataclass(frozen=True, slots=True)

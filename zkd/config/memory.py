@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from zkd.base.system.cgroup import Memory, Resources
 from zkd.config.findings import Finding, Level
 from zkd.config.kinds import MIB
 from zkd.config.model import Config
-from zkd.system.cgroup import Memory, Resources
 
 ENOUGH: Final = 0.8
 """Caches grow only while less than this share of the limit is used."""

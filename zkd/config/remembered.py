@@ -6,7 +6,7 @@ given    what they said when an operator, or a template, wrote them last. zkd re
          after a reconfiguration, so only a list that is neither `files` nor `given` is an edit
 seen     a newer configuration that was proposed and is not known to be committed, or none
 lists    the lists of members by which majorities were counted last, each with the epoch that
-         began with it (zkd/zab/lists.py)
+         began with it (zkd/zab/electing/lists.py)
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from pathlib import Path
 
 from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
+from zkd.base.system.files import replace_bytes
 from zkd.config.servers import Membership, parse_membership
 from zkd.config.wildcards import with_names
 from zkd.storage.files import MEMBERS_NAME
-from zkd.system.files import replace_bytes
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from zkd.base.errors import OperatorError
+from zkd.base.system import cgroup
 from zkd.config import default_acls, keys, memory, needs, regions, tenants
 from zkd.config.findings import Level
 from zkd.config.key import Action
@@ -20,7 +21,6 @@ from zkd.config.pending import ENSEMBLE_ONLY, is_pending
 from zkd.config.reader import COMMAND_LINE, Settings
 from zkd.config.runtime import default_runtime_dir
 from zkd.config.servers import Membership, ServerLine, faults
-from zkd.system import cgroup
 
 _PLAUSIBLE = (
     ("election.wait", "election_wait", range(100_000), "ms"),

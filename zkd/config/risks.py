@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address
 
+from zkd.base.system import rights
 from zkd.config import exposures, keys
 from zkd.config.logins import (
     UNPROVED,
@@ -42,7 +43,6 @@ from zkd.config.words import (
     lacks_role,
     withheld_from_strangers,
 )
-from zkd.system import rights
 
 ANY_CLIENT = "any client"
 """A common name that only a wildcard matches."""

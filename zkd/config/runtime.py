@@ -16,11 +16,18 @@ import stat
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
+from zkd.base.bus.places import (
+    SOCKETS_NAME,
+    SOCKETS_RECORD,
+    is_answered,
+    listen,
+    reach,
+    short_enough,
+)
 from zkd.base.errors import OperatorError
-from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD, is_answered, listen, reach, short_enough
+from zkd.base.system import rights
+from zkd.base.system.files import replace_bytes
 from zkd.config import holder
-from zkd.system import rights
-from zkd.system.files import replace_bytes
 
 
 def default_runtime_dir(data_dir: Path, environ: Mapping[str, str]) -> Path:

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
+from zkd.base.system import rights, textfiles
 from zkd.config import kinds
 from zkd.config.concealed import CONCEALED
 from zkd.config.findings import Finding, Level
 from zkd.config.redaction import HIDDEN
 from zkd.plugins.setting import Setting, SettingError, SettingKind
-from zkd.system import rights, textfiles
 
 FROM_FILE: Final = ".file"
 """The suffix of the key that names the file with a secret."""

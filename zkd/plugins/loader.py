@@ -39,10 +39,10 @@ from typing import Any, Final, Generic, Literal, TypeVar
 import pluggy
 
 from zkd.base.errors import OperatorError
+from zkd.base.installation import DISTRIBUTION, FORMER_DISTRIBUTION
 from zkd.config.concealed import CONCEALED
 from zkd.config.findings import Finding, Level
 from zkd.config.redaction import Redactor
-from zkd.installation import DISTRIBUTION, FORMER_DISTRIBUTION
 from zkd.plugins import declared, hookspecs
 from zkd.plugins.api import (
     ENTRY_POINT_GROUP,

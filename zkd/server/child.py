@@ -22,19 +22,19 @@ from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from zkd import logs
 from zkd.base.errors import OperatorError
+from zkd.base.system.heap import return_free_memory
+from zkd.base.system.parent import SupervisorGone as SupervisorGone
 from zkd.config.servers import parse_membership
 from zkd.plugins.imports import Imports
 from zkd.plugins.running import RunningPlugins
 from zkd.server import stacks
-from zkd.system.heap import return_free_memory
-from zkd.system.parent import SupervisorGone as SupervisorGone
+from zkd.telemetry import logs
 
 if TYPE_CHECKING:
-    from zkd.bus.bus import Bus
+    from zkd.base.bus.bus import Bus
     from zkd.config import Config
-    from zkd.logs.event_file import Queue
+    from zkd.telemetry.logs.event_file import Queue
 
 NOT_SERVING = "Not serving"
 """How `about` begins while a member refuses clients."""
@@ -133,7 +133,7 @@ class Child:
 
     def join_bus(self) -> Bus:
         """Make this life's inbox. Only after the fork: ZeroMQ has threads."""
-        from zkd.bus.bus import Bus
+        from zkd.base.bus.bus import Bus
 
         transport = self.config.bus_transport
         self._bus = Bus(self.name, self.life, self.runtime_dir, self.direct, transport)

@@ -24,7 +24,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
-from zkd.system import syscalls
+from zkd.base.system import syscalls
 
 SILENT: Final = signal.SIGRTMIN
 """Has faulthandler write the stack of the main thread."""

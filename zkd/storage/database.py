@@ -19,9 +19,9 @@ from struct import Struct
 
 import apsw
 
+from zkd.base.system.files import open_descriptor
 from zkd.storage.files import with_beside
-from zkd.storage.paced_sync import Patience, write_back
-from zkd.system.files import open_descriptor
+from zkd.storage.treefile.paced_sync import Patience, write_back
 
 BUSY_TIMEOUT_MS = 5000
 CLOSING_WAIT_MS = 200

@@ -26,10 +26,10 @@ from typing import Any, Final
 import apsw
 
 from zkd.base import failpoints
+from zkd.base.bus.txns import BODY, EFFECTS, body_bytes
 from zkd.base.errors import OperatorError
-from zkd.bus.txns import BODY, EFFECTS, body_bytes
-from zkd.storage import database, shared_wal, stored_settings
-from zkd.storage.aside import FOUND, Folders, put_aside
+from zkd.base.system.files import replace_bytes
+from zkd.storage import database
 from zkd.storage.errors import (
     DiskFull,
     FilesLost,
@@ -40,14 +40,9 @@ from zkd.storage.errors import (
     TreeDamaged,
 )
 from zkd.storage.files import LOG_NAME, SMALL, TREES, DiskReserve, Lock, find_log, with_beside
-from zkd.storage.generation import remove_tree
-from zkd.storage.log import MAX_ZXID
-from zkd.storage.logkeeper import LogKeeper
-from zkd.storage.mark import Claims
-from zkd.storage.pending import Pending
-from zkd.storage.presence import Presence, keep_young
-from zkd.storage.reader import tree_path
-from zkd.storage.recovery import (
+from zkd.storage.repair.aside import FOUND, Folders, put_aside
+from zkd.storage.repair.presence import Presence, keep_young
+from zkd.storage.repair.recovery import (
     EffectsOf,
     Opened,
     Progress,
@@ -57,8 +52,14 @@ from zkd.storage.recovery import (
     replay,
 )
 from zkd.storage.settings import StorageSettings
-from zkd.storage.treewriter import TreeWriter
-from zkd.system.files import replace_bytes
+from zkd.storage.treefile import shared_wal, stored_settings
+from zkd.storage.treefile.generation import remove_tree
+from zkd.storage.treefile.reader import tree_path
+from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.storage.txnlog.logkeeper import LogKeeper
+from zkd.storage.txnlog.mark import Claims
+from zkd.storage.txnlog.pending import Pending
 
 __all__ = [
     "Engine",
@@ -359,7 +360,7 @@ class Engine:
     def rescue(self, alive: Callable[[], None]) -> Path:
         """Before `switch_generation`: keep a copy of the tree with the whole log applied; the copy.
         Raises OperatorError."""
-        from zkd.storage.rescue import require_room, rescue
+        from zkd.storage.repair.rescue import require_room, rescue
 
         require_room(self.tree.path)
         self.commit(self.durable)
@@ -487,7 +488,7 @@ class Engine:
         is accepted; close this object and open the files again. OperatorError if it cannot be done
         now. Returns the directories with other files that had taken the names. `alive`: is called
         all the time."""
-        from zkd.storage.saving import require_same_volume, save
+        from zkd.storage.repair.saving import require_same_volume, save
 
         self.accepting = False
         self.halted = True

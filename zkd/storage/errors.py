@@ -11,9 +11,9 @@ from pathlib import Path
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
+from zkd.base.system import ownership
 from zkd.storage.database import is_full
-from zkd.system import ownership
 from zkd.tree.errors import ClientRefusal
 
 MEND_ROW = (

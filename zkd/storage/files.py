@@ -18,8 +18,8 @@ import time
 import weakref
 from pathlib import Path
 
+from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.errors import OperatorError
-from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 
 LOG_NAME = "transactions.db"
 """In dataLogDir: the log."""
@@ -35,7 +35,7 @@ LOCK_NAME = "zkd.lock"
 RESERVE_NAME = "reserve"
 SNAPSHOTS_NAME = "snapshots"
 HISTORY_NAME = "history"
-"""In dataDir: the archive of past transactions (zkd/archive)."""
+"""In dataDir: the archive of past transactions (zkd/ops/archive)."""
 SAVED = ".saved"
 """Ends the name of a database that is being written in the place of a lost one."""
 MEMBERS_NAME = "members.json"

@@ -9,8 +9,8 @@ from typing import Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
+from zkd.base.system.files import replace_bytes
 from zkd.storage.files import IDENTITY_NAME
-from zkd.system.files import replace_bytes
 
 META_KEY: Final = "ensemble"
 """The key of a snapshot's `meta` that holds `EnsembleIdentity.text()`."""

@@ -16,8 +16,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from zkd.system import ownership
-from zkd.system.files import open_descriptor
+from zkd.base.system import ownership
+from zkd.base.system.files import open_descriptor
 
 LOCK_SUFFIX: Final = ".lock"
 _FLAGS: Final = os.O_NOFOLLOW | os.O_NONBLOCK

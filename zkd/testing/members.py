@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from types import TracebackType
 from typing import Any, Self
 
-from zkd.client.words import ask, values_in
+from zkd.ops.client.words import ask, values_in
 from zkd.testing.ports import is_free, stable_ports
 from zkd.testing.throwaway import PORT_ATTEMPTS, READY_WITHIN_S, Server, ServerFailed
 

@@ -14,8 +14,8 @@ from collections.abc import Collection, Iterable
 from functools import lru_cache
 from typing import Final, Protocol
 
-from zkd.jute.codec import Reader, int_, int_at, string
-from zkd.jute.protocol import Err, Perm
+from zkd.base.jute.codec import Reader, int_, int_at, string
+from zkd.base.jute.protocol import Err, Perm
 from zkd.tree.errors import BadForm, ClientRefusal, TooLong, Undecided
 
 Identity = tuple[str, str]

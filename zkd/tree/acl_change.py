@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from zkd.jute.protocol import Perm
+from zkd.base.jute.protocol import Perm
 from zkd.tree.acl import AclEntry
 
 _Reader = tuple[str | None, str | None]

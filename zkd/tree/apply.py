@@ -13,9 +13,9 @@ from typing import Final
 
 from librt.strings import read_i32_be, read_i64_be
 
-from zkd.jute.codec import Malformed, Reader, int_at
-from zkd.jute.protocol import Err, Op
-from zkd.jute.txn import HEADER_BYTES, has_paths, part_error, read_digest
+from zkd.base.jute.codec import Malformed, Reader, int_at
+from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.txn import HEADER_BYTES, has_paths, part_error, read_digest
 from zkd.tree import acl as acls
 from zkd.tree.effects import Effect, settled
 from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, ttl_owner
@@ -45,7 +45,7 @@ class Applied:
         self.err = 0
         self.effects: list[Effect] = []
         self.results: list[int] | None = None
-        """Of a multi: RESULTS in zkd/bus/txns.py."""
+        """Of a multi: RESULTS in zkd/base/bus/txns.py."""
         self.digest: int | None = None
         """The digest that the transaction carries."""
 

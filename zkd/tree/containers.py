@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Final
 
-from zkd.jute.codec import string
+from zkd.base.jute.codec import string
 from zkd.tree.ephemeral import CONTAINER, TTL, kind, ttl_ms
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.settings import TreeSettings

@@ -11,8 +11,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from zkd.jute.codec import Malformed, Reader, int_at
-from zkd.jute.protocol import Op
+from zkd.base.jute.codec import Malformed, Reader, int_at
+from zkd.base.jute.protocol import Op
 from zkd.tree import acl as acls
 from zkd.tree.paths import ROOT, SYSTEM, ancestors, is_below
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 
 
 class ClientRefusal(Exception):

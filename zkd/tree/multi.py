@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkd.jute.codec import NULL, Malformed, Reader
-from zkd.jute.protocol import Op
+from zkd.base.jute.codec import NULL, Malformed, Reader
+from zkd.base.jute.protocol import Op
 from zkd.tree import acl as acls
 
 _TTL_FLAGS: Final = (5, 6)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from librt.strings import read_i32_be, read_i64_be
 
 from zkd.base.checksums import crc32
-from zkd.jute.codec import int_, long
+from zkd.base.jute.codec import int_, long
 from zkd.tree import effects as fx
 from zkd.tree.base import Base
 from zkd.tree.digest import stat_digest, wrapped

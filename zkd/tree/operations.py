@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 
 from librt.strings import read_i32_be
 
-from zkd.jute.codec import Malformed, Reader, boolean, int_, int_at, long, long_at, string
-from zkd.jute.protocol import Err, Op, Perm
-from zkd.jute.txn import DIGEST_BYTES, HEADER_BYTES
+from zkd.base.jute.codec import Malformed, Reader, boolean, int_, int_at, long, long_at, string
+from zkd.base.jute.protocol import Err, Op, Perm
+from zkd.base.jute.txn import DIGEST_BYTES, HEADER_BYTES
 from zkd.tree import acl as acls
 from zkd.tree import quota
 from zkd.tree.acl import AclRegistry, Identity

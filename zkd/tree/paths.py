@@ -9,7 +9,7 @@ import re
 from collections.abc import Collection
 from typing import Final
 
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 from zkd.tree.errors import ClientRefusal
 
 ROOT: Final = "/"

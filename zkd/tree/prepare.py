@@ -31,9 +31,9 @@ from typing import Final
 from librt.strings import BytesWriter, write_i32_be, write_i64_be
 
 from zkd.base.defects import DEFECTS
-from zkd.jute.codec import Malformed, int_, string
-from zkd.jute.protocol import Err, Op
-from zkd.jute.txn import DIGEST_VERSION, HEADER_BYTES
+from zkd.base.jute.codec import Malformed, int_, string
+from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.txn import DIGEST_VERSION, HEADER_BYTES
 from zkd.tree import acl as acls
 from zkd.tree import multi, rewrite
 from zkd.tree.acl import AclRegistry, Identity
@@ -46,7 +46,7 @@ from zkd.tree.state import TreeState
 __all__ = ["Prepared", "Preparer", "QuotaExceeded", "TooLarge"]
 
 Prepared = tuple[int, bytes, list[Effect], list[int] | None]
-"""err, transaction, effects, results of a multi (RESULTS in zkd/bus/txns.py)."""
+"""err, transaction, effects, results of a multi (RESULTS in zkd/base/bus/txns.py)."""
 
 LONG_CHANGES: Final = 1000
 TRUSTED: Final[Identity] = (acls.SUPER, "")

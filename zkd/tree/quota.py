@@ -14,7 +14,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from zkd.jute.codec import wrap_long
+from zkd.base.jute.codec import wrap_long
 from zkd.tree.paths import QUOTA
 
 LIMITS_NODE: Final = "zookeeper_limits"

@@ -23,8 +23,8 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final
 
-from zkd.jute.codec import INT, Malformed, Reader, buffer, string, wrap_int
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute.codec import INT, Malformed, Reader, buffer, string, wrap_int
+from zkd.base.jute.protocol import Err, Op
 from zkd.tree import acl as acls
 from zkd.tree.effects import Effect
 from zkd.tree.ephemeral import CONTAINER, NORMAL, TTL, kind, ttl_ms, ttl_owner

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
-from zkd.jute.codec import Malformed, Reader
-from zkd.jute.protocol import Err, Op, Perm
+from zkd.base.jute.codec import Malformed, Reader
+from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.tree import acl as acls
 from zkd.tree.acl import AclRegistry, Identity
 from zkd.tree.errors import ClientRefusal, TooLong, Undecided

@@ -11,7 +11,7 @@ from typing import Final
 
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be, write_i64_be
 
-from zkd.jute.codec import int_, wrap_int
+from zkd.base.jute.codec import int_, wrap_int
 from zkd.tree.ephemeral import NORMAL, kind
 from zkd.tree.settings import TreeSettings
 

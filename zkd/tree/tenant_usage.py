@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 from zkd.tree.base import Base
 from zkd.tree.nodes import NodeStore
 from zkd.tree.stat import data_length

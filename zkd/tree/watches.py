@@ -21,7 +21,7 @@ from heapq import nlargest
 from itertools import islice
 from typing import Final, Generic, TypeVar
 
-from zkd.jute.protocol import Err, WatcherType
+from zkd.base.jute.protocol import Err, WatcherType
 from zkd.tree.effects import CHANGED, CREATED, DELETED, Effect
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import ancestors

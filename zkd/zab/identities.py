@@ -16,8 +16,8 @@ from dataclasses import replace
 from typing import Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.quorum import Verifier
-from zkd.zab.votes import Notification, ServerState
 from zkd.zab.zxid import LOWEST
 
 _MARK: Final = "#ensemble "

@@ -12,11 +12,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from zkd.base.jute.election import Doubt
+from zkd.base.jute.neighbors import Status
+from zkd.base.jute.quorum import Packet
 from zkd.config.servers import Membership
-from zkd.jute.election import Doubt
-from zkd.jute.neighbours import Status
-from zkd.jute.quorum import Packet
-from zkd.zab.votes import Notification
+from zkd.zab.electing.votes import Notification
 
 Txn = tuple[int, bytes]
 """zxid, and the bytes of its PROPOSAL: TxnHeader, record, optional digest."""
@@ -206,7 +206,7 @@ class RevalidateAnswer:
 @dataclass(init=False, slots=True)
 class Forward:
     """Requests of this server's clients for the leader, each the data of a REQUEST
-    (`zkd.jute.quorum.request`) and the client's identities. Not the syncs."""
+    (`zkd.base.jute.quorum.request`) and the client's identities. Not the syncs."""
 
     requests: Sequence[tuple[bytes, tuple[tuple[str, str], ...] | None]]
 

@@ -11,10 +11,10 @@ simulator checks from outside.
 
 from __future__ import annotations
 
-from zkd.zab import catch_up as learning
-from zkd.zab import establish as leading
-from zkd.zab.leader import Leader
-from zkd.zab.learner import Learner
+from zkd.zab.leading import establish as leading
+from zkd.zab.leading.leader import Leader
+from zkd.zab.learning import catch_up as learning
+from zkd.zab.learning.learner import Learner
 from zkd.zab.state import State
 
 Seen = tuple[int, int]

@@ -14,13 +14,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.jute.election import Doubt
+from zkd.base.jute.neighbors import Status
+from zkd.base.jute.quorum import Authinfo, Packet
 from zkd.config.servers import Membership, ServerLine
-from zkd.jute.election import Doubt
-from zkd.jute.neighbours import Status
-from zkd.jute.quorum import Authinfo, Packet
+from zkd.zab.electing.lists import Served
+from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.inputs import Txn
-from zkd.zab.lists import Served
-from zkd.zab.votes import Notification, ServerState
 
 # ---- the disk
 

@@ -14,22 +14,26 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
+from zkd.base.jute.election import ABSENT, CALL, PRESENT
+from zkd.base.jute.neighbors import Status
 from zkd.config.servers import Membership
-from zkd.jute.election import ABSENT, CALL, PRESENT
-from zkd.jute.neighbours import Status
-from zkd.zab import catch_up as learning
-from zkd.zab import election as electing
-from zkd.zab import establish as leading
-from zkd.zab import identities, invariants, neighbours
+from zkd.zab import identities, invariants
 from zkd.zab import inputs as i
 from zkd.zab.disk_watch import REASON, DiskWatch
-from zkd.zab.election import MUST_NOT_VOTE, Election
+from zkd.zab.electing import election as electing
+from zkd.zab.electing.election import MUST_NOT_VOTE, Election
+from zkd.zab.electing.lists import Served
+from zkd.zab.electing.suspicion import Suspicion
+from zkd.zab.electing.votes import Notification, ServerState, Vote
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import History
-from zkd.zab.leader import Leader
-from zkd.zab.learner import Learner
-from zkd.zab.lists import Served
-from zkd.zab.observer_master import ObserverMaster
+from zkd.zab.leading import establish as leading
+from zkd.zab.leading.leader import Leader
+from zkd.zab.leading.observer_master import ObserverMaster
+from zkd.zab.leading.roll_call import RollCall
+from zkd.zab.learning import catch_up as learning
+from zkd.zab.learning import neighbors
+from zkd.zab.learning.learner import Learner
 from zkd.zab.outputs import (
     AnswerNeighbour,
     ConfigurationActivated,
@@ -42,11 +46,8 @@ from zkd.zab.outputs import (
     Stranger,
     Warned,
 )
-from zkd.zab.roll_call import RollCall
 from zkd.zab.settings import Settings, Standing
 from zkd.zab.state import State
-from zkd.zab.suspicion import Suspicion
-from zkd.zab.votes import Notification, ServerState, Vote
 
 SPREAD = (0.6180339887, 0.4142135624)
 """Multiples of these, without their whole part, are spread evenly however many there are."""
@@ -284,7 +285,7 @@ class Peer:
             if role.over is None:
                 own = role.neighbours.status()
         elif role is None:
-            own = neighbours.without_role(self.state, voter=not self.election.observer)
+            own = neighbors.without_role(self.state, voter=not self.election.observer)
         self.state.out.append(AnswerNeighbour(event.tag, own))
 
     def _notified(self, sid: int, said: Notification) -> None:

@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.protocol import Op
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, ServerLine, parse_membership
 from zkd.config.wildcards import named
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.codec import Malformed
-from zkd.jute.protocol import Op
 from zkd.zab.faults import PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.quorum import verifier_of

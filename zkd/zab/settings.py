@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.zab.election import ElectionSettings
-from zkd.zab.synchronise import Limits
+from zkd.zab.electing.election import ElectionSettings
+from zkd.zab.leading.synchronize import Limits
 
 BEAT_MS = 200
 """The period of heartbeats, unless a quarter of tickTime is shorter."""

@@ -14,13 +14,13 @@ from collections.abc import Sequence
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
-from zkd.zab.abstention import Abstention
+from zkd.zab.electing.abstention import Abstention
+from zkd.zab.electing.lists import Served, begun, established, others, text_with
 from zkd.zab.faults import DriverFault
-from zkd.zab.freshness import Freshness
 from zkd.zab.history import History, Positions
 from zkd.zab.inputs import Txn
-from zkd.zab.lists import Served, begun, established, others, text_with
-from zkd.zab.neighbour_failures import Failures
+from zkd.zab.learning.freshness import Freshness
+from zkd.zab.learning.neighbor_failures import Failures
 from zkd.zab.outputs import (
     Append,
     Committed,

@@ -11,8 +11,8 @@ import pytest
 from tests.harness.snapshot_files import take
 from zkd import cli
 from zkd.storage.engine import Engine
-from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
+from zkd.storage.txnlog.replay import replayer
 
 SETTINGS = StorageSettings(reserve_bytes=4096, log_wal_bytes=64 * 1024)
 NOBODY = 65534

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 import zkd
-from zkd import cli, installation
+from zkd import cli
+from zkd.base import installation
 from zkd.base.errors import OperatorError
 from zkd.cli.serve import parse
 from zkd.config.findings import ConfigError, Finding, Level

@@ -16,7 +16,7 @@ RENEWALS = ["ensemble recover", "ensemble fork"]
 def service(tmp_path, monkeypatch):
     file = tmp_path / "zoo.cfg"
     file.write_text(f"dataDir={tmp_path}/data\nclientPort=2181\n")
-    monkeypatch.setattr("zkd.client.target.SERVICE_CONFIG", file)
+    monkeypatch.setattr("zkd.ops.client.target.SERVICE_CONFIG", file)
     monkeypatch.chdir(tmp_path)
     return file
 

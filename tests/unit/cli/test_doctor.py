@@ -9,8 +9,8 @@ from click.testing import CliRunner
 
 from zkd.base.errors import OperatorError
 from zkd.cli.doctor import doctor
-from zkd.client.access import Access
-from zkd.diagnosis.tree_checks import Digests, newest_common, servers_of
+from zkd.ops.client.access import Access
+from zkd.ops.diagnosis.tree_checks import Digests, newest_common, servers_of
 
 
 def test_the_members_of_a_configuration_are_asked_where_clients_reach_them(tmp_path: Path) -> None:

@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from zkd import cli, testing
+from zkd.base.sasl import users
 from zkd.config import load
-from zkd.ensemble.secured import old_data, starting, texts
-from zkd.local.own_address import findings
-from zkd.sasl import users
-from zkd.tls import authority
-from zkd.tls.examine import names_of
+from zkd.config.tls import authority
+from zkd.config.tls.examine import names_of
+from zkd.ops.ensemble.secured import old_data, starting, texts
+from zkd.ops.local.own_address import findings
 
 
 @pytest.fixture
@@ -179,7 +179,7 @@ def test_a_certificate_from_a_wrong_clock_is_refused_until_it_is_renewed(
     before = contents("etc")
     wrong = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
     with monkeypatch.context() as clock:
-        clock.setattr("zkd.tls.authority.now", lambda: wrong)
+        clock.setattr("zkd.config.tls.authority.now", lambda: wrong)
         assert cli.main(["tls", "renew", "main", "--within", "1000"]) == 0
     said = " ".join(run("install", member, "--start", "no", status=2).split())
     assert why in said

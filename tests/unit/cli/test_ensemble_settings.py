@@ -11,7 +11,7 @@ from tests.harness.plugins import PluginFolder
 from tests.unit.cli.test_ensemble_create import contents, run
 from zkd import cli
 from zkd.config import load
-from zkd.ensemble.secured import texts
+from zkd.ops.ensemble.secured import texts
 
 __all__ = ["run"]
 

@@ -13,8 +13,8 @@ from zkd.config.derived import storage_settings
 from zkd.config.loader import examine
 from zkd.config.servers import parse_membership
 from zkd.storage.engine import Engine
-from zkd.storage.replay import replayer
-from zkd.storage.restore import locked
+from zkd.storage.snapshots.restore import locked
+from zkd.storage.txnlog.replay import replayer
 
 ENSEMBLE = """tickTime=2000
 initLimit=10

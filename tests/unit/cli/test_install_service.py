@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from zkd import cli
-from zkd.installation import shipped
+from zkd.base.installation import shipped
 
 UNITS = Path("etc/systemd/system")
 

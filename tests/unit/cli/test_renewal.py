@@ -16,20 +16,20 @@ import pytest
 
 from tests.harness.plugins import PluginFolder
 from zkd import cli
-from zkd.archive.names import SegmentFile
 from zkd.base.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
-from zkd.jute import txn
-from zkd.jute.codec import int_, string
-from zkd.jute.protocol import Op
-from zkd.snapshots.current import open_current
+from zkd.base.jute import txn
+from zkd.base.jute.codec import int_, string
+from zkd.base.jute.protocol import Op
+from zkd.ops.archive.names import SegmentFile
+from zkd.ops.snapshots.current import open_current
 from zkd.storage import identity
-from zkd.storage.apache_format import read_txn_log, write_txn_log
+from zkd.storage.apache.apache_format import read_txn_log, write_txn_log
 from zkd.storage.engine import Engine, LogBehind
 from zkd.storage.files import LOG_NAME
-from zkd.storage.log import LogReader, LogWriter
-from zkd.storage.renewal import related
-from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
+from zkd.storage.snapshots.renewal import related
+from zkd.storage.txnlog.log import LogReader, LogWriter
+from zkd.storage.txnlog.replay import replayer
 from zkd.tree.acl import WORLD_ALL
 from zkd.tree.ephemeral import ENDED_SESSION_MS
 from zkd.tree.settings import TreeSettings
@@ -328,6 +328,6 @@ def test_a_backup_is_verified_beside_a_profile_of_other_machines(monkeypatch, tm
     Path("backup").mkdir()
     assert zkd("backup", "--to", "backup") == 0
     DATA.rename("gone")
-    monkeypatch.setattr("zkd.client.target.SERVICE_CONFIG", tmp_path / "none")
+    monkeypatch.setattr("zkd.ops.client.target.SERVICE_CONFIG", tmp_path / "none")
     Path("profile").write_text("servers=127.0.0.1:1\n")
     assert zkd("backup", "verify", "--to", "backup", "--profile", "profile") == 0

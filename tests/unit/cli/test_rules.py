@@ -21,8 +21,8 @@ from zkd import cli
 from zkd.cli import interruption, options
 from zkd.cli.commands import GROUPS, HINTS, TABLE, zkd
 from zkd.cli.shell_commands import COMMANDS as SHELL_COMMANDS
-from zkd.client.profile import read_profile
-from zkd.client.target import Target
+from zkd.ops.client.profile import read_profile
+from zkd.ops.client.target import Target
 
 SOURCES = {path: ast.parse(path.read_text()) for path in Path(cli.__file__).parent.rglob("*.py")}
 PAGE = (Path(__file__).parents[3] / "docs" / "commands.md").read_text()
@@ -94,7 +94,7 @@ def workstation(tmp_path, monkeypatch) -> Path:
     """A current directory with the files of `ARGUMENTS`, on a machine without a service."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("ZKD_PROFILE", raising=False)
-    monkeypatch.setattr("zkd.client.target.SERVICE_CONFIG", tmp_path / "none")
+    monkeypatch.setattr("zkd.ops.client.target.SERVICE_CONFIG", tmp_path / "none")
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO()))
     (tmp_path / "apache").mkdir()
     (tmp_path / "snapshot").write_bytes(b"\0")
@@ -344,7 +344,7 @@ def test_every_command_is_in_one_section_of_the_help(capsys) -> None:
 
 
 def test_a_typing_error_suggests_the_command(workstation, capsys, monkeypatch) -> None:
-    monkeypatch.setattr("zkd.client.addresses.is_host", lambda name: False)
+    monkeypatch.setattr("zkd.ops.client.addresses.is_host", lambda name: False)
     typed = {"ensemble stauts": "ensemble status", "backup lst": "backup list"}
     typed |= {name + name[-1]: name for name in EVERYTHING}
     for text, meant in typed.items():
@@ -391,7 +391,7 @@ def test_a_file_with_a_name_like_a_command_is_no_typing_error(workstation, capsy
 
 LIBRARY_WORK = {
     "apsw", "cryptography", "fcntl", "shutil", "socket", "sqlite3", "ssl", "subprocess", "tarfile",
-    "tempfile", "zmq", "kazoo", "zkd.bus",
+    "tempfile", "zmq", "kazoo", "zkd.base.bus",
 }  # fmt: skip
 """What only code below the command line may import."""
 CHANGES_FILES = {

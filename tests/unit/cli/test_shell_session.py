@@ -12,9 +12,9 @@ from zkd.cli.shell import Typist, server_behind
 from zkd.cli.shell_commands import client_config
 from zkd.cli.shell_session import Quit, Shell, names, run_lines, usage
 from zkd.cli.shell_text import ShellError
-from zkd.client.access import PASSWORD, Access, credential_of
-from zkd.client.quotas import format_track, parse_track
-from zkd.client.session import Client, Event
+from zkd.ops.client.access import PASSWORD, Access, credential_of
+from zkd.ops.client.quotas import format_track, parse_track
+from zkd.ops.client.session import Client, Event
 
 
 def no_connection(hosts: str, listener: Callable[[Event], None]) -> Client:

@@ -11,7 +11,7 @@ import pytest
 from tests.unit.cli.test_log import contents, run
 from tests.unit.cli.test_log import old as old
 from zkd import cli
-from zkd.storage.generation import GenerationWriter
+from zkd.storage.treefile.generation import GenerationWriter
 from zkd.tree import acl, stat
 from zkd.tree.ephemeral import CONTAINER_OWNER, ttl_owner
 from zkd.tree.settings import TreeSettings

@@ -16,10 +16,10 @@ from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.base.units import duration
 from zkd.cli.status import rows
-from zkd.client import server_status
-from zkd.client.addresses import address_of
-from zkd.client.server_status import REASON, WRITES_WAIT
-from zkd.diagnosis import checkup
+from zkd.ops.client import server_status
+from zkd.ops.client.addresses import address_of
+from zkd.ops.client.server_status import REASON, WRITES_WAIT
+from zkd.ops.diagnosis import checkup
 
 SRVR = """Zookeeper version: 3.9.5-zkd-0.1.0, built on 2026-11-22 18:12 UTC
 Latency min/avg/max: 0/0.8714/7

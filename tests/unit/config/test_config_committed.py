@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from zkd import logs
 from zkd.config import Config, ConfigError, Level, load
 from zkd.config.derived import fixed_at_start, own_addresses, reachable
 from zkd.config.reconfiguration import next_configuration
 from zkd.config.servers import Membership, parse_membership
 from zkd.server.peer.member.configurations import Configurations
-from zkd.zab.lists import Served, lists_in, text_with
+from zkd.telemetry import logs
+from zkd.zab.electing.lists import Served, lists_in, text_with
 from zkd.zab.quorum import verifier_of
 from zkd.zab.reconfiguration import stays_leader
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from zkd.base.bus.places import SOCKET_PATH_MAX, direct_place, listen, short_enough
 from zkd.base.errors import OperatorError
-from zkd.bus.places import SOCKET_PATH_MAX, direct_place, listen, short_enough
 from zkd.config import holder
 from zkd.config.runtime import (
     default_runtime_dir,

@@ -8,12 +8,12 @@ import pytest
 
 from zkd import config
 from zkd.base.errors import OperatorError
+from zkd.base.sasl.digest import CLIENTS, keys
+from zkd.base.sasl.gss import Login
+from zkd.base.sasl.java_properties import JAAS_FILE
+from zkd.base.sasl.logins import Logins
 from zkd.config.redaction import HIDDEN, shown
-from zkd.container import dropped, variables
-from zkd.sasl.digest import CLIENTS, keys
-from zkd.sasl.gss import Login
-from zkd.sasl.java_properties import JAAS_FILE
-from zkd.sasl.logins import Logins
+from zkd.ops.container import dropped, variables
 
 
 def loaded(folder: Path, options: str, lines: str, overrides: dict[str, str]) -> config.Config:

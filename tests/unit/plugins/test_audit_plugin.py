@@ -17,11 +17,11 @@ import pytest
 import zkd_audit_json
 import zkd_audit_log as audit
 import zkd_audit_syslog
-from zkd.audit.sinks import AuditDispatcher, acl_text
+from zkd.base.system import rights
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import Faults, Provenance
 from zkd.plugins.loader import Loaded
-from zkd.system import rights
+from zkd.telemetry.audit.sinks import AuditDispatcher, acl_text
 
 DEADLINE_S = 20.0
 EVENT = AuditEvent(

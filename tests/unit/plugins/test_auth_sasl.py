@@ -14,11 +14,11 @@ import pytest
 import zkd_auth_ensemble
 import zkd_auth_sasl
 from zkd.base.errors import OperatorError
+from zkd.base.sasl import users
+from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
 from zkd.plugins.api import SUPER, AuthExchange, AuthFailed, AuthProvider, Disconnect, Origin
 from zkd.plugins.auth import AuthRegistry
 from zkd.plugins.loader import PluginSet
-from zkd.sasl import users
-from zkd.sasl.digest import CLIENTS, DigestClient, keys
 
 HERE = Origin("127.0.0.1", 1)
 

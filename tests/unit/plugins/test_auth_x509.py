@@ -12,8 +12,8 @@ from cryptography.x509 import NameAttribute, ObjectIdentifier, RelativeDistingui
 from cryptography.x509.oid import NameOID as Oid
 
 import zkd_auth_x509
+from zkd.config.tls import authority
 from zkd.plugins.api import AuthFailed, AuthProvider, Origin
-from zkd.tls import authority
 from zkd_auth_x509.subjects import is_name, rfc2253
 
 NOW = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)

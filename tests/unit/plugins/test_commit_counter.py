@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import zkd_commit_counter as counter
-from zkd.jute import records as rec
-from zkd.jute.protocol import Op
-from zkd.jute.txn import TxnHeader, encode
+from zkd.base.jute import records as rec
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.txn import TxnHeader, encode
 from zkd.plugins.api import Change, Commit
 from zkd.server.admin.commits import decode
 

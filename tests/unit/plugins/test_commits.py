@@ -6,10 +6,10 @@ from itertools import product
 
 import pytest
 
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.codec import Malformed
-from zkd.jute.protocol import Op
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.protocol import Op
 from zkd.server.admin.commits import decode, decode_records
 
 NAMED = (*rec.WORLD_ALL, rec.ACL(1, rec.Id("ip", "10.0.0.1")))

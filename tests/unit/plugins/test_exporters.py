@@ -19,12 +19,12 @@ import zkd_metrics_prometheus as prometheus
 import zkd_metrics_statsd as statsd
 from tests.harness.certificates import Authority
 from zkd.base.errors import OperatorError
-from zkd.metrics.registry import Metrics
-from zkd.metrics.render import families
 from zkd.plugins.api import MetricFamily, MetricsExporter, ReadMetrics
 from zkd.plugins.guard import Faults, Provenance
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.exporters import ExporterRunner
+from zkd.telemetry.metrics.registry import Metrics
+from zkd.telemetry.metrics.render import families
 
 DEADLINE_S = 20.0
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zkd.jute.protocol import Perm
+from zkd.base.jute.protocol import Perm
 from zkd.plugins import auth
 from zkd.plugins.api import AuthProvider
 from zkd.plugins.guard import Provenance

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from zkd.jute.codec import Malformed
+from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import Faults, Provenance
 from zkd.plugins.loader import Loaded

@@ -12,8 +12,8 @@ import time
 import pytest
 
 from zkd.base.errors import OperatorError
-from zkd.metrics.instruments import CounterSet
 from zkd.plugins.guard import Faults, Late, Limited, Provenance, described, run_limited
+from zkd.telemetry.metrics.instruments import CounterSet
 
 
 def test_a_call_gives_its_value_or_its_exception() -> None:

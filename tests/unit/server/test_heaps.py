@@ -17,7 +17,7 @@ kept = []
 """
 THREADS = """
 import sys, threading
-from zkd.system.heap import share_one_heap
+from zkd.base.system.heap import share_one_heap
 
 def work():
     with turn:
@@ -34,7 +34,7 @@ print(anonymous_mb() - before)
 """
 SMALL_OBJECTS = """
 import gc, random, sys
-from zkd.system.heap import keep_objects_in_heap, return_free_memory
+from zkd.base.system.heap import keep_objects_in_heap, return_free_memory
 
 earlier = [bytearray(size) for size in range(2000)]
 if "heap" in sys.argv[1]:

@@ -15,9 +15,9 @@ from typing import Any
 
 from tests.harness.raw_stat import RAW_STAT
 from zkd.storage.engine import Engine
-from zkd.storage.reader import Node, TreeReader, open_tree
-from zkd.storage.schema import EMPTY_DIGEST, FRESH_NODES
 from zkd.storage.settings import StorageSettings
+from zkd.storage.treefile.reader import Node, TreeReader, open_tree
+from zkd.storage.treefile.schema import EMPTY_DIGEST, FRESH_NODES
 from zkd.tree.effects import CHANGED, CLOSED, CREATED, DELETED, SESSION, STAT, Effect
 
 CREATE, DELETE, SET, NEW_SESSION, CLOSE, ERROR = 15, 2, 5, -10, -11, -1

@@ -15,19 +15,19 @@ from storage_model import SMALL
 
 from tests.harness import apache, words
 from tests.harness.generations import new_generation
-from zkd.storage.apache_format import (
+from zkd.storage.apache.apache_format import (
     FormatError,
     SnapshotReader,
     open_snapshot,
     read_txn_log,
     write_snapshot,
 )
-from zkd.storage.check import check
+from zkd.storage.apache.snappy import SnappyError, decode_block
 from zkd.storage.engine import Engine
-from zkd.storage.reader import TreeReader, open_tree
-from zkd.storage.replay import replayer
+from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snappy import SnappyError, decode_block
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.txnlog.replay import replayer
 from zkd.tree import acl
 from zkd.tree.digest import MASK, node_digest
 from zkd.tree.settings import TreeSettings

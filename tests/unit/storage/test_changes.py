@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkd.storage.changes import Changes
+from zkd.storage.treefile.changes import Changes
 from zkd.tree.effects import ACL, CHANGED, CREATED
 
 STAT = bytes(68)

@@ -16,7 +16,7 @@ from crash_child import ALONE, MEMBER, grown
 from storage_model import dump, expected, open_engine
 
 from zkd.base.failpoints import NAMES
-from zkd.storage.check import check
+from zkd.storage.repair.check import check
 
 pytestmark = pytest.mark.heavy
 

@@ -12,12 +12,12 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
 from zkd.base.errors import OperatorError
-from zkd.storage.check import check
 from zkd.storage.database import PAGE_BYTES, open_writer
 from zkd.storage.engine import Engine, LogBehind, TreeDamaged
-from zkd.storage.log import LogReader, LogWriter
-from zkd.storage.reader import TreeReader
+from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.txnlog.log import LogReader, LogWriter
 
 NO_RESERVE = replace(SMALL, reserve_bytes=0, flush_interval_s=3600)
 LOG, WAL, MARK = "log/transactions.db", "log/transactions.db-wal", "log/transactions.mark"

@@ -16,11 +16,11 @@ from pathlib import Path
 import pytest
 
 from tests.harness.raw_stat import RAW_STAT
-from zkd.jute.protocol import Op
-from zkd.storage.difference import Difference
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.reader import Node, TreeReader
-from zkd.storage.schema import FRESH_NODES
+from zkd.base.jute.protocol import Op
+from zkd.storage.snapshots.difference import Difference
+from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.reader import Node, TreeReader
+from zkd.storage.treefile.schema import FRESH_NODES
 from zkd.tree import acl as acls
 from zkd.tree import effects as fx
 from zkd.tree import rewrite

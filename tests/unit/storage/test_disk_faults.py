@@ -15,10 +15,12 @@ import pytest
 from faulty_vfs import Faults, faulty
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
-from zkd.storage import database, logkeeper, treewriter
-from zkd.storage.check import check
+from zkd.storage import database
 from zkd.storage.engine import Engine, LogFailed, LogFull
-from zkd.storage.log import LogReader
+from zkd.storage.repair.check import check
+from zkd.storage.treefile import treewriter
+from zkd.storage.txnlog import logkeeper
+from zkd.storage.txnlog.log import LogReader
 
 ON_FAULTY = replace(SMALL, vfs="faulty", flush_interval_s=0.0)
 

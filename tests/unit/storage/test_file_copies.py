@@ -15,11 +15,11 @@ from storage_model import SMALL, Model, effects_of, open_engine, work_until
 from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.storage import identity
-from zkd.storage.check import check
 from zkd.storage.engine import Engine, LogBehind, TreeDamaged
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.restore import ExistingData, restore
+from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings
+from zkd.storage.snapshots.restore import ExistingData, restore
+from zkd.storage.treefile.generation import GenerationWriter
 
 EAGER = replace(SMALL, flush_interval_s=0.0, reserve_bytes=0)
 MEMBER = replace(EAGER, commit_on_append=False, rank=lambda: (0, 3))

@@ -14,8 +14,8 @@ from zkd import testing
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME, find_log, find_mark
-from zkd.storage.log import LogReader
-from zkd.storage.renaming import take_new_names
+from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.txnlog.log import LogReader
 
 JOBS = (
     *("log.*", "*.log", "*log*", "*.log.*", "snapshot.*", "*snapshot*", "snap*", "version-2*"),

@@ -11,8 +11,8 @@ from storage_model import Model, open_engine
 
 from tests.harness.generations import new_generation
 from zkd.config import load
-from zkd.server.frontend.replica import Replica
-from zkd.storage.schema import FRESH_NODES
+from zkd.server.frontend.reading.replica import Replica
+from zkd.storage.treefile.schema import FRESH_NODES
 
 APPLIED: Final = 6
 

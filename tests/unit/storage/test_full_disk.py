@@ -13,9 +13,9 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine
 
 from zkd.base.errors import OperatorError
-from zkd.storage.check import check
 from zkd.storage.engine import Engine, LogFull
-from zkd.storage.reader import open_tree
+from zkd.storage.repair.check import check
+from zkd.storage.treefile.reader import open_tree
 
 pytestmark = pytest.mark.heavy
 

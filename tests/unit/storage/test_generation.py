@@ -20,12 +20,12 @@ from test_engine import random_txns
 from tests.harness.generations import new_generation
 from zkd.base.errors import OperatorError
 from zkd.storage import database
-from zkd.storage.check import check
 from zkd.storage.engine import Engine, TreeDamaged
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.log import LogReader
-from zkd.storage.reader import open_tree, tree_path
-from zkd.storage.schema import FRESH_NODES
+from zkd.storage.repair.check import check
+from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.reader import open_tree, tree_path
+from zkd.storage.treefile.schema import FRESH_NODES
+from zkd.storage.txnlog.log import LogReader
 
 HERE = Path(__file__).parent
 CONFIG = "/zookeeper/config"

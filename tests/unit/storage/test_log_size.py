@@ -11,9 +11,9 @@ import pytest
 from storage_model import Model, open_engine, work_until
 
 from zkd.server.storage.warnings import EarlyWarnings
-from zkd.storage import logkeeper
 from zkd.storage.engine import StorageSettings
-from zkd.storage.log import LogReader
+from zkd.storage.txnlog import logkeeper
+from zkd.storage.txnlog.log import LogReader
 
 MB = 1 << 20
 SHORT = StorageSettings(flush_interval_s=0.0, log_retain=2, reserve_bytes=0)

@@ -10,8 +10,8 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, feed, open_engine, work_until
 from test_engine import random_txns
 
-from zkd.storage.log import LogReader
-from zkd.storage.mark import read_mark
+from zkd.storage.txnlog.log import LogReader
+from zkd.storage.txnlog.mark import read_mark
 
 MEMBER = replace(SMALL, commit_on_append=False, flush_interval_s=0.0, reserve_bytes=0)
 

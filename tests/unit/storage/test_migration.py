@@ -21,12 +21,13 @@ from test_engine import random_txns
 
 from tests.harness.snapshot_files import compress, verify
 from zkd.base import failpoints
-from zkd.storage import formats, migration
-from zkd.storage.check import check
+from zkd.storage import formats
 from zkd.storage.errors import RowDamaged
-from zkd.storage.reader import TreeReader, open_tree
-from zkd.storage.schema import read_meta
-from zkd.storage.snapshot import list_snapshots, opened
+from zkd.storage.repair.check import check
+from zkd.storage.snapshots.snapshot import list_snapshots, opened
+from zkd.storage.treefile import migration
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.treefile.schema import read_meta
 
 HERE = Path(__file__).parent
 MEMBER = replace(SMALL, commit_on_append=False)

@@ -7,8 +7,8 @@ import pytest
 
 from tests.harness.raw_stat import RAW_STAT
 from zkd.storage import formats
-from zkd.storage.counters import TopCounters
-from zkd.storage.noderows import ROWS_AT_ONCE, NodeRows
+from zkd.storage.treefile.counters import TopCounters
+from zkd.storage.treefile.noderows import ROWS_AT_ONCE, NodeRows
 from zkd.tree.effects import CREATED, Effect
 
 

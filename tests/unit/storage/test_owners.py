@@ -9,10 +9,10 @@ import apsw
 import pytest
 
 from tests.harness.raw_stat import RAW_STAT
-from zkd.storage.check import check_tree_file
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.schema import FRESH_NODES
-from zkd.storage.stored_settings import settle_owners
+from zkd.storage.repair.check import check_tree_file
+from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.schema import FRESH_NODES
+from zkd.storage.treefile.stored_settings import settle_owners
 from zkd.tree.ephemeral import CONTAINER_OWNER, ttl_owner
 from zkd.tree.settings import TreeSettings
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from zkd.storage.presence import Presence, keep_young
+from zkd.storage.repair.presence import Presence, keep_young
 
 DAY_S = 86_400
 
@@ -42,7 +42,7 @@ def test_another_inode_of_the_same_open_file_is_no_loss(
     path = tmp_path / "a"
     with path.open("w"):
         presence = Presence([path])
-        monkeypatch.setattr("zkd.storage.presence.identity", lambda path: (1, 2))
+        monkeypatch.setattr("zkd.storage.repair.presence.identity", lambda path: (1, 2))
         assert presence.lost() == []
 
 

@@ -9,11 +9,11 @@ import pytest
 from faulty_vfs import faulty
 from storage_model import Model, feed, open_engine
 
-from zkd.server.frontend.cache import Cache
-from zkd.server.frontend.tree_view import TreeView
+from zkd.server.frontend.reading.cache import Cache
+from zkd.server.frontend.reading.tree_view import TreeView
 from zkd.storage.database import keep_wal
 from zkd.storage.errors import RowDamaged
-from zkd.storage.reader import TreeReader
+from zkd.storage.treefile.reader import TreeReader
 from zkd.tree.settings import TreeSettings
 
 

@@ -12,10 +12,10 @@ import pytest
 from storage_model import Model, feed, open_engine
 
 from tests.harness import small_disk
-from zkd.snapshots.current import open_current, reading_tree
-from zkd.storage.check import check
+from zkd.ops.snapshots.current import open_current, reading_tree
 from zkd.storage.errors import DiskFull
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME
+from zkd.storage.repair.check import check
 from zkd.tree.settings import TreeSettings
 
 NOBODY = 65534

@@ -11,13 +11,13 @@ from cramjam import snappy
 
 from tests.harness.snapshot_files import take
 from zkd.storage import formats
+from zkd.storage.apache.snappy import MAGIC
 from zkd.storage.engine import Engine
 from zkd.storage.files import LOG_NAME
-from zkd.storage.recognition import HEAD_BYTES, NoSnapshot, Recognised, recognise
-from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snappy import MAGIC
-from zkd.storage.snapshot import opened
+from zkd.storage.snapshots.recognition import HEAD_BYTES, NoSnapshot, Recognised, recognise
+from zkd.storage.snapshots.snapshot import opened
+from zkd.storage.txnlog.replay import replayer
 
 VECTORS = Path(__file__).parents[2] / "vectors"
 APACHE = b"ZKSN\0\0\0\2" + bytes(8)

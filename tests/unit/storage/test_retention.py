@@ -11,7 +11,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zkd.storage.retention import DAY_S, HOUR_S, WEEK_S, KeptSnapshot, RetentionRule, superfluous
+from zkd.storage.snapshots.retention import (
+    DAY_S,
+    HOUR_S,
+    WEEK_S,
+    KeptSnapshot,
+    RetentionRule,
+    superfluous,
+)
 
 RULE = RetentionRule(newest=3, hourly=24, daily=7, weekly=4, by_hand_s=7 * DAY_S, room=float("inf"))
 BEGAN_S = 1_800_000_000.0

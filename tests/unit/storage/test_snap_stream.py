@@ -14,13 +14,13 @@ import pytest
 from test_apache_format import EXTENDED, PLAIN, SETTINGS, VECTORS, imported, read, vectors
 
 from zkd.base.errors import OperatorError
-from zkd.storage.apache_format import FormatError
-from zkd.storage.check import check_tree_file
+from zkd.storage.apache.apache_format import FormatError
+from zkd.storage.apache.snap_stream import StreamEnd, read_stream, write_stream
 from zkd.storage.engine import Engine
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.reader import TreeReader, open_tree
-from zkd.storage.replay import replayer
-from zkd.storage.snap_stream import StreamEnd, read_stream, write_stream
+from zkd.storage.repair.check import check_tree_file
+from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.txnlog.replay import replayer
 from zkd.tree import acl
 
 SIGNED = bytes.fromhex("0000000a42656e57617348657265")

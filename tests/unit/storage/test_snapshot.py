@@ -18,12 +18,12 @@ from tests.harness.generations import new_generation
 from tests.harness.snapshot_files import take, verify
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
-from zkd.snapshots import current, taking
-from zkd.storage import snapshot
-from zkd.storage.check import check
+from zkd.ops.snapshots import current, taking
 from zkd.storage.engine import Engine
-from zkd.storage.log import MAX_ZXID, LogReader
-from zkd.storage.snapshot import list_snapshots
+from zkd.storage.repair.check import check
+from zkd.storage.snapshots import snapshot
+from zkd.storage.snapshots.snapshot import list_snapshots
+from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 from zkd.tree.settings import TreeSettings
 
 TREE = TreeSettings()

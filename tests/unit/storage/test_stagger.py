@@ -15,10 +15,11 @@ from storage_model import SMALL, Model, feed, open_engine, work_until
 from zkd import config as configuration
 from zkd.config.derived import rank_among_members, storage_settings
 from zkd.config.servers import Membership
-from zkd.storage import logkeeper, treewriter
 from zkd.storage.database import PAGE_BYTES
 from zkd.storage.engine import Engine
 from zkd.storage.stagger import wait_for_slot
+from zkd.storage.treefile import treewriter
+from zkd.storage.txnlog import logkeeper
 
 TIMES = st.floats(0, 4e9)
 SLOTS = st.sampled_from([0.2, 2 / 3, 30.0])

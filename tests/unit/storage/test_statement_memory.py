@@ -10,9 +10,9 @@ import pytest
 
 from tests.harness.raw_stat import RAW_STAT
 from zkd.storage import formats
-from zkd.storage.counters import TopCounters
-from zkd.storage.log import LogReader, LogWriter
-from zkd.storage.noderows import NodeRows
+from zkd.storage.treefile.counters import TopCounters
+from zkd.storage.treefile.noderows import NodeRows
+from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.tree.effects import CHANGED, CREATED, DELETED, Effect
 
 LARGE = 100_000

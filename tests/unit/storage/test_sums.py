@@ -14,18 +14,18 @@ import pytest
 
 from tests.harness.raw_stat import RAW_STAT
 from zkd.base.errors import OperatorError
-from zkd.jute.protocol import Err
-from zkd.jute.txn import HEADER
+from zkd.base.jute.protocol import Err
+from zkd.base.jute.txn import HEADER
 from zkd.server.admin.console import scans
-from zkd.storage.check import check_tree_file
+from zkd.storage.apache.snap_stream import SIGNATURE, write_stream
 from zkd.storage.errors import LogCorrupt, RowDamaged
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.log import READ_SLICE, LogReader, LogWriter
-from zkd.storage.reader import Node, TreeReader
-from zkd.storage.schema import FRESH_NODES
+from zkd.storage.repair.check import check_tree_file
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snap_stream import SIGNATURE, write_stream
-from zkd.storage.treewriter import TreeWriter
+from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.reader import Node, TreeReader
+from zkd.storage.treefile.schema import FRESH_NODES
+from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.txnlog.log import READ_SLICE, LogReader, LogWriter
 from zkd.tree import acl as acls
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.settings import TreeSettings

@@ -16,8 +16,7 @@ from storage_model import SMALL, Model, dump, effects_of, expected, feed, open_e
 from tests.harness.snapshot_files import take
 from zkd import cli
 from zkd.base.errors import OperatorError
-from zkd.storage import aside, identity
-from zkd.storage.aside import Folders, take_back
+from zkd.storage import identity
 from zkd.storage.files import (
     LOG_NAME,
     MARK_NAME,
@@ -26,13 +25,15 @@ from zkd.storage.files import (
     DiskReserve,
     pending_restore,
 )
-from zkd.storage.log import LogReader
-from zkd.storage.reader import TreeReader
-from zkd.storage.renewal import NEW_IDENTITY
-from zkd.storage.restore import ExistingData, Restored, restore
-from zkd.storage.retention import by_hand_mark
+from zkd.storage.repair import aside
+from zkd.storage.repair.aside import Folders, take_back
 from zkd.storage.settings import StorageSettings
-from zkd.storage.undo import Undone, undo
+from zkd.storage.snapshots.renewal import NEW_IDENTITY
+from zkd.storage.snapshots.restore import ExistingData, Restored, restore
+from zkd.storage.snapshots.retention import by_hand_mark
+from zkd.storage.snapshots.undo import Undone, undo
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.txnlog.log import LogReader
 
 LAZY = replace(SMALL, flush_interval_s=3600.0)
 MEMBER = replace(LAZY, commit_on_append=False)

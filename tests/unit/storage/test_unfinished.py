@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from zkd.archive.store import FolderStore
-from zkd.snapshots import taking as snapshots
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.snapshots import taking as snapshots
 from zkd.storage.unfinished import claimed
 
 HIDDEN = 999_999_999

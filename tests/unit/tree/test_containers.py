@@ -10,8 +10,8 @@ import random
 import pytest
 from tree_support import TTL_OWNER, Server, raw_stat
 
-from zkd.jute.codec import string
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute.codec import string
+from zkd.base.jute.protocol import Err, Op
 from zkd.tree.containers import ContainerManager, ContainerSettings, is_candidate
 from zkd.tree.settings import TreeSettings
 from zkd.tree.wall_clock import WallClock

@@ -3,10 +3,10 @@
 import pytest
 
 from tests.harness import wire
+from zkd.base.jute.protocol import Op
 from zkd.config import load
 from zkd.config.loader import examine
 from zkd.config.redaction import shown
-from zkd.jute.protocol import Op
 from zkd.plugins.checking import check_plugins
 from zkd.tree import acl as acls
 from zkd.tree.default_acls import DefaultAcl, DefaultAcls

@@ -6,7 +6,7 @@ import pytest
 from tree_support import SESSION, Registry, Server
 
 from tests.harness import wire
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute.protocol import Err, Op
 from zkd.tree.prepare import Preparer
 from zkd.tree.state import TreeState
 

@@ -6,7 +6,7 @@ import pytest
 from tree_support import Server, create_op
 
 from tests.harness.multis import encode_multi
-from zkd.jute.protocol import Op
+from zkd.base.jute.protocol import Op
 from zkd.tree import effects as fx
 
 

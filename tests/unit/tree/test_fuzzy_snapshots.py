@@ -18,17 +18,17 @@ import pytest
 from tree_support import OPEN, OTHER, SESSION, SUPER, MemoryBase, Server, entry
 
 from tests.harness.multis import encode_multi
-from zkd.jute import records as rec
-from zkd.jute.codec import buffer, int_, long, string
-from zkd.jute.protocol import Op
-from zkd.server.frontend.cache import Cache
-from zkd.server.frontend.tree_view import TreeView
-from zkd.storage.check import check_tree_file
-from zkd.storage.generation import GenerationWriter
-from zkd.storage.reader import TreeReader
+from zkd.base.jute import records as rec
+from zkd.base.jute.codec import buffer, int_, long, string
+from zkd.base.jute.protocol import Op
+from zkd.server.frontend.reading.cache import Cache
+from zkd.server.frontend.reading.tree_view import TreeView
+from zkd.storage.apache.snap_stream import SIGNATURE, read_stream
+from zkd.storage.repair.check import check_tree_file
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snap_stream import SIGNATURE, read_stream
-from zkd.storage.treewriter import TreeWriter
+from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.treewriter import TreeWriter
 from zkd.tree import effects as fx
 from zkd.tree import quota
 from zkd.tree.settings import TreeSettings

@@ -9,8 +9,8 @@ import pytest
 from tree_support import ALICE, ANYONE, MemoryBase, Registry, Server, entry
 
 from tests.harness.multis import encode_multi
-from zkd.jute import records as rec
-from zkd.jute.protocol import Err, Op, Perm
+from zkd.base.jute import records as rec
+from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.tree import acl as acls
 from zkd.tree import rewrite, screen
 from zkd.tree.prepare import TRUSTED

@@ -14,8 +14,8 @@ import pytest
 from tree_support import ALICE, ANYONE, OPEN, OTHER, SESSION, Server, entry, stat_of
 
 from tests.harness.multis import encode_multi
-from zkd.jute import records as rec
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute import records as rec
+from zkd.base.jute.protocol import Err, Op
 from zkd.tree.settings import TreeSettings
 
 ALICES = (entry(31, "digest", "alice:hash"),)

@@ -17,10 +17,10 @@ from tree_support import (
 )
 
 from tests.harness.multis import encode_multi
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.codec import buffer, int_, long, string
-from zkd.jute.protocol import Err, Op, Perm
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.codec import buffer, int_, long, string
+from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.tree import acl as acls
 from zkd.tree.apply import process
 from zkd.tree.effects import CHANGED, CREATED

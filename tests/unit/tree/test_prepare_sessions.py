@@ -12,10 +12,10 @@ from tree_support import (
 )
 
 from tests.harness.multis import encode_multi
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.codec import buffer, int_, string
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.codec import buffer, int_, string
+from zkd.base.jute.protocol import Err, Op
 from zkd.tree import effects as fx
 from zkd.tree.settings import TreeSettings
 

@@ -12,9 +12,9 @@ import pytest
 from tree_support import OPEN, MemoryBase, Server, stat_of
 
 from tests.harness.multis import encode_multi
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.protocol import Err, Op
 from zkd.tree import effects as fx
 from zkd.tree import quota
 from zkd.tree.settings import TreeSettings

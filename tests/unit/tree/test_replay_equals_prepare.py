@@ -13,8 +13,8 @@ import pytest
 from tree_support import ALICE, ANYONE, OPEN, OTHER, SESSION, MemoryBase, Server, entry, stat_of
 
 from tests.harness.multis import encode_multi
-from zkd.jute import records as rec
-from zkd.jute.protocol import Op
+from zkd.base.jute import records as rec
+from zkd.base.jute.protocol import Op
 from zkd.tree.prepare import Prepared
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState

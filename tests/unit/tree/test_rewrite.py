@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from tree_support import ANYONE, SUPER, MemoryBase, Server
 
-from zkd.jute import txn
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute import txn
+from zkd.base.jute.protocol import Err, Op
 from zkd.tree import acl as acls
 from zkd.tree import effects as fx
 from zkd.tree import rewrite as rw

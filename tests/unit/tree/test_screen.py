@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.tree.tree_support import ALICE, ANYONE, OPEN, SUPER, Registry, Server, entry
-from zkd.jute import records as rec
-from zkd.jute.codec import buffer, int_, string
-from zkd.jute.protocol import Err, Op, Perm
+from zkd.base.jute import records as rec
+from zkd.base.jute.codec import buffer, int_, string
+from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.storage.errors import RowDamaged
 from zkd.tree.screen import refusal
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tree_support import ALICE, ANYONE, Server, entry
 
-from zkd.jute.protocol import Err, Perm
+from zkd.base.jute.protocol import Err, Perm
 from zkd.tree.tenants import Tenant
 
 SHOP = Tenant("shop", ("/apps/shop",), (("digest", "alice"), ("ip", "10.0.0.0/8")), data_bytes=9)

@@ -7,8 +7,8 @@ import struct
 import pytest
 from tree_support import ALICE, ANYONE, SUPER, TTL_OWNER, Registry, raw_stat, stat_of
 
-from zkd.jute.codec import Malformed, Reader
-from zkd.jute.protocol import Err, Perm
+from zkd.base.jute.codec import Malformed, Reader
+from zkd.base.jute.protocol import Err, Perm
 from zkd.tree import acl, ephemeral, paths
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.settings import TreeSettings

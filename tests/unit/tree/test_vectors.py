@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from tree_support import VECTORS, MemoryBase, Node, Registry, raw_stat
 
-from zkd.jute import txn
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute import txn
+from zkd.base.jute.protocol import Err, Op
 from zkd.tree import effects as fx
 from zkd.tree.digest import node_digest
 from zkd.tree.prepare import Preparer

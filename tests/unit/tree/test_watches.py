@@ -12,7 +12,7 @@ from collections.abc import Iterable
 import pytest
 from tree_support import raw_stat
 
-from zkd.jute.protocol import Err, WatcherType
+from zkd.base.jute.protocol import Err, WatcherType
 from zkd.tree import effects as fx
 from zkd.tree import watches
 from zkd.tree.effects import Effect

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.harness.raw_stat import RAW_STAT
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.codec import buffer, int_, string
-from zkd.jute.protocol import Op
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.codec import buffer, int_, string
+from zkd.base.jute.protocol import Op
 from zkd.tree import effects as fx
 from zkd.tree.acl import READ_ONLY, Identity
 from zkd.tree.effects import Effect

@@ -18,9 +18,9 @@ from collections.abc import Callable, Sequence
 
 from zkd.config.servers import Membership
 from zkd.zab import zxid
-from zkd.zab.election import ConnectAll, Decided, Election, Output, SendNotification
+from zkd.zab.electing.election import ConnectAll, Decided, Election, Output, SendNotification
+from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.quorum import verifier_of
-from zkd.zab.votes import Notification, ServerState
 
 PATIENCE_MS = 1500  # for a quorum of followers, or for the leader to lead
 ROUND_MS = 50  # between two looks at the role

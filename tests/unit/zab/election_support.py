@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from zkd.config.servers import Membership, parse_server
-from zkd.zab.election import Decided, Election, Output, SendNotification
-from zkd.zab.votes import Notification, ServerState
+from zkd.zab.electing.election import Decided, Election, Output, SendNotification
+from zkd.zab.electing.votes import Notification, ServerState
 
 LOOKING, FOLLOWING, LEADING, OBSERVING = ServerState
 

@@ -6,10 +6,10 @@ from tests.unit.zab.test_leader import joined, leading
 from tests.zab.group import membership
 from tests.zab.hand import Hand, ack_epoch, bare, leader_info, of, sent
 from tests.zab.rows import Rows, z
-from zkd.jute.quorum import Kind, LearnerInfo, Packet, differs
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, differs
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.votes import NOBODY, Notification, ServerState
+from zkd.zab.electing.votes import NOBODY, Notification, ServerState
 
 PROPOSED = z("2:1")
 

@@ -14,13 +14,13 @@ from tests.zab.rows import rows
 from zkd.config.servers import Membership, PeerAddress
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.election import Election
-from zkd.zab.establish import Phase
-from zkd.zab.leader import Leader
-from zkd.zab.lists import Served
+from zkd.zab.electing.election import Election
+from zkd.zab.electing.lists import Served
+from zkd.zab.electing.votes import NOBODY, Notification, ServerState
+from zkd.zab.leading.establish import Phase
+from zkd.zab.leading.leader import Leader
 from zkd.zab.peer import Peer
 from zkd.zab.settings import Standing
-from zkd.zab.votes import NOBODY, Notification, ServerState
 
 LOOKING = ServerState.LOOKING
 OLD, NEW = [1, 2, 3], [1, 2, 3, 4, 5]

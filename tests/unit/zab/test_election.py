@@ -22,7 +22,7 @@ from election_support import (
     started,
 )
 
-from zkd.zab.election import (
+from zkd.zab.electing.election import (
     ConnectAll,
     Decided,
     Election,
@@ -30,8 +30,8 @@ from zkd.zab.election import (
     SeenLooking,
     SendNotification,
 )
-from zkd.zab.lists import Served
-from zkd.zab.votes import NOBODY, Notification, ServerState, Vote
+from zkd.zab.electing.lists import Served
+from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote
 from zkd.zab.zxid import LOWEST
 
 # ---- the start of a round

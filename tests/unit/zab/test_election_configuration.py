@@ -28,7 +28,7 @@ from election_support import (
 )
 
 from zkd.config.servers import Membership, parse_membership
-from zkd.zab.election import (
+from zkd.zab.electing.election import (
     Decided,
     Election,
     ElectionSettings,
@@ -36,8 +36,8 @@ from zkd.zab.election import (
     SendNotification,
     UnusableConfiguration,
 )
-from zkd.zab.lists import Served, text_with
-from zkd.zab.votes import NOBODY, Notification, ServerState, Vote
+from zkd.zab.electing.lists import Served, text_with
+from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote
 from zkd.zab.zxid import LOWEST
 
 VECTORS = Path(__file__).parents[2] / "vectors" / "fle-messages.json"

@@ -12,7 +12,7 @@ import pytest
 from election_group import Group
 
 from zkd.config.servers import Membership, parse_server
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import ServerState
 
 HEALED_MS = 150_000  # two of the longest polls, and some
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.zab.group import Group
-from zkd.jute.quorum import Kind
+from zkd.base.jute.quorum import Kind
 from zkd.zab import outputs as o
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import ServerState
 
 
 def settled(group: Group, *sids: int) -> bool:

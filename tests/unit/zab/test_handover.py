@@ -11,10 +11,10 @@ from tests.unit.zab.test_identities import OURS
 from tests.unit.zab.test_reconfiguration import ack, leading, propose
 from tests.zab.group import membership_of
 from tests.zab.hand import SETTINGS, Hand, bare, leader_info, new_leader, of, sent
-from zkd.jute.quorum import Kind, Packet, appoint
+from zkd.base.jute.quorum import Kind, Packet, appoint
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.votes import Notification, ServerState
+from zkd.zab.electing.votes import Notification, ServerState
 
 ANSWER = bare(Kind.HAND_OVER, 0)
 PROMPT = replace(SETTINGS, election=replace(SETTINGS.election, brief_ms=20))

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from zkd.jute.codec import Malformed
-from zkd.jute.election import OVER, Doubt, Notification
-from zkd.jute.neighbours import delay, read_delay
-from zkd.jute.quorum import Kind, beat
-from zkd.zab.heartbeats import REMEMBERED_MS, Heartbeats
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.election import OVER, Doubt, Notification
+from zkd.base.jute.neighbors import delay, read_delay
+from zkd.base.jute.quorum import Kind, beat
+from zkd.zab.leading.heartbeats import REMEMBERED_MS, Heartbeats
 from zkd.zab.settings import Settings
 
 SETTINGS = Settings(heartbeat_timeout_ms=1000)

@@ -10,17 +10,17 @@ from tests.zab.group import membership, membership_of
 from tests.zab.hand import SETTINGS, Hand, ack_epoch, bare, leader_info, new_leader, of, sent
 from tests.zab.rows import rows, z
 from zkd.base.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
+from zkd.base.jute.quorum import Kind, LearnerInfo
 from zkd.config.servers import parse_membership
-from zkd.jute.quorum import Kind, LearnerInfo
 from zkd.zab import identities
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.admission import UNKNOWN, UNNAMED
-from zkd.zab.election import MUST_NOT_VOTE
-from zkd.zab.empty_voters import awaited
-from zkd.zab.lists import Served, lists_in, share_a_server, text_with
+from zkd.zab.electing.election import MUST_NOT_VOTE
+from zkd.zab.electing.empty_voters import awaited
+from zkd.zab.electing.lists import Served, lists_in, share_a_server, text_with
+from zkd.zab.electing.votes import Notification, ServerState
+from zkd.zab.leading.admission import UNKNOWN, UNNAMED
 from zkd.zab.quorum import verifier_of
-from zkd.zab.votes import Notification, ServerState
 
 NONE = EnsembleIdentity()
 OURS = EnsembleIdentity("a" * 16, settled=True)

@@ -11,11 +11,11 @@ from tests.harness.variants import slow
 from tests.unit.zab import test_silent_leader
 from tests.unit.zab.test_silent_leader import SETTINGS, outputs, roles, sever
 from tests.zab.group import Group
-from zkd.jute.election import OVER
-from zkd.zab import catch_up
+from zkd.base.jute.election import OVER
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import ServerState
+from zkd.zab.learning import catch_up
 
 BOUND_MS = 3000
 FOR_EVER_MS = 10**9

@@ -18,7 +18,7 @@ from tests.zab.bodies import reconfiguration
 from tests.zab.checks import is_quorum
 from tests.zab.group import SETTINGS, Group, membership, membership_of
 from zkd.config.servers import Membership
-from zkd.zab.catch_up import Phase
+from zkd.zab.learning.catch_up import Phase
 
 ENABLED = replace(
     SETTINGS, reconfig_enabled=True, election=replace(SETTINGS.election, reconfig_enabled=True)

@@ -10,14 +10,14 @@ import pytest
 from tests.zab.group import membership
 from tests.zab.hand import Hand, ack_epoch, bare, of, sent
 from tests.zab.rows import rows, z
-from zkd.jute.protocol import Op
-from zkd.jute.quorum import Kind, request, revalidate, revalidated, touches
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.quorum import Kind, request, revalidate, revalidated, touches
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.faults import DriverFault
-from zkd.zab.leader import Leader
+from zkd.zab.leading.leader import Leader
 from zkd.zab.settings import Settings
-from zkd.zab.votes import ServerState
 from zkd.zab.zxid import COUNTER_MAX
 
 

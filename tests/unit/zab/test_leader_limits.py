@@ -12,10 +12,10 @@ import pytest
 from tests.zab.group import membership
 from tests.zab.hand import SETTINGS, Hand, ack_epoch, bare, of, sent
 from tests.zab.rows import rows, z
-from zkd.jute.quorum import Kind
+from zkd.base.jute.quorum import Kind
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.votes import Notification, ServerState
+from zkd.zab.electing.votes import Notification, ServerState
 
 # ---- syncs at a time
 

@@ -23,11 +23,11 @@ from tests.zab.hand import (
     sent,
 )
 from tests.zab.rows import Rows, rows, z
-from zkd.jute.quorum import Kind, revalidate, revalidated
+from zkd.base.jute.quorum import Kind, revalidate, revalidated
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.faults import DriverFault
-from zkd.zab.votes import ServerState
 
 
 def discovered(hand: Hand, epoch: int) -> Hand:

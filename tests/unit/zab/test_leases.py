@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkd.zab.leases import GRACE_MS, NEVER, Leases
+from zkd.zab.sessions.leases import GRACE_MS, NEVER, Leases
 
 
 def leased(timeout_ms: int = 3000) -> Leases:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.zab.group import membership_of
 from zkd.config.servers import Membership, PeerAddress, parse_membership
-from zkd.zab.lists import (
+from zkd.zab.electing.lists import (
     Served,
     begun,
     established,

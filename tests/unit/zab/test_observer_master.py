@@ -7,8 +7,8 @@ import pytest
 from tests.zab.group import membership
 from tests.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader, of, proposals, sent
 from tests.zab.rows import rows, z
-from zkd.jute.protocol import Op
-from zkd.jute.quorum import Kind, LearnerInfo, request, revalidate, revalidated, touches
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.quorum import Kind, LearnerInfo, request, revalidate, revalidated, touches
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.settings import Settings

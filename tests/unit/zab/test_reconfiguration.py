@@ -13,15 +13,15 @@ from tests.zab.bodies import reconfiguration
 from tests.zab.group import membership, membership_of
 from tests.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader, of, sent
 from tests.zab.rows import rows, z
+from zkd.base.jute.quorum import Kind, Packet
 from zkd.config.servers import Membership, PeerAddress
-from zkd.jute.quorum import Kind, Packet
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.faults import PeerFault
 from zkd.zab.peer import Peer
 from zkd.zab.reconfiguration import last_configuration, next_leader, stays_leader
 from zkd.zab.settings import Settings, Standing
-from zkd.zab.votes import ServerState
 
 SETTINGS = Settings(tick_ms=1000, reconfig_enabled=True)
 OLD = replace(membership(3), version=z("1:0"))

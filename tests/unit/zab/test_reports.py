@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from tests.zab.group import membership
 from tests.zab.hand import SETTINGS, Hand, ack_epoch, leader_info, of, sent
-from zkd.jute.quorum import Kind, Packet, touches
+from zkd.base.jute.quorum import Kind, Packet, touches
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.settings import Settings

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from zkd.jute.protocol import Op
-from zkd.zab.resumption import (
+from zkd.base.jute.protocol import Op
+from zkd.zab.sessions.resumption import (
     NO_REQUEST,
     UNKNOWN,
     answered,

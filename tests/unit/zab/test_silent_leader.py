@@ -8,13 +8,13 @@ from dataclasses import replace
 import pytest
 
 from tests.zab.group import Group, membership_of
-from zkd.jute.election import OVER, SILENT, Doubt
-from zkd.jute.quorum import Kind
+from zkd.base.jute.election import OVER, SILENT, Doubt
+from zkd.base.jute.quorum import Kind
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.election import ElectionSettings
+from zkd.zab.electing.election import ElectionSettings
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.settings import Settings
-from zkd.zab.votes import ServerState
 
 SETTINGS = Settings(side_connections=True)
 SYNC_MS = SETTINGS.sync_ms

@@ -17,10 +17,10 @@ from tests.zab.hand import (
     proposals,
     sent,
 )
-from zkd.jute.quorum import Kind, read_appointed
+from zkd.base.jute.quorum import Kind, read_appointed
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.votes import Notification, ServerState
+from zkd.zab.electing.votes import Notification, ServerState
 
 FIRST = 1 << 32 | 1
 STEP_MS = SETTINGS.tick_ms // 4

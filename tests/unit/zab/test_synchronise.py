@@ -9,8 +9,8 @@ from __future__ import annotations
 import pytest
 
 from tests.zab.rows import Rows, rows, z
-from zkd.jute.quorum import Kind
-from zkd.zab.synchronise import Decision, Limits, count_rows, decide
+from zkd.base.jute.quorum import Kind
+from zkd.zab.leading.synchronize import Decision, Limits, count_rows, decide
 
 SNAP = Decision(Kind.SNAP, 0, 0)
 ANY = Limits(1000, -1)

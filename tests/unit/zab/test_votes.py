@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
+from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote, is_better, same, tally
 from zkd.zab.quorum import Hierarchical, Majority
-from zkd.zab.votes import NOBODY, Notification, ServerState, Vote, is_better, same, tally
 from zkd.zab.zxid import LOWEST
 
 THREE = Majority(frozenset({1, 2, 3}))

@@ -9,12 +9,12 @@ import pytest
 from tests.zab.group import SETTINGS, TICK, Group, membership
 from tests.zab.hand import Hand, bare, leader_info, new_leader, of
 from tests.zab.rows import rows, z
-from zkd.jute import neighbours as wire
-from zkd.jute import records as rec
-from zkd.jute import txn
-from zkd.jute.neighbours import RELAYED_VERSION, Stage, Status
-from zkd.jute.protocol import Op
-from zkd.jute.quorum import Kind, LearnerInfo, request, revalidate, revalidated
+from zkd.base.jute import neighbors as wire
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.neighbors import RELAYED_VERSION, Stage, Status
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.quorum import Kind, LearnerInfo, request, revalidate, revalidated
 from zkd.server.peer.member import lag
 from zkd.server.peer.member.status import Followers
 from zkd.zab import inputs as i

@@ -18,8 +18,8 @@ import pytest
 
 from tests.zab.hand import Hand, of, sent
 from tests.zab.rows import rows, z
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, PacketDecoder
 from zkd.config.servers import Membership, parse_membership
-from zkd.jute.quorum import Kind, LearnerInfo, Packet, PacketDecoder
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.settings import Settings

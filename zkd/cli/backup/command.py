@@ -9,18 +9,18 @@ from typing import Any
 
 import click
 
-from zkd.backup.job import BackupJob
-from zkd.backup.ranges import ranges
-from zkd.backup.rounds import Follower, Rounds, warnings_of
-from zkd.backup.sending import Round, Sender
 from zkd.base.escape import printable
 from zkd.base.units import plural, size
 from zkd.cli import explain, options, tables
 from zkd.cli.backup.destination import with_backup, with_job
 from zkd.cli.progress import bar
-from zkd.local.authors import newest_callers
-from zkd.local.processes import committed_of
-from zkd.snapshots.taking import NICENESS
+from zkd.ops.backup.job import BackupJob
+from zkd.ops.backup.ranges import ranges
+from zkd.ops.backup.rounds import Follower, Rounds, warnings_of
+from zkd.ops.backup.sending import Round, Sender
+from zkd.ops.local.authors import newest_callers
+from zkd.ops.local.processes import committed_of
+from zkd.ops.snapshots.taking import NICENESS
 
 _TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots", "files", "size")
 

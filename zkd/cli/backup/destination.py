@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import click
 
-from zkd.backup.job import job_of
+from zkd.base.system import rights
 from zkd.cli import options
-from zkd.client.target import Target
-from zkd.system import rights
+from zkd.ops.backup.job import job_of
+from zkd.ops.client.target import Target
 
 _COMMANDS: Final = {
     "put": "Shell command that stores its standard input as the file {name}.",

@@ -10,18 +10,18 @@ from typing import Final
 
 import click
 
-from zkd.archive.history import time_text
-from zkd.backup import verification
-from zkd.backup.job import BackupJob
-from zkd.backup.verification import Verdict
 from zkd.base.escape import printable
+from zkd.base.system.termination import unwound_on_sigterm
 from zkd.base.units import duration, plural
 from zkd.cli import options
 from zkd.cli.backup.destination import with_backup
 from zkd.cli.progress import bar
-from zkd.local.processes import committed_of
-from zkd.snapshots.taking import NICENESS
-from zkd.system.termination import unwound_on_sigterm
+from zkd.ops.archive.history import time_text
+from zkd.ops.backup import verification
+from zkd.ops.backup.job import BackupJob
+from zkd.ops.backup.verification import Verdict
+from zkd.ops.local.processes import committed_of
+from zkd.ops.snapshots.taking import NICENESS
 
 _MEND: Final = (
     "copy the files again, or remove the damaged files and run `zkd backup`, which resends what "

@@ -10,8 +10,8 @@ import click
 from zkd import config as configuration
 from zkd.base.escape import printable
 from zkd.cli import options
-from zkd.container import dropped, files
-from zkd.container.health import fault
+from zkd.ops.container import dropped, files
+from zkd.ops.container.health import fault
 
 _ID_FROM_HOSTNAME = click.option(
     "--id-from-hostname",

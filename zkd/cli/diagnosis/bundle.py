@@ -11,8 +11,8 @@ import click
 
 from zkd.base.errors import OperatorError
 from zkd.cli import options, terminal
-from zkd.client.target import Target
-from zkd.local.server_files import is_configuration
+from zkd.ops.client.target import Target
+from zkd.ops.local.server_files import is_configuration
 
 ENDINGS: Final = (".tar.gz", ".tgz")
 
@@ -37,7 +37,7 @@ def bundle(
     Run it on the server's host, as the server's user or as root. The server may be running, hung or
     stopped. The command lists whatever it could not collect.
     """
-    from zkd.diagnosis.bundle import write_bundle
+    from zkd.ops.diagnosis.bundle import write_bundle
 
     file, server = _file_and_server(paths)
     if server is not None:

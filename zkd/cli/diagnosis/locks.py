@@ -12,8 +12,8 @@ from zkd.base.escape import printable
 from zkd.base.units import duration, plural
 from zkd.cli import options, terminal
 from zkd.cli.tables import show
-from zkd.client.target import Target
-from zkd.diagnosis.lock_report import held_locks
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.lock_report import held_locks
 
 SHOWN_MAX: Final = 60
 """Characters of an identity in the table."""

@@ -11,14 +11,14 @@ from rich.cells import cell_len
 from rich.text import Text
 
 from zkd.base.escape import printable
+from zkd.base.jute.names import op_name
 from zkd.base.units import duration, plural, size
 from zkd.cli import terminal
 from zkd.cli.tables import plain
-from zkd.diagnosis.figures import Figures, Timing
-from zkd.jute.names import op_name
-from zkd.logs.format import stamp
-from zkd.status.events import Event
-from zkd.status.top import Row, TopLists
+from zkd.ops.diagnosis.figures import Figures, Timing
+from zkd.telemetry.logs.format import stamp
+from zkd.telemetry.status.events import Event
+from zkd.telemetry.status.top import Row, TopLists
 
 PROBLEMS_MAX: Final = 3
 GAP: Final = 3

@@ -10,14 +10,14 @@ from typing import Final
 
 import click
 
-from zkd.archive.history import Moment
 from zkd.base.escape import printable
 from zkd.cli import options, terminal
-from zkd.client.target import Target
-from zkd.diagnosis.events import events_of
-from zkd.logs.event_feed import KINDS
-from zkd.logs.format import stamp
-from zkd.status.events import Event
+from zkd.ops.archive.history import Moment
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.events import events_of
+from zkd.telemetry.logs.event_feed import KINDS
+from zkd.telemetry.logs.format import stamp
+from zkd.telemetry.status.events import Event
 
 _COLOURS: Final = {"warning": "yellow", "error": "red"}
 _MISDATED: Final = " (dated in the future: the clock was set back)"

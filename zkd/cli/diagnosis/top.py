@@ -19,10 +19,10 @@ from rich.console import Console
 
 from zkd.cli import options
 from zkd.cli.diagnosis.screen import screen
-from zkd.client.target import Target
-from zkd.diagnosis.readings import ANSWER_S
-from zkd.diagnosis.watcher import Watcher
-from zkd.local.members import TIMEOUT_S
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.readings import ANSWER_S
+from zkd.ops.diagnosis.watcher import Watcher
+from zkd.ops.local.members import TIMEOUT_S
 
 KEY_WAIT_S: Final = 0.1
 ONCE_LINES: Final = 60

@@ -10,12 +10,13 @@ import click
 
 from zkd.base.escape import printable
 from zkd.cli import options
-from zkd.client.target import Target
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership
-from zkd.ensemble import changes, first_configuration
-from zkd.ensemble.changes import MembershipChange, Place
-from zkd.ensemble.member import Member
-from zkd.ensemble.reconfigure import (
+from zkd.config.tls.sets import sets_of
+from zkd.ops.client.target import Target
+from zkd.ops.ensemble import changes, first_configuration
+from zkd.ops.ensemble.changes import MembershipChange, Place
+from zkd.ops.ensemble.member import Member
+from zkd.ops.ensemble.reconfigure import (
     ALLOW_PLAIN,
     Make,
     Plan,
@@ -24,9 +25,8 @@ from zkd.ensemble.reconfigure import (
     plan_of,
     wait_for_all,
 )
-from zkd.ensemble.strength import strength_of
-from zkd.ensemble.survey import members_of
-from zkd.tls.sets import sets_of
+from zkd.ops.ensemble.strength import strength_of
+from zkd.ops.ensemble.survey import members_of
 
 _LINE = "HOST:QUORUM_PORT:ELECTION_PORT[:observer][;CLIENT_PORT]"
 _changing = options.together(

@@ -10,8 +10,8 @@ from zkd.cli.ensemble.create import create, install
 from zkd.cli.ensemble.recover import fork, recover
 from zkd.cli.ensemble.restart import restart, upgrade
 from zkd.cli.ensemble.table import as_object, print_table
-from zkd.client.target import Target
-from zkd.ensemble.survey import survey
+from zkd.ops.client.target import Target
+from zkd.ops.ensemble.survey import survey
 
 
 class _StatusByDefault(click.Group):

@@ -11,14 +11,14 @@ from click.core import ParameterSource
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.system.service_user import SERVICE_CONFIGS
 from zkd.cli import options
-from zkd.ensemble.secured import creation, installation, names
-from zkd.ensemble.secured.creation import Written
-from zkd.ensemble.secured.directory import is_new
-from zkd.ensemble.secured.texts import Choices
-from zkd.local.units import STATE
-from zkd.system.service_user import SERVICE_CONFIGS
-from zkd.tls.authority import DAYS
+from zkd.config.tls.authority import DAYS
+from zkd.ops.ensemble.secured import creation, installation, names
+from zkd.ops.ensemble.secured.creation import Written
+from zkd.ops.ensemble.secured.directory import is_new
+from zkd.ops.ensemble.secured.texts import Choices
+from zkd.ops.local.units import STATE
 
 _PORT = click.IntRange(1, 65535)
 

@@ -13,16 +13,16 @@ import click
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.system import rights
 from zkd.base.units import duration
 from zkd.cli import options
-from zkd.client.target import Target
 from zkd.config import Config
-from zkd.ensemble import recovery
-from zkd.ensemble.losses import Held, Losses
-from zkd.local.server_files import require_folders
-from zkd.snapshots.origin import seal_history
-from zkd.storage.separation import fork as fork_data
-from zkd.system import rights
+from zkd.ops.client.target import Target
+from zkd.ops.ensemble import recovery
+from zkd.ops.ensemble.losses import Held, Losses
+from zkd.ops.local.server_files import require_folders
+from zkd.ops.snapshots.origin import seal_history
+from zkd.storage.snapshots.separation import fork as fork_data
 
 
 @click.command()

@@ -11,10 +11,10 @@ import click
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import options
-from zkd.client.target import Target
-from zkd.ensemble.member import Ensemble, Member
-from zkd.ensemble.rolling import BY_SSH, COMMAND_TIMEOUT_S, WAIT_S, NotBack, Rolling
-from zkd.ensemble.strength import strength_of
+from zkd.ops.client.target import Target
+from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.rolling import BY_SSH, COMMAND_TIMEOUT_S, WAIT_S, NotBack, Rolling
+from zkd.ops.ensemble.strength import strength_of
 
 
 def _numbers(_: click.Context, option: click.Parameter, value: str | None) -> set[int]:

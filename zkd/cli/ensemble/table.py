@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from zkd.client.addresses import DEFAULT_PORT
-from zkd.ensemble.member import Ensemble, Member
-from zkd.ensemble.strength import strength_of
+from zkd.ops.client.addresses import DEFAULT_PORT
+from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.strength import strength_of
 
 _UNITS = "KMGT"
 TITLES = ("", "Server", "Role", "Zxid", "Lag", "Epoch", "ms", "Version", "Clients", "Disk")

@@ -9,18 +9,18 @@ from typing import Any, Final
 
 import click
 
-from zkd.archive.changes import HistoryEntry
-from zkd.archive.history import Moment, time_text
-from zkd.archive.timeline import Span
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.jute.names import OP_NAMES, ZNODE_WRITES, op_name
 from zkd.cli import options, terminal
 from zkd.cli.rows import RowPrinter
 from zkd.cli.znodes import data_fields, data_text
-from zkd.client.target import Target
-from zkd.diagnosis.member_callers import with_callers
-from zkd.jute.names import OP_NAMES, ZNODE_WRITES, op_name
-from zkd.local.authors import with_authors
+from zkd.ops.archive.changes import HistoryEntry
+from zkd.ops.archive.history import Moment, time_text
+from zkd.ops.archive.timeline import Span
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.member_callers import with_callers
+from zkd.ops.local.authors import with_authors
 
 _LINE: Final = "{:<24}  {:<11}  {:<7}  {:>7}  {:>7}  {:<17}  {:<21}  {:<16}  {}"
 _TITLES: Final = ("Time", "Zxid", "Op", "Version", "Bytes", "Session", "Client", "Identity", "Path")

@@ -12,19 +12,19 @@ from typing import Final
 
 import click
 
-from zkd.archive.history import Moment, Point
-from zkd.archive.replay import no_such_znode
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.omitted import is_omitted
+from zkd.base.system.termination import unwound_on_sigterm
 from zkd.cli import options
 from zkd.cli.progress import bar
 from zkd.cli.znodes import data_text, difference_line, print_differences_json, print_node
-from zkd.client.target import Target
-from zkd.client.trees import past_tree, subtree_nodes
-from zkd.diagnosis.znodes import Counts, differences
-from zkd.storage.reader import TreeReader
-from zkd.system.termination import unwound_on_sigterm
+from zkd.ops.archive.history import Moment, Point
+from zkd.ops.archive.replay import no_such_znode
+from zkd.ops.client.target import Target
+from zkd.ops.client.trees import past_tree, subtree_nodes
+from zkd.ops.diagnosis.znodes import Counts, differences
+from zkd.storage.treefile.reader import TreeReader
 
 LINES_COMPARED: Final = 5000
 """Longer texts are shown whole: comparing lines takes the square of their number at worst."""

@@ -11,13 +11,13 @@ from pathlib import Path
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.jute.protocol import Err
 from zkd.cli.shell_session import Quit, Shell, run_lines
-from zkd.client.access import Access
-from zkd.client.java_client import JavaClient, read_properties
-from zkd.client.session import Client, Event, ZkError
-from zkd.client.text import Tolerated
-from zkd.container.java_flags import read_flags
-from zkd.jute.protocol import Err
+from zkd.ops.client.access import Access
+from zkd.ops.client.java_client import JavaClient, read_properties
+from zkd.ops.client.session import Client, Event, ZkError
+from zkd.ops.client.text import Tolerated
+from zkd.ops.container.java_flags import read_flags
 
 RETRY_S = 2.0
 """How long a command waits after servers have refused the connection."""

@@ -11,13 +11,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from zkd import config as configuration
-from zkd import installation
+from zkd.base import installation
 from zkd.base.errors import OperatorError
+from zkd.base.system import rights
 from zkd.cli import explain
 from zkd.cli.terminal import tell
-from zkd.container.java_flags import read_flags
-from zkd.local import daemon, data_folders
-from zkd.system import rights
+from zkd.ops.container.java_flags import read_flags
+from zkd.ops.local import daemon, data_folders
 
 PID_NAME = "zookeeper_server.pid"
 LOG_DIR = Path("/var/log/zkd")
@@ -157,8 +157,8 @@ def _restart(file: Path) -> int:
 
 
 def _status(file: Path) -> int:
-    from zkd.client import server_mode
-    from zkd.client.java_client import JavaClient
+    from zkd.ops.client import server_mode
+    from zkd.ops.client.java_client import JavaClient
 
     try:
         port = server_mode.client_port(configuration.examine(file, _overrides(file)))
@@ -175,7 +175,7 @@ def _status(file: Path) -> int:
 
 
 def _version(file: Path) -> int:
-    from zkd.status.environment import full_version
+    from zkd.telemetry.status.environment import full_version
 
     print(f"Apache ZooKeeper, version {full_version().replace(', built on', '')}")
     return 0

@@ -11,11 +11,11 @@ from typing import Final
 import click
 
 from zkd.base.errors import OperatorError
+from zkd.base.system import textfiles
 from zkd.cli import explain, options, terminal
 from zkd.cli.sql import output
-from zkd.client.target import Target
-from zkd.sql.execution import all_views, executed
-from zkd.system import textfiles
+from zkd.ops.client.target import Target
+from zkd.ops.sql.execution import all_views, executed
 
 QUERY_BYTES: Final = 1 << 20
 

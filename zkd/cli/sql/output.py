@@ -14,8 +14,8 @@ from typing import Final
 from zkd.base.escape import printable
 from zkd.cli import options
 from zkd.cli.terminal import width
-from zkd.sql.query import Row
-from zkd.sql.tables import text_of
+from zkd.ops.sql.query import Row
+from zkd.ops.sql.tables import text_of
 
 AHEAD_BYTES: Final = 16 << 20
 """The approximate size of the part of a result that is read before its first row is printed."""

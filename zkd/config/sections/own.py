@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from zkd.bus.places import TRANSPORTS, UNIX
+from zkd.base.bus.places import TRANSPORTS, UNIX
 from zkd.config.key import own, pattern
 from zkd.config.kinds import (
     BOOL,

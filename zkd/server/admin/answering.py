@@ -6,17 +6,17 @@ from concurrent.futures import ThreadPoolExecutor
 from threading import BoundedSemaphore
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.bus.queries import AskMembers
 from zkd.base.errors import OperatorError
-from zkd.bus.queries import AskMembers
-from zkd.jute import member_questions as wire
-from zkd.jute.codec import Malformed
+from zkd.base.jute import member_questions as wire
+from zkd.base.jute.codec import Malformed
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.member_answers import TOPICS
 from zkd.server.admin.member_state import MemberState
 
 if TYPE_CHECKING:
-    from zkd.bus.bus import Bus
-    from zkd.logs import Log
+    from zkd.base.bus.bus import Bus
+    from zkd.telemetry.logs import Log
 
 THREADS: Final = 4
 QUESTIONS_MAX: Final = 32

@@ -1,4 +1,4 @@
-"""Answers other members' questions about who has sent transactions (zkd/local/authors.py).
+"""Answers other members' questions about who has sent transactions (zkd/ops/local/authors.py).
 
 No caller in an answer reaches above a zxid that this server has applied, so an answer stays true
 when the session moves on.
@@ -12,16 +12,16 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
-from zkd.archive.callers import Caller, Callers, certain_callers
-from zkd.archive.filed_callers import callers_in, segment_files
-from zkd.archive.server import FEW_CALLERS
-from zkd.archive.store import FolderStore
-from zkd.bus.queries import Reply, Statistics
-from zkd.local.processes import living
+from zkd.base.bus.queries import Reply, Statistics
+from zkd.ops.archive.callers import Caller, Callers, certain_callers
+from zkd.ops.archive.filed_callers import callers_in, segment_files
+from zkd.ops.archive.server import FEW_CALLERS
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.local.processes import living
 from zkd.server.admin.author_collector import next_stored
 from zkd.server.admin.member_state import MemberState
 from zkd.storage.files import HISTORY_NAME, find_log
-from zkd.storage.log import MAX_ZXID, LogReader, count_between
+from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
 
 PAGE_FILES: Final = 16
 PAGE_CALLERS: Final = 5000

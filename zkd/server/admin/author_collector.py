@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING, Any, Final
 
 import apsw
 
-from zkd.archive.filed_callers import segment_files
-from zkd.archive.store import FolderStore
 from zkd.base.errors import OperatorError
-from zkd.local import members
-from zkd.local.authors import CALLERS, callers_of, range_question, ranges_of
-from zkd.logs.format import trace
+from zkd.ops.archive.filed_callers import segment_files
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.local import members
+from zkd.ops.local.authors import CALLERS, callers_of, range_question, ranges_of
 from zkd.server.admin.author_progress import Progress
 from zkd.storage.files import HISTORY_NAME, find_log
-from zkd.storage.log import LogReader
+from zkd.storage.txnlog.log import LogReader
+from zkd.telemetry.logs.format import trace
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
     from zkd.server.admin.history import Recorder
+    from zkd.telemetry.logs import Log
 
 EVERY_S: Final = 1.0
 DISTANT_EVERY_S: Final = 10.0

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Set
 
-from zkd.local.members import Silence
+from zkd.ops.local.members import Silence
 
 Ranges = list[tuple[int, int]]
 """Ranges of zxids, each as `after` and `upto`."""

@@ -13,7 +13,9 @@ from typing import Final
 
 import apsw
 
-from zkd.archive.callers import (
+from zkd.base.errors import OperatorError
+from zkd.base.system.files import make_durable
+from zkd.ops.archive.callers import (
     JOURNAL,
     OPEN,
     Caller,
@@ -23,11 +25,9 @@ from zkd.archive.callers import (
     read_journal,
     read_reached,
 )
-from zkd.archive.store import FolderStore
-from zkd.base.errors import OperatorError
+from zkd.ops.archive.store import FolderStore
 from zkd.storage.files import HISTORY_NAME, find_log
-from zkd.storage.log import LogReader
-from zkd.system.files import make_durable
+from zkd.storage.txnlog.log import LogReader
 
 CALLERS_MAX: Final = 500_000
 """The oldest callers are forgotten beyond this number, which is reached only while no segment can

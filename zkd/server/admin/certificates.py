@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
-from zkd.tls.sets import sets_of
+from zkd.config.tls.sets import sets_of
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
 
 LOOK_EVERY_S = 10.0
 DAY_S = 86400
@@ -54,7 +54,7 @@ class Certificates:
                 self._tell(path, days)
 
     def _read(self) -> None:
-        from zkd.tls.examine import ends  # with all of `cryptography`
+        from zkd.config.tls.examine import ends  # with all of `cryptography`
 
         found = {}
         for one in self._sets:

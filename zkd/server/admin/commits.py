@@ -5,9 +5,9 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from zkd.jute import txn
-from zkd.jute.changes import TxnChange, changes
-from zkd.jute.protocol import Op
+from zkd.base.jute import txn
+from zkd.base.jute.changes import TxnChange, changes
+from zkd.base.jute.protocol import Op
 from zkd.plugins.api import Change, ChangeKind, Commit
 from zkd.tree.acl import WORLD_ALL, compact, encode
 

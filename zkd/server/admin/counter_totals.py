@@ -14,8 +14,8 @@ import threading
 from collections.abc import Mapping
 from typing import Any, Final
 
-from zkd.metrics.registry import Dump, merge
-from zkd.metrics.table import BY_NAME, HISTOGRAMS, SUMMARIES, SUMMARY_SETS, Kind
+from zkd.telemetry.metrics.registry import Dump, merge
+from zkd.telemetry.metrics.table import BY_NAME, HISTOGRAMS, SUMMARIES, SUMMARY_SETS, Kind
 
 GROWING: Final = {Kind.COUNTER, Kind.COUNTER_SET, *HISTOGRAMS, *SUMMARIES, *SUMMARY_SETS}
 

@@ -10,7 +10,7 @@ import json
 from dataclasses import dataclass
 from pathlib import Path
 
-from zkd.system.files import replace_bytes
+from zkd.base.system.files import replace_bytes
 
 
 @dataclass(frozen=True, slots=True)

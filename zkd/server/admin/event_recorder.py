@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from threading import Thread
 
-from zkd.logs.event_file import Writer
 from zkd.server.child import Child
+from zkd.telemetry.logs.event_file import Writer
 
 
 class EventRecorder:

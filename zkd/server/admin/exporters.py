@@ -15,10 +15,10 @@ from typing import Final
 
 from zkd.config import Config
 from zkd.config.logins import strangers_are_refused
-from zkd.metrics.names import LOGIN_REQUIRED, SCRAPERS
 from zkd.plugins.api import INSTANCE, SERVER_ID, MetricsExporter, ReadMetrics
 from zkd.plugins.guard import Faults
 from zkd.plugins.loader import Loaded
+from zkd.telemetry.metrics.names import LOGIN_REQUIRED, SCRAPERS
 
 BACK_OFF_S: Final = 1.0
 BACK_OFF_MAX_S: Final = 60.0
@@ -46,7 +46,7 @@ def _trusts_clients(config: Config) -> bool:
     """Whether the metrics port accepts the certificates of clients."""
     if config.metrics_tls.trust_store_location is None:
         return False
-    from zkd.tls.examine import share_a_ca  # only servers with TLS load cryptography
+    from zkd.config.tls.examine import share_a_ca  # only servers with TLS load cryptography
 
     return share_a_ca(config.metrics_tls, config.client_tls)
 

@@ -16,29 +16,29 @@ from typing import TYPE_CHECKING, Any, Final
 
 import apsw
 
-from zkd.archive import filed_callers, recording
-from zkd.archive.callers import Callers
-from zkd.archive.names import SegmentFile, parse
-from zkd.archive.omitted_files import store_paths
-from zkd.archive.reach import first_restorable, shortfall_ms
-from zkd.archive.retention import PERIODS, Limits
-from zkd.archive.segment import SEGMENT_BYTES, time_of
-from zkd.archive.server import ServerTimeline, SnapshotUnavailable
-from zkd.archive.store import FolderStore
-from zkd.archive.timeline import timelines
 from zkd.base.errors import OperatorError
 from zkd.config.derived import rank_among_members
-from zkd.logs.format import trace
+from zkd.ops.archive import filed_callers, recording
+from zkd.ops.archive.callers import Callers
+from zkd.ops.archive.names import SegmentFile, parse
+from zkd.ops.archive.omitted_files import store_paths
+from zkd.ops.archive.reach import first_restorable, shortfall_ms
+from zkd.ops.archive.retention import PERIODS, Limits
+from zkd.ops.archive.segment import SEGMENT_BYTES, time_of
+from zkd.ops.archive.server import ServerTimeline, SnapshotUnavailable
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.archive.timeline import timelines
+from zkd.ops.snapshots.origin import origin_of
 from zkd.server.admin.callers import CallerJournal
-from zkd.snapshots.origin import origin_of
 from zkd.storage.files import HISTORY_NAME, find_log
-from zkd.storage.log import MAX_ZXID, LogReader, count_between
 from zkd.storage.stagger import wait_for_slot
+from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
+from zkd.telemetry.logs.format import trace
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
-    from zkd.metrics.registry import Metrics
+    from zkd.telemetry.logs import Log
+    from zkd.telemetry.metrics.registry import Metrics
 
 LOOK_EVERY_S: Final = 0.5
 """A transaction is recorded one look after it was committed: by then its caller has arrived."""

@@ -1,4 +1,4 @@
-"""The topics that members can ask each other about (zkd/local/members.py).
+"""The topics that members can ask each other about (zkd/ops/local/members.py).
 
 A topic's function runs in a thread of the admin process. It gets the arguments as they were read
 from JSON, and returns what can be written as JSON. It only reads, returns no secret, and does not
@@ -6,7 +6,7 @@ ask other members. ACLs are applied by the member that has asked. OperatorError,
 TimeoutError become a `Silence` with their text; any other exception is also logged.
 
 Members of different releases ask each other, so arguments and answers may only grow. Each answer
-has its shape in zkd/local/member_shapes.py.
+has its shape in zkd/ops/local/member_shapes.py.
 """
 
 from __future__ import annotations

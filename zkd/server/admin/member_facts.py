@@ -11,16 +11,16 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from zkd.base.addresses import WILDCARDS, parse_ip
-from zkd.bus.queries import Statistics
+from zkd.base.bus.queries import Statistics
 from zkd.config.derived import reachable
 from zkd.config.servers import Endpoint
-from zkd.metrics.registry import merge
 from zkd.server.admin.member_state import MemberState
-from zkd.status.answers import Gathered
-from zkd.status.environment import full_version
-from zkd.status.events import Event, read_events
-from zkd.status.four_letter_words import latencies
-from zkd.status.problems import Symptoms, problems
+from zkd.telemetry.metrics.registry import merge
+from zkd.telemetry.status.answers import Gathered
+from zkd.telemetry.status.environment import full_version
+from zkd.telemetry.status.events import Event, read_events
+from zkd.telemetry.status.four_letter_words import latencies
+from zkd.telemetry.status.problems import Symptoms, problems
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -7,12 +7,12 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-from zkd.backup.summary import summary
-from zkd.bus.queries import Statistics
-from zkd.local.tenants import tenants_in
-from zkd.metrics.registry import merge
-from zkd.status.contacts import contacts_in
-from zkd.status.events import Event, read_events
+from zkd.base.bus.queries import Statistics
+from zkd.ops.backup.summary import summary
+from zkd.ops.local.tenants import tenants_in
+from zkd.telemetry.metrics.registry import merge
+from zkd.telemetry.status.contacts import contacts_in
+from zkd.telemetry.status.events import Event, read_events
 
 if TYPE_CHECKING:
     from zkd.server.admin.member_state import MemberState

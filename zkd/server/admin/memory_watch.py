@@ -7,12 +7,12 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from zkd.base.system.cgroup import ControlGroup
 from zkd.config.memory import ENOUGH, LOW
-from zkd.system.cgroup import ControlGroup
 
 if TYPE_CHECKING:
-    from zkd.logs import Log
-    from zkd.metrics.registry import Dump
+    from zkd.telemetry.logs import Log
+    from zkd.telemetry.metrics.registry import Dump
 
 LOOK_EVERY_S: Final = 2.0
 SWAPPED_BYTES: Final = 16 << 20

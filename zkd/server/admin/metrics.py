@@ -15,21 +15,21 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.backup import status as backup_status
-from zkd.backup.destination import state_of
 from zkd.base.escape import printable
-from zkd.metrics.loop_stalls import Stalls
-from zkd.metrics.registry import Dump, Metrics, merge, resident_bytes
-from zkd.metrics.render import families
-from zkd.metrics.table import BY_NAME
+from zkd.base.system.files import replace_bytes
+from zkd.ops.backup import status as backup_status
+from zkd.ops.backup.destination import state_of
 from zkd.plugins.api import MetricFamily
 from zkd.plugins.provider_metrics import families_in
 from zkd.server.admin.memory_watch import MemoryWatch
-from zkd.system.files import replace_bytes
+from zkd.telemetry.metrics.loop_stalls import Stalls
+from zkd.telemetry.metrics.registry import Dump, Metrics, merge, resident_bytes
+from zkd.telemetry.metrics.render import families
+from zkd.telemetry.metrics.table import BY_NAME
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
 
 STARTS_NAME: Final = "process-starts.json"
 

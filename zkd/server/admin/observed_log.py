@@ -1,6 +1,6 @@
 """The transaction log reader for commit observers.
 
-An error of `zkd.storage.log` about purged rows becomes the runner's LogPurged. Other errors
+An error of `zkd.storage.txnlog.log` about purged rows becomes the runner's LogPurged. Other errors
 propagate, and the runner retries later. The file is opened on first use and reopened after an
 error.
 """
@@ -11,12 +11,12 @@ from pathlib import Path
 
 import apsw
 
-from zkd import logs
 from zkd.base.errors import OperatorError
 from zkd.server.admin.observers import BATCH_BYTES, LogPurged
 from zkd.storage.errors import LogCorrupt
-from zkd.storage.log import LOG_NAME, LogReader
-from zkd.storage.presence import Identity, identity
+from zkd.storage.repair.presence import Identity, identity
+from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.telemetry import logs
 
 
 class ObservedLog:

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
-from zkd.jute.codec import Malformed
+from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily, Page
 from zkd.plugins.families import is_sound
 from zkd.plugins.guard import Faults, Late, Provenance, run_limited

@@ -1,6 +1,6 @@
 """This server's answers about its connections, its load and its events.
 
-zkd/local/views.py asks all members and joins their answers. Nothing here applies an ACL. All
+zkd/ops/local/views.py asks all members and joins their answers. Nothing here applies an ACL. All
 methods block, and raise ApiError or TimeoutError.
 """
 
@@ -11,16 +11,16 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.queries import SessionCount, SessionPage, SlowRequests, Statistics, WatchPaths
-from zkd.jute.codec import wrap_long
-from zkd.metrics.registry import Dump, merge
+from zkd.base.bus.queries import SessionCount, SessionPage, SlowRequests, Statistics, WatchPaths
+from zkd.base.jute.codec import wrap_long
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
-from zkd.status.connections import Connection, Paging
-from zkd.status.events import Event, latest_events, read_events
-from zkd.status.top import top_lists
+from zkd.telemetry.metrics.registry import Dump, merge
+from zkd.telemetry.status.connections import Connection, Paging
+from zkd.telemetry.status.events import Event, latest_events, read_events
+from zkd.telemetry.status.top import top_lists
 
 if TYPE_CHECKING:
     from zkd.config import Config

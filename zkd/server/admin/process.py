@@ -22,10 +22,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import zmq
 
-from zkd import logs
-from zkd.archive.callers import Caller
-from zkd.bus.messages import CALLERS, DURABLE, JOIN, KEEP, QUERY, REPLY, TRACES, decode
-from zkd.bus.queries import AskMembers, Query, Reply, Statistics, unpack
+from zkd.base.bus.messages import CALLERS, DURABLE, JOIN, KEEP, QUERY, REPLY, TRACES, decode
+from zkd.base.bus.queries import AskMembers, Query, Reply, Statistics, unpack
+from zkd.ops.archive.callers import Caller
 from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
 from zkd.server.admin.answering import Answering
@@ -44,10 +43,11 @@ from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.traces import TraceRunner
-from zkd.status.health import lag
+from zkd.telemetry import logs
+from zkd.telemetry.status.health import lag
 
 if TYPE_CHECKING:
-    from zkd.bus.sockets import Outbox
+    from zkd.base.bus.sockets import Outbox
     from zkd.server.admin.web.handlers import Site
     from zkd.server.admin.web.server import WebServer
     from zkd.server.child import Child

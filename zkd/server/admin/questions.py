@@ -16,11 +16,11 @@ from functools import partial
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.queries import Query, Reply, Statistics, pack
-from zkd.bus.questions import ANSWER_LIMIT_S, Question, Questions
+from zkd.base.bus.queries import Query, Reply, Statistics, pack
+from zkd.base.bus.questions import ANSWER_LIMIT_S, Question, Questions
 
 if TYPE_CHECKING:
-    from zkd.bus.bus import Bus
+    from zkd.base.bus.bus import Bus
 
 SLACK_S: Final = 0.5
 """How much longer a thread waits for the main loop than the main loop for the processes."""

@@ -26,15 +26,15 @@ import apsw
 
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
+from zkd.base.system import rights
+from zkd.base.system.parent import die_with_parent
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.local.rewriting import put_back, scratch_folder
-from zkd.snapshots.taking import purge, take
-from zkd.storage.check import check_tree_file
-from zkd.storage.recognition import NoSnapshot
-from zkd.storage.snapshot import ensemble_of, opened, require_related
-from zkd.system import rights
-from zkd.system.parent import die_with_parent
+from zkd.ops.local.rewriting import put_back, scratch_folder
+from zkd.ops.snapshots.taking import purge, take
+from zkd.storage.repair.check import check_tree_file
+from zkd.storage.snapshots.recognition import NoSnapshot
+from zkd.storage.snapshots.snapshot import ensemble_of, opened, require_related
 
 
 def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:

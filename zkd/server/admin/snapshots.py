@@ -18,18 +18,18 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.bus.queries import Statistics
 from zkd.base.errors import OperatorError
-from zkd.bus.queries import Statistics
 from zkd.config import keys
 from zkd.config.derived import rank_among_members
-from zkd.snapshots.taking import DEFAULT_FORMAT, FOLDER, whole_snapshots
-from zkd.storage.recognition import NoSnapshot
+from zkd.ops.snapshots.taking import DEFAULT_FORMAT, FOLDER, whole_snapshots
+from zkd.storage.snapshots.recognition import NoSnapshot
 from zkd.storage.stagger import wait_for_slot
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
     from zkd.server.admin.questions import ThreadQuestions
+    from zkd.telemetry.logs import Log
 
 CHILD: Final = "zkd.server.admin.snapshot_child"
 LOOK_EVERY_S: Final = 1.0
@@ -126,7 +126,7 @@ class Snapshots:
         """Turn the ensemble's tree into a snapshot's tree, while it serves (rewriting.py). The
         zxid at which it was so, and the path of a snapshot of the tree before. Raises
         OperatorError."""
-        from zkd.local.rewriting import Session
+        from zkd.ops.local.rewriting import Session
 
         try:
             session = Session(self._runtime_dir())  # can it be done?

@@ -15,20 +15,20 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.queries import Query, Statistics
-from zkd.bus.questions import Question
+from zkd.base.bus.queries import Query, Statistics
+from zkd.base.bus.questions import Question
 from zkd.plugins import loader
 from zkd.plugins.api import TraceExporter
 from zkd.plugins.guard import described
 from zkd.plugins.imports import Imports
 from zkd.server.admin.exporters import exporter_settings
-from zkd.traces.sample import Sample
-from zkd.traces.spans import spans_of
+from zkd.telemetry.traces.sample import Sample
+from zkd.telemetry.traces.spans import spans_of
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
-    from zkd.metrics.registry import Metrics
+    from zkd.telemetry.logs import Log
+    from zkd.telemetry.metrics.registry import Metrics
 
 QUEUED_MAX: Final = 5000
 """Further requests are dropped while this many wait for the exporter."""

@@ -10,17 +10,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from zkd.bus.messages import COUNTS, TENANTS
-from zkd.bus.sockets import Outbox
-from zkd.server.frontend import states
-from zkd.server.frontend.client import Client
-from zkd.server.frontend.from_peer import FromPeer
-from zkd.server.frontend.replica import Replica
-from zkd.server.frontend.tenant_meter import Report
+from zkd.base.bus.messages import COUNTS, TENANTS
+from zkd.base.bus.sockets import Outbox
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.flow.tenant_meter import Report
+from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.writing.from_peer import FromPeer
 
 if TYPE_CHECKING:
-    from zkd.bus.bus import Bus
-    from zkd.server.frontend.admission import Admission
+    from zkd.base.bus.bus import Bus
+    from zkd.server.frontend.connections.admission import Admission
 
 
 class OtherFrontEnds:

@@ -17,10 +17,8 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import uvloop
 
-from zkd import logs
 from zkd.base import failpoints
-from zkd.base.defects import DEFECTS
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     ANSWERS,
     ATTACHED,
     BEGIN,
@@ -53,60 +51,56 @@ from zkd.bus.messages import (
     UNREADABLE,
     decode,
 )
-from zkd.bus.questions import Questions
-from zkd.bus.sockets import Outbox
-from zkd.bus.txns import BODY, CONN, EFFECTS, LIFE, ZXID
+from zkd.base.bus.questions import Questions
+from zkd.base.bus.sockets import Outbox
+from zkd.base.bus.txns import BODY, CONN, EFFECTS, LIFE, ZXID
+from zkd.base.defects import DEFECTS
+from zkd.base.jute.protocol import Err
+from zkd.base.system.cgroup import ControlGroup
 from zkd.config.derived import serves_tls
-from zkd.jute.protocol import Err
-from zkd.logs.malformed import MalformedRequests
-from zkd.metrics.descriptors import Reserve
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.child import SupervisorGone, collect_cycles
-from zkd.server.frontend import (
-    answering,
-    audit,
-    handshake,
-    login_required,
-    reads,
-    states,
-    statistics,
-    undecided,
-)
-from zkd.server.frontend.admission import Admission
-from zkd.server.frontend.callers import CallerReports
-from zkd.server.frontend.client import Client
-from zkd.server.frontend.clients import Clients
-from zkd.server.frontend.commit_metrics import CommitMetrics
-from zkd.server.frontend.connection import Connection
-from zkd.server.frontend.counters import Counters
-from zkd.server.frontend.from_peer import NO_LIMIT, FromPeer
-from zkd.server.frontend.grant import Grant
-from zkd.server.frontend.limits import ConnectionCounter
-from zkd.server.frontend.listener import Listener
-from zkd.server.frontend.login_life import Logins
-from zkd.server.frontend.memory_guard import MemoryGuard
-from zkd.server.frontend.metrics import FrontEndMetrics
-from zkd.server.frontend.newcomers import Newcomers
+from zkd.server.frontend.connections import handshake, states, undecided
+from zkd.server.frontend.connections.admission import Admission
+from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.connections.clients import Clients
+from zkd.server.frontend.connections.connection import Connection
+from zkd.server.frontend.connections.listener import Listener
+from zkd.server.frontend.connections.newcomers import Newcomers
+from zkd.server.frontend.connections.word_answers import WordAnswers
+from zkd.server.frontend.flow.limits import ConnectionCounter
+from zkd.server.frontend.flow.memory_guard import MemoryGuard
+from zkd.server.frontend.flow.rate_limits import RateLimits
+from zkd.server.frontend.flow.tenants import Tenants
+from zkd.server.frontend.flow.unread import Unread
+from zkd.server.frontend.logins import login_required
+from zkd.server.frontend.logins.login_life import Logins
 from zkd.server.frontend.other_frontends import OtherFrontEnds
-from zkd.server.frontend.rate_limits import RateLimits
-from zkd.server.frontend.renewals import Renewals
-from zkd.server.frontend.replica import Replica
-from zkd.server.frontend.request_metrics import RequestMetrics
-from zkd.server.frontend.resumption import Resumption, Term
+from zkd.server.frontend.reading import reads
+from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting import answering, audit, statistics
+from zkd.server.frontend.reporting.callers import CallerReports
+from zkd.server.frontend.reporting.commit_metrics import CommitMetrics
+from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.reporting.request_metrics import RequestMetrics
+from zkd.server.frontend.reporting.slow_requests import SlowRequests
+from zkd.server.frontend.reporting.traces import Traces
 from zkd.server.frontend.shared import Shared
-from zkd.server.frontend.slow_requests import SlowRequests
-from zkd.server.frontend.tenants import Tenants
-from zkd.server.frontend.to_peer import ToPeer
-from zkd.server.frontend.traces import Traces
-from zkd.server.frontend.unread import Unread
-from zkd.server.frontend.word_answers import WordAnswers
-from zkd.status.environment import look_up_names
-from zkd.storage.log import count_between
-from zkd.system.cgroup import ControlGroup
+from zkd.server.frontend.writing.from_peer import NO_LIMIT, FromPeer
+from zkd.server.frontend.writing.grant import Grant
+from zkd.server.frontend.writing.renewals import Renewals
+from zkd.server.frontend.writing.resumption import Resumption, Term
+from zkd.server.frontend.writing.to_peer import ToPeer
+from zkd.storage.txnlog.log import count_between
+from zkd.telemetry import logs
+from zkd.telemetry.logs.malformed import MalformedRequests
+from zkd.telemetry.metrics.descriptors import Reserve
+from zkd.telemetry.status.environment import look_up_names
 from zkd.tree import effects as fx
 
 if TYPE_CHECKING:
-    from zkd.bus.bus import Bus
+    from zkd.base.bus.bus import Bus
     from zkd.server.child import Child
 
 monotonic: Final = time.monotonic
@@ -259,7 +253,7 @@ class FrontEnd:
         self.tls: Any = None
         """The TlsPort, for clients with TLS. Only then its module is loaded."""
         if serves_tls(config):
-            from zkd.server.frontend.tls import TlsPort
+            from zkd.server.frontend.connections.tls import TlsPort
 
             self.tls = TlsPort(shared)
         self.listener = Listener(shared, self.tls)

@@ -6,37 +6,37 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
-from zkd.server.frontend.admission import Admission
-from zkd.server.frontend.audit import Audit
-from zkd.server.frontend.callers import CallerReports
-from zkd.server.frontend.client import Client
-from zkd.server.frontend.clients import Clients
-from zkd.server.frontend.counters import Counters
-from zkd.server.frontend.from_peer import FromPeer
-from zkd.server.frontend.grant import Grant
-from zkd.server.frontend.login_life import Logins
-from zkd.server.frontend.metrics import FrontEndMetrics
-from zkd.server.frontend.newcomers import Newcomers
+from zkd.server.frontend.connections.admission import Admission
+from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.connections.clients import Clients
+from zkd.server.frontend.connections.newcomers import Newcomers
+from zkd.server.frontend.connections.word_answers import WordAnswers
+from zkd.server.frontend.flow.rate_limits import RateLimits
+from zkd.server.frontend.flow.tenants import Tenants
+from zkd.server.frontend.flow.unread import Unread
+from zkd.server.frontend.logins.login_life import Logins
 from zkd.server.frontend.other_frontends import OtherFrontEnds
-from zkd.server.frontend.rate_limits import RateLimits
-from zkd.server.frontend.renewals import Renewals
-from zkd.server.frontend.replica import Replica
-from zkd.server.frontend.request_metrics import RequestMetrics
-from zkd.server.frontend.resumption import Resumption
-from zkd.server.frontend.slow_requests import SlowRequests
-from zkd.server.frontend.tenants import Tenants
-from zkd.server.frontend.to_peer import ToPeer
-from zkd.server.frontend.traces import Traces
-from zkd.server.frontend.unread import Unread
-from zkd.server.frontend.word_answers import WordAnswers
+from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.audit import Audit
+from zkd.server.frontend.reporting.callers import CallerReports
+from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.reporting.request_metrics import RequestMetrics
+from zkd.server.frontend.reporting.slow_requests import SlowRequests
+from zkd.server.frontend.reporting.traces import Traces
+from zkd.server.frontend.writing.from_peer import FromPeer
+from zkd.server.frontend.writing.grant import Grant
+from zkd.server.frontend.writing.renewals import Renewals
+from zkd.server.frontend.writing.resumption import Resumption
+from zkd.server.frontend.writing.to_peer import ToPeer
 
 if TYPE_CHECKING:
-    from zkd.bus.questions import Questions
+    from zkd.base.bus.questions import Questions
     from zkd.config import Config
-    from zkd.logs import Log
-    from zkd.logs.malformed import MalformedRequests
     from zkd.plugins.auth import AuthRegistry
     from zkd.server.child import Child
+    from zkd.telemetry.logs import Log
+    from zkd.telemetry.logs.malformed import MalformedRequests
 
 
 class Shared:

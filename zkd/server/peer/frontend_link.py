@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from zkd.bus.sockets import Outbox
+from zkd.base.bus.sockets import Outbox
 
 if TYPE_CHECKING:
     from zkd.plugins.api import Identity

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.bus.messages import ACCEPT, ANSWERS, ATTACHED, BEGIN, GRANT, REFUSED, REJOIN, encode
+from zkd.base.bus.messages import ACCEPT, ANSWERS, ATTACHED, BEGIN, GRANT, REFUSED, REJOIN, encode
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 
 if TYPE_CHECKING:
-    from zkd.bus.bus import Bus
+    from zkd.base.bus.bus import Bus
     from zkd.config import Config
     from zkd.server.peer.sessions import Sessions
     from zkd.server.peer.storage_link import StorageLink

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from zkd.bus.messages import decode
-from zkd.bus.txns import ZXID, for_storage, of_message
+from zkd.base.bus.messages import decode
+from zkd.base.bus.txns import ZXID, for_storage, of_message
 
 
 class _Batch:

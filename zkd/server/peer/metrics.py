@@ -7,16 +7,16 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from zkd.metrics.loop_stalls import Stalls
-from zkd.metrics.moments import Marks, known
-from zkd.metrics.registry import Dump, Metrics
+from zkd.telemetry.metrics.loop_stalls import Stalls
+from zkd.telemetry.metrics.moments import Marks, known
+from zkd.telemetry.metrics.registry import Dump, Metrics
 from zkd.zab.zxid import counter_of, epoch_of
 
 if TYPE_CHECKING:
-    from zkd.logs import Log
     from zkd.server.child import Child
     from zkd.server.peer.sessions import Sessions
     from zkd.storage.errors import RowDamaged
+    from zkd.telemetry.logs import Log
     from zkd.tree.state import TreeState
 
 ITERATIONS_MAX = 64

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from zkd import logs
 from zkd.plugins.contradictions import contradictions
 from zkd.server.peer.frontends import FrontEnds
 from zkd.server.peer.metrics import PeerMetrics
 from zkd.server.peer.storage_link import StorageLink
 from zkd.server.peer.unknown_schemes import WarningRegistry
 from zkd.server.peer.validator import Validator
+from zkd.telemetry import logs
 
 if TYPE_CHECKING:
     from zkd.server.child import Child

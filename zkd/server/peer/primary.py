@@ -11,7 +11,7 @@ from itertools import islice
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     CLIENT_SESSION,
     CLOSE_CONN,
     GONE,
@@ -21,18 +21,18 @@ from zkd.bus.messages import (
     REATTACH,
     UNREADABLE,
 )
-from zkd.jute.protocol import Op
+from zkd.base.jute.protocol import Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.role import Role
 from zkd.tree.ephemeral import ENDED_SESSION_MS
 from zkd.tree.prepare import TRUSTED
 
 if TYPE_CHECKING:
-    from zkd.logs import Log
     from zkd.server.peer.frontends import FrontEnds
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.sessions import Sessions
     from zkd.server.peer.validator import Validator
+    from zkd.telemetry.logs import Log
 
 HAND_ON_AT: Final = 32
 """This many transactions are handed on at once, also while more requests wait: storage need not."""
@@ -236,7 +236,7 @@ class Primary(Role):
             self.log.warning("restore.sessions_closed", sessions=len(ended))
 
     def ended_sessions(self) -> list[int]:
-        """The sessions that a restore has marked in the tree (zkd/storage/renewal.py)."""
+        """The sessions that a restore has marked in the tree (zkd/storage/snapshots/renewal.py)."""
         tree = self.validator.tree
         assert tree is not None
         return sorted(one for one, timeout in tree.sessions.items() if timeout == ENDED_SESSION_MS)

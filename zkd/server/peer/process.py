@@ -6,7 +6,7 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     CONN_CLOSED,
     DURABLE,
     FAILED,
@@ -17,7 +17,7 @@ from zkd.bus.messages import (
     TOUCH,
     decode,
 )
-from zkd.bus.queries import Orders, Reply, Reset, Statistics, reply
+from zkd.base.bus.queries import Orders, Reply, Reset, Statistics, reply
 from zkd.server.peer import statistics
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.primary import HAND_ON_AT

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.messages import THROTTLED
+from zkd.base.bus.messages import THROTTLED
 
 if TYPE_CHECKING:
     from zkd.server.peer.frontend_link import FrontEndLink
@@ -35,7 +35,7 @@ class Role:
 
     def handle(self, link: FrontEndLink, items: list[Any]) -> None:
         """Do what the clients of one front-end ask for, in this order. An item: connection, xid,
-        opcode, payload (REQUESTS in zkd/bus/messages.py)."""
+        opcode, payload (REQUESTS in zkd/base/bus/messages.py)."""
         raise NotImplementedError
 
     def throttle(self, link: FrontEndLink, items: list[Any]) -> None:

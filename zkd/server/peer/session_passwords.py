@@ -14,10 +14,10 @@ import secrets as _secrets
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zkd import logs
 from zkd.base.errors import OperatorError
-from zkd.system import rights, textfiles
-from zkd.system.files import replacing
+from zkd.base.system import rights, textfiles
+from zkd.base.system.files import replacing
+from zkd.telemetry import logs
 
 if TYPE_CHECKING:
     from zkd.config import Config

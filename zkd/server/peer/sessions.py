@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.server.peer import session_passwords
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.zab.sessions import (
+from zkd.zab.sessions.tracker import (
     SessionTracker,
     clamp_timeout,
     first_session_id,
@@ -230,7 +230,7 @@ class Sessions:
     # -- seen from outside ---------------------------------------------------------------------
 
     def dump(self, now_s: float, wall_s: float) -> list[dict[str, int]]:
-        """For the word `dump` and the metrics (`Session` in zkd/status/answers.py)."""
+        """For the word `dump` and the metrics (`Session` in zkd/telemetry/status/answers.py)."""
         return shown(self.tracker, now_s, wall_s)
 
 

@@ -15,7 +15,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     ACCEPT,
     CLOSE_CONN,
     GONE,
@@ -27,22 +27,22 @@ from zkd.bus.messages import (
     TXNS,
     encode,
 )
-from zkd.bus.txns import are_large, for_storage, without_bodies
+from zkd.base.bus.txns import are_large, for_storage, without_bodies
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.held import Held
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
 from zkd.storage import identity
-from zkd.storage.log import LOG_NAME, LogReader
+from zkd.storage.txnlog.log import LOG_NAME, LogReader
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
     from zkd.server.peer.frontends import FrontEnds
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.sessions import Sessions
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.validator import Validator
+    from zkd.telemetry.logs import Log
 
 OPENING: Final = 0
 SERVING: Final = 1

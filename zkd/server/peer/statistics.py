@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from zkd.bus.queries import Part, Reply, Reset, Statistics
+    from zkd.base.bus.queries import Part, Reply, Reset, Statistics
     from zkd.server.peer.parts import Parts
 
 
@@ -20,8 +20,8 @@ def reset(parts: Parts, order: Reset) -> None:
 
 
 def collect(parts: Parts, asked: Statistics, role: Reply) -> Reply:
-    """Return the peer's statistics (`Peer` in zkd/status/answers.py). `role`: the values that only
-    the role knows; at least serving, accepting, hindrance, zxid."""
+    """Return the peer's statistics (`Peer` in zkd/telemetry/status/answers.py). `role`: the values
+    that only the role knows; at least serving, accepting, hindrance, zxid."""
     metrics, tree = parts.metrics, parts.validator.tree
     answer: dict[str, Any] = {
         "name": parts.name,

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.messages import OPEN
+from zkd.base.bus.messages import OPEN
 
 if TYPE_CHECKING:
-    from zkd.bus.bus import Bus
-    from zkd.bus.sockets import Outbox
+    from zkd.base.bus.bus import Bus
+    from zkd.base.bus.sockets import Outbox
 
 RETRY_S: Final = 1.0
 """How long to wait before a storage process that could not write is asked again."""

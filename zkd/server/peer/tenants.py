@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Final
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.storage.tree import TreeReader, open_tree
+from zkd.storage.treefile.tree import TreeReader, open_tree
 from zkd.tree.errors import ClientRefusal
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
-    from zkd.metrics.registry import Metrics
+    from zkd.telemetry.logs import Log
+    from zkd.telemetry.metrics.registry import Metrics
     from zkd.tree.tenant_usage import SubtreeCount, TenantBook, TenantRefusal
     from zkd.tree.tenants import Tenant
 

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 from zkd.plugins.auth import BUILT_IN, AuthRegistry
 
 if TYPE_CHECKING:
-    from zkd.logs import Log
     from zkd.plugins.api import Config
     from zkd.plugins.loader import PluginSet
+    from zkd.telemetry.logs import Log
 
 AGAIN_S: Final = 60.0
 SCHEMES_MAX: Final = 16

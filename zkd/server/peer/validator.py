@@ -13,15 +13,15 @@ from collections import deque
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.messages import ACCEPT, HOLD, HOLD_MULTIS
-from zkd.bus.txns import BODY, ERR, ZXID
+from zkd.base.bus.messages import ACCEPT, HOLD, HOLD_MULTIS
+from zkd.base.bus.txns import BODY, ERR, ZXID
+from zkd.base.jute import txn as jute
+from zkd.base.jute.protocol import Op
 from zkd.config.derived import tree_settings
-from zkd.jute import txn as jute
-from zkd.jute.protocol import Op
-from zkd.logs.malformed import MalformedRequests
 from zkd.server.peer.frontend_link import Conn
 from zkd.server.peer.tenants import PeerTenants
-from zkd.storage.tree import TreeReader, open_tree
+from zkd.storage.treefile.tree import TreeReader, open_tree
+from zkd.telemetry.logs.malformed import MalformedRequests
 from zkd.tree.acl import Limits
 from zkd.tree.containers import ContainerManager, ContainerSettings
 from zkd.tree.prepare import Preparer
@@ -30,10 +30,10 @@ from zkd.tree.wall_clock import WallClock
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
     from zkd.plugins.auth import AuthRegistry
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.sessions import Sessions
+    from zkd.telemetry.logs import Log
 
 HOLD_SHARE: Final = 4
 """Large multis are held while changes take a fourth of `cache.bytes`, other writes while they take
@@ -88,7 +88,7 @@ class Validator:
         self.zxid = 0
         """Of the last transaction that was prepared."""
         self.batch: list[tuple[Any, ...]] = []
-        """Transactions that were prepared and not handed on yet (zkd/bus/txns.py)."""
+        """Transactions that were prepared and not handed on yet (zkd/base/bus/txns.py)."""
         self.handing_at = 0.0
         """When the last of them began to be handed on."""
         self.backlog = False

@@ -12,7 +12,7 @@ from zkd.config import exposures
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
 
 LOOK_EVERY_S: Final = 10.0
 

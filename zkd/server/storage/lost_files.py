@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 from zkd.base.errors import OperatorError
 
 if TYPE_CHECKING:
-    from zkd.logs import Log
     from zkd.server.child import Child
     from zkd.storage.engine import Engine
+    from zkd.telemetry.logs import Log
 
 RETRY_S: Final = 1.0
 """The pause after an attempt that failed, for instance on a full disk."""

@@ -11,23 +11,23 @@ from pathlib import Path
 from random import random
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.txns import BODY, EFFECTS, ZXID
-from zkd.jute.txn import time_of
-from zkd.metrics.loop_stalls import Stalls
-from zkd.metrics.moments import Marks, known
-from zkd.metrics.namespace_writes import NamespaceWrites
-from zkd.metrics.registry import Dump, Metrics
-from zkd.metrics.shares import Pace, Pick, Shares, path_pick
-from zkd.metrics.top_keys import TopKeys, TopKeysLog, shortened
-from zkd.storage import rescue
+from zkd.base.bus.txns import BODY, EFFECTS, ZXID
+from zkd.base.jute.txn import time_of
 from zkd.storage.files import LOG_NAME, TREES
+from zkd.storage.repair import rescue
+from zkd.telemetry.metrics.loop_stalls import Stalls
+from zkd.telemetry.metrics.moments import Marks, known
+from zkd.telemetry.metrics.namespace_writes import NamespaceWrites
+from zkd.telemetry.metrics.registry import Dump, Metrics
+from zkd.telemetry.metrics.shares import Pace, Pick, Shares, path_pick
+from zkd.telemetry.metrics.top_keys import TopKeys, TopKeysLog, shortened
 from zkd.tree.effects import CHANGED
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
     from zkd.server.storage.exposed_files import ExposedFiles
     from zkd.storage.engine import Engine
+    from zkd.telemetry.logs import Log
 
 GATHERED_MAX: Final = 64
 TICK_S: Final = 0.25

@@ -22,11 +22,8 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import logs
 from zkd.base import failpoints
-from zkd.base.errors import OperatorError
-from zkd.base.units import WAIT_MAX_S
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     COMMITTED,
     EPOCHS,
     FAILED,
@@ -45,8 +42,10 @@ from zkd.bus.messages import (
     TXNS,
     decode,
 )
-from zkd.bus.queries import Query, Reply, Reset, Statistics, reply
-from zkd.bus.txns import of_message
+from zkd.base.bus.queries import Query, Reply, Reset, Statistics, reply
+from zkd.base.bus.txns import of_message
+from zkd.base.errors import OperatorError
+from zkd.base.units import WAIT_MAX_S
 from zkd.config.derived import storage_settings
 from zkd.server.storage import lost_files, restore, standalone_identity
 from zkd.server.storage.exposed_files import ExposedFiles
@@ -56,7 +55,8 @@ from zkd.server.storage.warnings import EarlyWarnings
 from zkd.storage import database, formats, identity
 from zkd.storage.engine import Engine, FilesLost, LogFailed, LogFull
 from zkd.storage.files import LOG_NAME, TREES
-from zkd.storage.replay import replayer
+from zkd.storage.txnlog.replay import replayer
+from zkd.telemetry import logs
 
 if TYPE_CHECKING:
     from zkd.server.child import Child

@@ -16,16 +16,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.errors import OperatorError
-from zkd.storage.aside import JOURNAL
+from zkd.base.system import rights
+from zkd.base.system.files import sync_folder
 from zkd.storage.files import HISTORY_NAME, PENDING_RESTORES
-from zkd.storage.generation import remove_tree
-from zkd.system import rights
-from zkd.system.files import sync_folder
+from zkd.storage.repair.aside import JOURNAL
+from zkd.storage.treefile.generation import remove_tree
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
     from zkd.storage.settings import StorageSettings
+    from zkd.telemetry.logs import Log
 
 ALIVE_EVERY_S: Final = 0.5
 
@@ -36,7 +36,7 @@ def take_up(
     """Do what is pending, before the engine is opened. {"ident", "zxid"} or {"ident", "error"} of
     the last one, {} if there is none. `alive`: is called all the time."""
     if (config.data_dir / JOURNAL).exists():
-        from zkd.storage.restore import take_back_interrupted
+        from zkd.storage.snapshots.restore import take_back_interrupted
 
         take_back_interrupted(config.data_dir, config.data_log_dir)
         log.warning("restore.taken_back", reason="it was interrupted while moving files")
@@ -56,12 +56,12 @@ def _one(
     log: Log,
     alive: Callable[[], None],
 ) -> dict[str, Any]:
-    from zkd.archive.history import with_archive
-    from zkd.archive.store import FolderStore
-    from zkd.snapshots.origin import seal_history
-    from zkd.storage.renewal import Renewal
-    from zkd.storage.replay import replayer
-    from zkd.storage.restore import ExistingData, restore
+    from zkd.ops.archive.history import with_archive
+    from zkd.ops.archive.store import FolderStore
+    from zkd.ops.snapshots.origin import seal_history
+    from zkd.storage.snapshots.renewal import Renewal
+    from zkd.storage.snapshots.restore import ExistingData, restore
+    from zkd.storage.txnlog.replay import replayer
 
     alive_at = 0.0
 

@@ -14,7 +14,7 @@ from zkd.storage.files import MEMBERS_NAME
 if TYPE_CHECKING:
     from zkd.base.ensemble_identity import EnsembleIdentity
     from zkd.config import Config
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
 
 
 def seal_before_fork(config: Config) -> None:
@@ -22,7 +22,7 @@ def seal_before_fork(config: Config) -> None:
     not have the databases open."""
     with suppress(OperatorError):  # `settle` reports it
         if _is_of_member(config.data_dir, identity.read(config.data_dir)):
-            from zkd.snapshots.origin import seal_history
+            from zkd.ops.snapshots.origin import seal_history
 
             seal_history(config)
 

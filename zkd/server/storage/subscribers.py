@@ -13,11 +13,11 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from zkd.base import failpoints
-from zkd.bus.messages import DURABLE, encode
+from zkd.base.bus.messages import DURABLE, encode
 
 if TYPE_CHECKING:
-    from zkd.bus.bus import Bus
-    from zkd.bus.sockets import Outbox
+    from zkd.base.bus.bus import Bus
+    from zkd.base.bus.sockets import Outbox
     from zkd.storage.engine import Engine
 
 PEER_EVERY_S: Final = 0.01

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from zkd.logs import Log
     from zkd.server.storage.exposed_files import ExposedFiles
+    from zkd.telemetry.logs import Log
 
 LOOK_EVERY_S = 5.0
 COUNTER_MAX = 0x7FFF_FFFF

@@ -8,10 +8,10 @@ from typing import Final
 
 from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
+from zkd.base.system import network
+from zkd.base.system.network import Place
 from zkd.config import Config
 from zkd.config.derived import listen_backlog
-from zkd.system import network
-from zkd.system.network import Place
 
 PLACES: Final = ("listen_address", "listen_port", "secure_listen_address", "secure_listen_port")
 """The attributes of a configuration that say where clients are served."""
@@ -68,7 +68,7 @@ def _port(config: Config, wanted: list[Place], key: str) -> list[list[socket.soc
         free, backlog = network.unused(wanted), listen_backlog(config)
         return [network.listen(free, backlog, shared=True) for _ in range(config.frontends)]
     except OSError as error:
-        from zkd.local.listeners import process_at
+        from zkd.ops.local.listeners import process_at
 
         what = f"cannot listen on the client port: {error.strerror}"
         mend = f"stop the other process, or set another {key} or {key}Address"

@@ -17,24 +17,25 @@ from pathlib import Path
 
 from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
+from zkd.base.system import network, rights, service_user
+from zkd.base.system.network import Place
+from zkd.base.system.service_user import User
 from zkd.config import Config, Finding, Level, runtime
 from zkd.config.derived import own_addresses, serves_tls, storage_settings
-from zkd.local import data_folders
-from zkd.local.units import STATE
-from zkd.logs import settings as log_settings
+from zkd.config.tls.contexts import Stores, admin_context, server_context
+from zkd.ops.local import data_folders
+from zkd.ops.local.units import STATE
 from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
-from zkd.server.frontend import login_required, tls
+from zkd.server.frontend.connections import tls
+from zkd.server.frontend.logins import login_required
 from zkd.server.peer import session_passwords
 from zkd.server.peer.member import settings as member_settings
 from zkd.server.supervisor import client_ports
-from zkd.storage import lost_log, recovery
 from zkd.storage.errors import LogMissing
 from zkd.storage.files import find_log
-from zkd.system import network, rights, service_user
-from zkd.system.network import Place
-from zkd.system.service_user import User
-from zkd.tls.contexts import Stores, admin_context, server_context
+from zkd.storage.repair import lost_log, recovery
+from zkd.telemetry.logs import settings as log_settings
 
 PRIVILEGED_BELOW = 1024
 UNIT_DIRECTORIES = (STATE, Path("/run/zkd"))

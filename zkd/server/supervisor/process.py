@@ -26,17 +26,23 @@ import time
 from collections.abc import Callable, Iterable
 
 from zkd import config as configuration
-from zkd import installation, logs
-from zkd.base import failpoints
+from zkd.base import failpoints, installation
 from zkd.base.errors import OperatorError
+from zkd.base.system import rights, syscalls
+from zkd.base.system.cgroup import ControlGroup
+from zkd.base.system.heap import (
+    keep_freed_memory,
+    keep_no_large_blocks,
+    keep_objects_in_heap,
+    share_one_heap,
+)
+from zkd.base.system.network import Place
+from zkd.base.system.ownership import give_to_owner
+from zkd.base.system.parent import SupervisorGone, die_with_parent
 from zkd.config import memory
 from zkd.config.derived import fixed_at_start, own_line
 from zkd.config.reloading import take_plugin_keys
-from zkd.local import data_folders
-from zkd.logs import event_file
-from zkd.logs.event_feed import Feed
-from zkd.logs.format import conceal
-from zkd.metrics import descriptors
+from zkd.ops.local import data_folders
 from zkd.plugins import loader
 from zkd.server import stacks
 from zkd.server.child import ALIVE_INTERVAL_S, NOT_SERVING, Board, Child, quiet_collector
@@ -46,17 +52,11 @@ from zkd.server.supervisor.socket_folder import SocketFolder
 from zkd.server.supervisor.systemd import Systemd
 from zkd.server.supervisor.temporary_files import temporary_folder
 from zkd.server.supervisor.workers import Worker, main_of, preload, title
-from zkd.system import rights, syscalls
-from zkd.system.cgroup import ControlGroup
-from zkd.system.heap import (
-    keep_freed_memory,
-    keep_no_large_blocks,
-    keep_objects_in_heap,
-    share_one_heap,
-)
-from zkd.system.network import Place
-from zkd.system.ownership import give_to_owner
-from zkd.system.parent import SupervisorGone, die_with_parent
+from zkd.telemetry import logs
+from zkd.telemetry.logs import event_file
+from zkd.telemetry.logs.event_feed import Feed
+from zkd.telemetry.logs.format import conceal
+from zkd.telemetry.metrics import descriptors
 
 STOP_LIMIT_S = 1.7
 """Each kind of child has this long to stop, so that a late kind takes no time from storage. The

@@ -16,16 +16,16 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from zkd.base.bus import places
+from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.errors import OperatorError
-from zkd.bus import places
-from zkd.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.config import holder
 from zkd.config.runtime import default_runtime_dir, make_runtime_dir, other_places
 from zkd.config.runtime import record as write_record
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
 
 LOOK_EVERY_S: Final = 1.0
 

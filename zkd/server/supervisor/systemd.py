@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
+from zkd.base.system.files import replace_bytes
 from zkd.server.supervisor.workers import Worker
-from zkd.system.files import replace_bytes
 
 QUICK_DEATHS_MAX: Final = 10
 """A process counts as dead after this number of exits soon after its start."""

@@ -79,16 +79,16 @@ def preload() -> None:
     """Import what several children need; nothing of it starts a thread or opens a file for good."""
     import asyncio
 
-    import zkd.bus.sockets
-    import zkd.metrics.loop_stalls
-    import zkd.metrics.moments
+    import zkd.base.bus.sockets
     import zkd.plugins.auth
-    import zkd.status.four_letter_words
-    import zkd.storage.log
-    import zkd.storage.treewriter
+    import zkd.storage.treefile.treewriter
+    import zkd.storage.txnlog.log
+    import zkd.telemetry.metrics.loop_stalls
+    import zkd.telemetry.metrics.moments
+    import zkd.telemetry.status.four_letter_words
     import zkd.tree.prepare
     import zkd.tree.watches
-    import zkd.zab.sessions
+    import zkd.zab.sessions.tracker
 
     del asyncio, zkd
 

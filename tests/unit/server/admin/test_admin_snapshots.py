@@ -17,12 +17,12 @@ import pytest
 from tests.harness.snapshot_files import take
 from tests.harness.waiting import until
 from zkd import config as configuration
-from zkd import logs
 from zkd.server.admin import snapshot_child
 from zkd.server.admin.snapshots import LEFT, Snapshots
 from zkd.storage.engine import Engine
-from zkd.storage.replay import replayer
 from zkd.storage.settings import StorageSettings
+from zkd.storage.txnlog.replay import replayer
+from zkd.telemetry import logs
 
 
 def test_what_a_killed_restore_has_left_is_removed(tmp_path: Path) -> None:

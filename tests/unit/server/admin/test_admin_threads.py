@@ -5,11 +5,12 @@ from __future__ import annotations
 import threading
 from unittest.mock import Mock
 
-from zkd import config, logs
-from zkd.archive.callers import OPEN, Caller, read_journal
-from zkd.archive.store import FolderStore
+from zkd import config
+from zkd.ops.archive.callers import OPEN, Caller, read_journal
+from zkd.ops.archive.store import FolderStore
 from zkd.server.admin import history
 from zkd.server.admin.callers import CallerJournal
+from zkd.telemetry import logs
 
 
 def test_the_recorder_reports_a_defect_and_tries_again(tmp_path, monkeypatch):

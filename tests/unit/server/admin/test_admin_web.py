@@ -10,14 +10,14 @@ import pytest
 from openapi_spec_validator import validate
 
 from zkd.config import load
-from zkd.http.guard import GuardedRequest, configured_names, refusal
 from zkd.server.admin.web import fields
 from zkd.server.admin.web.commands import COMMANDS
 from zkd.server.admin.web.document import BEGIN, END, markdown
 from zkd.server.admin.web.openapi import description
 from zkd.server.admin.web.proxies import client_address
-from zkd.status import health
-from zkd.status.answers import Gathered
+from zkd.server.http.guard import GuardedRequest, configured_names, refusal
+from zkd.telemetry.status import health
+from zkd.telemetry.status.answers import Gathered
 
 TRUSTED = (ip_network("10.0.0.0/8"), ip_network("::1/128"))
 

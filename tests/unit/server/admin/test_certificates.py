@@ -8,8 +8,8 @@ from typing import Any, cast
 
 from tests.harness.certificates import Authority
 from zkd.config import load
-from zkd.logs import Log
 from zkd.server.admin.certificates import DAY_S, LOOK_EVERY_S, Certificates
+from zkd.telemetry.logs import Log
 
 
 class Told:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import random
 
-from zkd.archive.changes import PAUSE_MS, HistoryEntry
-from zkd.jute.protocol import Op
-from zkd.jute.records import CreateTxn
-from zkd.jute.txn import TxnHeader
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.records import CreateTxn
+from zkd.base.jute.txn import TxnHeader
+from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.server.admin.console.change_runs import Entry, Page, Position
-from zkd.storage.log import MAX_ZXID
+from zkd.storage.txnlog.log import MAX_ZXID
 
 OPS = {"+": Op.CREATE, "e": Op.CREATE, "-": Op.DELETE, "=": Op.SET_DATA}
 

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from zkd.archive.packing import packed
-from zkd.local.members import Replies, Silence
-from zkd.metrics.table import SECONDS
+from zkd.ops.archive.packing import packed
+from zkd.ops.local.members import Replies, Silence
 from zkd.server.admin.console import backup_routes, members, series, tenant_routes, values
 from zkd.server.admin.console.ensemble_routes import with_own_report
 from zkd.server.admin.console.errors import STATUSES
 from zkd.server.admin.console.routes import PREFIX, ROUTES
+from zkd.telemetry.metrics.table import SECONDS
 
 PACKERS = {"gzip": gzip.compress, "zlib": zlib.compress, "zstd": lambda d: b"".join(packed([d]))}
 

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkd.metrics.instruments import Histogram, Sizes, Summary, SummarySet
 from zkd.plugins.api import HistogramValue, MetricFamily, SummaryValue
 from zkd.plugins.families import is_sound
 from zkd.server.admin.metrics import as_families
 from zkd.server.storage.metrics import seconds_left
+from zkd.telemetry.metrics.instruments import Histogram, Sizes, Summary, SummarySet
 
 INF = float("inf")
 

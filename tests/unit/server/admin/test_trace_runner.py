@@ -11,13 +11,13 @@ from unittest.mock import Mock
 import pytest
 
 from tests.harness.waiting import until
+from zkd.base.jute.protocol import Err
 from zkd.config import load
-from zkd.jute.protocol import Err
-from zkd.metrics.registry import Metrics
 from zkd.plugins import loader
 from zkd.server.admin import traces
-from zkd.traces.sample import Sample
-from zkd.traces.spans import spans_of
+from zkd.telemetry.metrics.registry import Metrics
+from zkd.telemetry.traces.sample import Sample
+from zkd.telemetry.traces.spans import spans_of
 from zkd_traces_otlp import OtlpExporter
 
 READ = Sample("exists", "/a", 0, 5, False, 1.0, 2.0, -1, "::1", 9, "", 20, 84, False)

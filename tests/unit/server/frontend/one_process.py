@@ -11,18 +11,18 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from tests.harness import wire
-from zkd.bus import messages as bus
-from zkd.bus.bus import Bus
-from zkd.bus.places import listen
+from zkd.base.bus import messages as bus
+from zkd.base.bus.bus import Bus
+from zkd.base.bus.places import listen
+from zkd.base.jute.protocol import Op
 from zkd.config import load
 from zkd.config.derived import storage_settings
-from zkd.jute.protocol import Op
 from zkd.server.child import Board, Child
-from zkd.server.frontend import states
-from zkd.server.frontend.connection import Connection
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.connection import Connection
 from zkd.server.frontend.process import FrontEnd
 from zkd.storage.engine import Engine
-from zkd.storage.replay import replayer
+from zkd.storage.txnlog.replay import replayer
 from zkd.tree.prepare import Preparer
 from zkd.tree.state import TreeState
 

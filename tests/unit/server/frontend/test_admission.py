@@ -7,9 +7,9 @@ from collections.abc import Callable
 from one_process import InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend import states
-from zkd.server.frontend.admin_clients import AdminClient
-from zkd.server.frontend.admission import SECURE
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.admin_clients import AdminClient
+from zkd.server.frontend.connections.admission import SECURE
 from zkd.tree.prepare import TRUSTED
 
 Begin = Callable[..., InOneProcess]

@@ -12,8 +12,8 @@ from zkd.config import load
 from zkd.plugins import loader
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import Provenance
-from zkd.server.frontend import audit
-from zkd.server.frontend.audit import Audit
+from zkd.server.frontend.reporting import audit
+from zkd.server.frontend.reporting.audit import Audit
 
 Begin = Callable[..., InOneProcess]
 MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkd.server.frontend.cache import REPLY_COST, Cache
+from zkd.server.frontend.reading.cache import REPLY_COST, Cache
 
 ENTRY = REPLY_COST + 4 + 100
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from one_process import InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend import states
-from zkd.server.frontend.client import NO_OP, Client
-from zkd.server.frontend.clients import Clients
-from zkd.server.frontend.grant import Grant
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.client import NO_OP, Client
+from zkd.server.frontend.connections.clients import Clients
+from zkd.server.frontend.writing.grant import Grant
 
 
 def test_a_client_is_found_by_its_session_until_another_has_it() -> None:

@@ -11,8 +11,8 @@ from one_process import PASSWORD, Client, InOneProcess
 
 from tests.harness import wire
 from tests.harness.raw_stat import RAW_STAT
-from zkd.server.frontend import connection, replies, states
-from zkd.server.frontend.connection import Connection
+from zkd.server.frontend.connections import connection, replies, states
+from zkd.server.frontend.connections.connection import Connection
 
 Begin = Callable[..., InOneProcess]
 

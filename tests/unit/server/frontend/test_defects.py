@@ -8,8 +8,9 @@ import pytest
 from one_process import Client, InOneProcess
 
 from tests.harness import wire
-from zkd.bus import messages as bus
-from zkd.server.frontend import long_reads, states
+from zkd.base.bus import messages as bus
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.reading import long_reads
 
 NODE = wire.create("/a", b"x", wire.OPEN, 0)
 

@@ -9,8 +9,8 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend.connection import PIECE_BYTES
-from zkd.server.frontend.to_peer import BULKY, BULKY_BYTES
+from zkd.server.frontend.connections.connection import PIECE_BYTES
+from zkd.server.frontend.writing.to_peer import BULKY, BULKY_BYTES
 
 Begin = Callable[..., InOneProcess]
 LONG_PATH = "/" + "x" * 1000

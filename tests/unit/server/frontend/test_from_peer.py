@@ -9,9 +9,9 @@ from one_process import INCARNATION, LIFE, PEER_LIFE, InOneProcess
 
 from tests.harness import wire
 from tests.harness.waiting import until
-from zkd.bus import messages as bus
-from zkd.server.frontend import states
-from zkd.server.frontend.from_peer import NO_LIMIT, FromPeer
+from zkd.base.bus import messages as bus
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.writing.from_peer import NO_LIMIT, FromPeer
 
 
 def test_a_transaction_is_applied_when_it_is_durable(front: InOneProcess) -> None:

@@ -10,17 +10,17 @@ import pytest
 from one_process import LIFE, InOneProcess
 
 from tests.harness import wire
-from zkd import logs
-from zkd.bus.queries import Reset, Statistics
+from zkd.base.bus.queries import Reset, Statistics
 from zkd.config import load
-from zkd.metrics.registry import Metrics
-from zkd.server.frontend import answering
-from zkd.server.frontend.client import Client
-from zkd.server.frontend.commit_metrics import BATCHES_A_TICK, CommitMetrics
-from zkd.server.frontend.counters import Counters
-from zkd.server.frontend.metrics import FrontEndMetrics
-from zkd.server.frontend.request_metrics import LEFT_MAX, parts_of, path_of
-from zkd.status.answers import Gathered
+from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.reporting import answering
+from zkd.server.frontend.reporting.commit_metrics import BATCHES_A_TICK, CommitMetrics
+from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.reporting.request_metrics import LEFT_MAX, parts_of, path_of
+from zkd.telemetry import logs
+from zkd.telemetry.metrics.registry import Metrics
+from zkd.telemetry.status.answers import Gathered
 
 Begin = Callable[..., InOneProcess]
 

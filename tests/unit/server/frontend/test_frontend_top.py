@@ -11,9 +11,9 @@ import pytest
 from one_process import Client, InOneProcess
 
 from tests.harness import wire
-from zkd.bus.queries import Statistics
-from zkd.server.frontend import answering
-from zkd.status.top import TopLists, top_lists
+from zkd.base.bus.queries import Statistics
+from zkd.server.frontend.reporting import answering
+from zkd.telemetry.status.top import TopLists, top_lists
 
 TICKS = 8
 FILES = [f"/queue/processed/f{n:03}" for n in range(300)]

@@ -8,8 +8,8 @@ import pytest
 from one_process import LIFE, InOneProcess
 
 from tests.harness import wire
-from zkd.bus import messages as bus
-from zkd.server.frontend import handshake, states
+from zkd.base.bus import messages as bus
+from zkd.server.frontend.connections import handshake, states
 
 Begin = Callable[..., InOneProcess]
 

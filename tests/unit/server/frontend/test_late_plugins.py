@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.harness import wire
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 from zkd.plugins.auth import OFF_S
-from zkd.server.frontend import states, undecided
+from zkd.server.frontend.connections import states, undecided
 from zkd.tree import acl as acls
 from zkd.tree.errors import Undecided
 

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkd.config import Config
-from zkd.server.frontend.limits import (
+from zkd.server.frontend.flow.limits import (
     ConnectionCounter,
     ConnectionThrottle,
     LargeRequestBudget,

@@ -10,9 +10,9 @@ from one_process import InOneProcess, Transport
 
 from tests.harness import wire
 from tests.harness.certificates import Authority
-from zkd.server.frontend import states
-from zkd.server.frontend.listener import STOP_LIMIT_S, Listener
-from zkd.server.frontend.tls import TlsPort
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.listener import STOP_LIMIT_S, Listener
+from zkd.server.frontend.connections.tls import TlsPort
 
 Begin = Callable[..., InOneProcess]
 

@@ -6,10 +6,11 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
+from zkd.base.bus import messages as bus
 from zkd.base.errors import OperatorError
-from zkd.bus import messages as bus
 from zkd.config import load
-from zkd.server.frontend import login_book, login_required, states
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.logins import login_book, login_required
 
 
 def test_a_login_adds_an_identity_here_and_at_the_peer(front: InOneProcess) -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from tests.harness import wire
 from zkd.plugins.api import Login
-from zkd.server.frontend.backlog import without_pings
-from zkd.server.frontend.login_book import Book, Entry, monotonic_end, recheck_at
+from zkd.server.frontend.flow.backlog import without_pings
+from zkd.server.frontend.logins.login_book import Book, Entry, monotonic_end, recheck_at
 
 IP = ("ip", "10.0.0.1")
 

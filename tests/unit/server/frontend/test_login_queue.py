@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from zkd.plugins.api import Unavailable
-from zkd.server.frontend.login_queue import Call, CallQueue
+from zkd.server.frontend.logins.login_queue import Call, CallQueue
 
 
 @pytest.mark.parametrize(("clients_wait", "order"), [(True, [0, 999, 1]), (False, [0, 1, 999])])

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from one_process import PASSWORD, SESSION, InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend import states
-from zkd.server.frontend.memory_guard import MemoryGuard
-from zkd.system.cgroup import Memory
+from zkd.base.system.cgroup import Memory
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.flow.memory_guard import MemoryGuard
 
 MIB = 1 << 20
 

@@ -18,8 +18,8 @@ from one_process import InOneProcess, Transport
 from tests.harness import wire
 from tests.harness.certificates import Authority
 from zkd.plugins.api import Origin
-from zkd.server.frontend.connection import Connection
-from zkd.server.frontend.tls import TlsPort
+from zkd.server.frontend.connections.connection import Connection
+from zkd.server.frontend.connections.tls import TlsPort
 
 
 @pytest.fixture(autouse=True)

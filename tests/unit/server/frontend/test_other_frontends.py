@@ -11,9 +11,9 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
-from zkd.bus import messages as bus
-from zkd.bus.bus import Bus
-from zkd.server.frontend import states
+from zkd.base.bus import messages as bus
+from zkd.base.bus.bus import Bus
+from zkd.server.frontend.connections import states
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 
 Begin = Callable[..., InOneProcess]

@@ -7,9 +7,9 @@ import struct
 
 import pytest
 
-from zkd.server.frontend.cache import EXISTS, GET_DATA, REPLY_COST, Cache, about
-from zkd.server.frontend.packed import PATH_MAX, REPLY_MAX, PackedReplies
-from zkd.server.frontend.replies import data_reply
+from zkd.server.frontend.connections.replies import data_reply
+from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, REPLY_COST, Cache, about
+from zkd.server.frontend.reading.packed import PATH_MAX, REPLY_MAX, PackedReplies
 from zkd.tree import stat as stats
 
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkd.server.frontend.rate_limits import INCOMPLETE, Buckets, _frames, group
+from zkd.server.frontend.flow.rate_limits import INCOMPLETE, Buckets, _frames, group
 
 FRAMES = st.lists(st.binary(max_size=9), max_size=8)
 

@@ -9,7 +9,8 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend import long_reads, reads, replies, states
+from zkd.server.frontend.connections import replies, states
+from zkd.server.frontend.reading import long_reads, reads
 
 Begin = Callable[..., InOneProcess]
 MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)

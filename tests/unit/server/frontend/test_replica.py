@@ -5,8 +5,8 @@ from __future__ import annotations
 from one_process import InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend import replies
-from zkd.server.frontend.client import Client
+from zkd.server.frontend.connections import replies
+from zkd.server.frontend.connections.client import Client
 from zkd.tree import watches
 
 MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from unittest.mock import Mock
 
-from zkd.jute.protocol import Op
-from zkd.metrics.moments import KEPT, Marks
-from zkd.server.frontend.slow_requests import SlowRequests, parts
+from zkd.base.jute.protocol import Op
+from zkd.server.frontend.reporting.slow_requests import SlowRequests, parts
+from zkd.telemetry.metrics.moments import KEPT, Marks
 
 
 def test_the_parts_are_the_whole() -> None:

@@ -9,10 +9,10 @@ import pytest
 from one_process import PASSWORD, SESSION, Client, InOneProcess
 
 from tests.harness import wire
-from zkd.jute.protocol import Err
-from zkd.server.frontend import states
-from zkd.server.frontend.backlog import Backlog
-from zkd.server.frontend.tenant_meter import Report, TenantMeter, share
+from zkd.base.jute.protocol import Err
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.flow.backlog import Backlog
+from zkd.server.frontend.flow.tenant_meter import Report, TenantMeter, share
 from zkd.tree.tenants import Tenant
 
 Begin = Callable[..., InOneProcess]

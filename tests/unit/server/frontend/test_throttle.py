@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from zkd import logs
-from zkd.bus.messages import GONE, IDENTITIES
+from zkd.base.bus.messages import GONE, IDENTITIES
+from zkd.base.jute.protocol import Op
 from zkd.config import load
-from zkd.jute.protocol import Op
-from zkd.server.frontend import states
-from zkd.server.frontend.client import Client
-from zkd.server.frontend.metrics import FrontEndMetrics
-from zkd.server.frontend.throttle import Throttle
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.flow.throttle import Throttle
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.telemetry import logs
 
 
 def throttle(**settings: str) -> Throttle:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.harness.certificates import Authority
-from zkd.server.frontend.tls import TlsTransport
+from zkd.server.frontend.connections.tls import TlsTransport
 
 
 class Socket:

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from one_process import InOneProcess
 
 from tests.harness import wire
-from zkd.bus import messages as bus
-from zkd.server.frontend import states
-from zkd.server.frontend.to_peer import SEND_AT
+from zkd.base.bus import messages as bus
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.writing.to_peer import SEND_AT
 
 Begin = Callable[..., InOneProcess]
 SYNC = wire.text("/")

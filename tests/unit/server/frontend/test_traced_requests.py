@@ -10,12 +10,12 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
-from zkd.bus.bus import Bus
-from zkd.bus.messages import decode
-from zkd.jute.protocol import Err
-from zkd.server.frontend import replies
-from zkd.server.frontend.traces import SLOW_MAX, find_reply
-from zkd.traces.sample import Sample
+from zkd.base.bus.bus import Bus
+from zkd.base.bus.messages import decode
+from zkd.base.jute.protocol import Err
+from zkd.server.frontend.connections import replies
+from zkd.server.frontend.reporting.traces import SLOW_MAX, find_reply
+from zkd.telemetry.traces.sample import Sample
 
 Begin = Callable[..., InOneProcess]
 

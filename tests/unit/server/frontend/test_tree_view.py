@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.harness import wire
-from zkd.jute.protocol import Op
-from zkd.server.frontend.cache import EXISTS, GET_DATA, REPLY_COST, Cache, about
-from zkd.server.frontend.tree_view import TreeView
+from zkd.base.jute.protocol import Op
+from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, REPLY_COST, Cache, about
+from zkd.server.frontend.reading.tree_view import TreeView
 from zkd.tree import effects as fx
 from zkd.tree.settings import TreeSettings
 

@@ -7,7 +7,7 @@ import socket
 import pytest
 from one_process import Client, InOneProcess
 
-from zkd.server.frontend import unread
+from zkd.server.frontend.flow import unread
 
 MB = 1 << 20
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from zkd.plugins.api import Identity
-from zkd.server.frontend.request_metrics import user_of
+from zkd.server.frontend.reporting.request_metrics import user_of
 
 ADDRESS = ("ip", "10.0.0.7")
 APP = ("x509", "CN=app,O=acme")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkd.server.frontend.word_answers import Taker, WordAnswers
+from zkd.server.frontend.connections.word_answers import Taker, WordAnswers
 
 
 def test_who_asks_while_the_same_is_answered_gets_the_next_answer_with_all_others() -> None:

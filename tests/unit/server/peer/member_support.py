@@ -14,8 +14,8 @@ from peer_support import FRONT_END, Child, configured
 
 from tests.zab.group import membership
 from tests.zab.hand import Hand, bare, leader_info, new_leader
-from zkd.bus import messages as bus
-from zkd.jute.quorum import Kind
+from zkd.base.bus import messages as bus
+from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.disk import Disk
 from zkd.server.peer.member.driver import Driver, now_ms
 from zkd.server.peer.member.leader import Leader
@@ -28,7 +28,7 @@ from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.parts import Parts
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import ServerState
 
 SERVERS = {f"server.{n}": f"10.0.0.{n}:2888:3888" for n in (1, 2, 3)}
 LIMITS = {"initLimit": "10", "syncLimit": "5"}

@@ -7,14 +7,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from zkd.bus import messages as bus
-from zkd.bus.queries import unpack
-from zkd.bus.sockets import Inbox, Outbox, QueueOutbox
+from zkd.base.bus import messages as bus
+from zkd.base.bus.queries import unpack
+from zkd.base.bus.sockets import Inbox, Outbox, QueueOutbox
 from zkd.config import Config, load
 from zkd.config.derived import storage_settings
 from zkd.plugins.running import RunningPlugins
 from zkd.storage.engine import Engine
-from zkd.storage.replay import replayer
+from zkd.storage.txnlog.replay import replayer
 
 LIFE = 7
 """Of the peer."""

@@ -11,10 +11,10 @@ import pytest
 from member_support import Member
 from test_member_roles import NODE
 
-from zkd.bus import messages as bus
-from zkd.bus.txns import BODY, ZXID
-from zkd.jute.protocol import Op
-from zkd.jute.quorum import Kind
+from zkd.base.bus import messages as bus
+from zkd.base.bus.txns import BODY, ZXID
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.divergence import OPEN_NAME, Divergence
 from zkd.tree.apply import Applied
 from zkd.zab.inputs import Disconnected

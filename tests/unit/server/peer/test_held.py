@@ -2,7 +2,7 @@
 
 import pytest
 
-from zkd.bus.txns import for_storage
+from zkd.base.bus.txns import for_storage
 from zkd.server.peer.held import Held
 from zkd.tree.effects import CHANGED
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from zkd.server.peer.member.lag import Behind, LagMonitor, behind
 from zkd.server.peer.member.retry_delay import FIRST_S, RetryDelay
-from zkd.zab.learner_link import LearnerLink
+from zkd.zab.leading.learner_link import LearnerLink
 
 
 def link(conn: int, sid: int | None, sent: int, acked: int, since_ms: int | None) -> LearnerLink:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.harness import wire
-from zkd.jute.protocol import Op
-from zkd.zab.local_sessions import LocalSessions, Verdict, makes_ephemeral
+from zkd.base.jute.protocol import Op
+from zkd.zab.sessions.local_sessions import LocalSessions, Verdict, makes_ephemeral
 
 TICK = 100
 EPHEMERAL = wire.create("/e", b"", wire.OPEN, 1)

@@ -12,15 +12,15 @@ from peer_support import FRONT_END, transactions
 from test_standalone import Server
 
 from tests.harness import wire
-from zkd.bus import messages as bus
-from zkd.bus.txns import BODY, EFFECTS, ZXID
+from zkd.base.bus import messages as bus
+from zkd.base.bus.txns import BODY, EFFECTS, ZXID
+from zkd.base.jute.protocol import Op
 from zkd.config.derived import storage_settings
-from zkd.jute.protocol import Op
 from zkd.server.peer.process import PeerProcess
 from zkd.storage.engine import Engine
 from zkd.storage.errors import RowDamaged
-from zkd.storage.reader import TreeReader
-from zkd.storage.replay import replayer
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.txnlog.replay import replayer
 from zkd.tree.effects import DELETED
 
 

@@ -11,11 +11,11 @@ from peer_support import FRONT_END
 from test_member_roles import EPHEMERAL, NODE
 
 from tests.harness import wire
-from zkd.bus import messages as bus
-from zkd.bus.txns import ERR, RESULTS
-from zkd.jute import quorum
-from zkd.jute.protocol import Err, Op
-from zkd.jute.quorum import Kind
+from zkd.base.bus import messages as bus
+from zkd.base.bus.txns import ERR, RESULTS
+from zkd.base.jute import quorum
+from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.quorum import Kind
 
 
 @pytest.fixture(name="member")

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from zkd.metrics.moments import Marks
-from zkd.metrics.registry import Metrics
 from zkd.server.peer.member import metrics as counts
-from zkd.zab.votes import ServerState
+from zkd.telemetry.metrics.moments import Marks
+from zkd.telemetry.metrics.registry import Metrics
+from zkd.zab.electing.votes import ServerState
 
 EPOCH = 5 << 32
 

@@ -13,14 +13,14 @@ import pytest
 from member_support import LIMITS, SERVERS, Loop
 from peer_support import FRONT_END, LIFE, Child, configured
 
-from zkd.bus import messages as bus
+from zkd.base.bus import messages as bus
 from zkd.server.peer.member.process import MemberProcess
 from zkd.server.peer.wire.link import Link
-from zkd.storage.log import MAX_ZXID
+from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.state import TreeState
 from zkd.zab import outputs as o
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.outputs import Serving
-from zkd.zab.votes import ServerState
 
 
 class Server:

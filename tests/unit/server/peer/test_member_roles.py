@@ -11,19 +11,19 @@ from peer_support import FRONT_END, answers, transactions
 
 from tests.harness import wire
 from tests.zab.hand import ack_epoch
-from zkd import logs
-from zkd.bus import messages as bus
-from zkd.bus.txns import CONN, EFFECTS, ERR, RESULTS, XID, ZXID
-from zkd.jute import codec, quorum
-from zkd.jute.protocol import Err, Op
-from zkd.jute.quorum import Kind
+from zkd.base.bus import messages as bus
+from zkd.base.bus.txns import CONN, EFFECTS, ERR, RESULTS, XID, ZXID
+from zkd.base.jute import codec, quorum
+from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.pacing import FULL_BATCH
 from zkd.server.peer.primary import HAND_ON_BYTES
 from zkd.server.peer.sessions import LearnerOwner
+from zkd.telemetry import logs
 from zkd.tree.prepare import LONG_CHANGES
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.heartbeats import OPENING
+from zkd.zab.leading.heartbeats import OPENING
 
 NODE = wire.create("/a", b"1", wire.OPEN, 0)
 EPHEMERAL = wire.create("/e", b"1", wire.OPEN, 1)

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from zkd import logs
 from zkd.config import Config, load
 from zkd.config.derived import storage_settings
 from zkd.server.peer.member import settings
 from zkd.server.peer.wire.sockets import PLAIN
-from zkd.zab.synchronise import Limits
+from zkd.telemetry import logs
+from zkd.zab.leading.synchronize import Limits
 
 
 def member(folder: Path, sid: int = 1, **keys: str) -> Config:

@@ -7,9 +7,9 @@ from typing import Any
 from tests.zab.group import membership
 from tests.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader
 from tests.zab.rows import rows, z
-from zkd.jute.quorum import Kind
-from zkd.metrics.registry import Metrics
+from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member import status
+from zkd.telemetry.metrics.registry import Metrics
 from zkd.zab.settings import Settings
 
 MEMBERS = membership(3, 1)

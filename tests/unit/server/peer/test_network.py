@@ -12,15 +12,15 @@ from member_support import LIMITS, SERVERS, Member
 
 from tests.zab.group import membership
 from tests.zab.hand import Hand
+from zkd.base.jute.quorum import Kind, LearnerInfo, PacketDecoder
 from zkd.config import Config, load
-from zkd.jute.quorum import Kind, LearnerInfo, PacketDecoder
 from zkd.server.peer.member import network as network_module
 from zkd.server.peer.member.configurations import Configurations
 from zkd.server.peer.member.network import Network
 from zkd.server.peer.wire.link import Link
-from zkd.storage.log import MAX_ZXID
+from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.zab import outputs as o
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import ServerState
 
 
 class Learner:

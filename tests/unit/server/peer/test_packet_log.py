@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from zkd.jute.quorum import Kind, encode
-from zkd.metrics.registry import Metrics
+from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.member.latencies import LOOKED_AT, Latencies
 from zkd.server.peer.member.packet_log import PacketLog
+from zkd.telemetry.metrics.registry import Metrics
 
 
 class Log:

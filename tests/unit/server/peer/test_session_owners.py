@@ -9,7 +9,7 @@ import pytest
 from peer_support import Bus, configured
 
 from zkd.base.errors import OperatorError
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.session_passwords import KEY_BYTES_MIN, session_key

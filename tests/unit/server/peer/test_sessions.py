@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from zkd.jute.protocol import Err
-from zkd.zab.sessions import (
+from zkd.base.jute.protocol import Err
+from zkd.zab.sessions.tracker import (
     SessionTracker,
     clamp_timeout,
     first_session_id,

@@ -11,11 +11,11 @@ import pytest
 from peer_support import FRONT_END, LIFE, Child, answers, configured, transactions
 
 from tests.harness import wire
-from zkd.bus import messages as bus
-from zkd.bus import txns
-from zkd.bus.txns import BODY, CONN, ERR, RESULTS, XID, ZXID
-from zkd.jute import txn as jute
-from zkd.jute.protocol import Err, Op
+from zkd.base.bus import messages as bus
+from zkd.base.bus import txns
+from zkd.base.bus.txns import BODY, CONN, ERR, RESULTS, XID, ZXID
+from zkd.base.jute import txn as jute
+from zkd.base.jute.protocol import Err, Op
 from zkd.server.peer.primary import EXPIRED_AT_ONCE
 from zkd.server.peer.process import PeerProcess
 from zkd.server.peer.standalone import AWAY_S

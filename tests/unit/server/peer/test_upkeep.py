@@ -8,7 +8,7 @@ from time import monotonic
 import pytest
 from member_support import Member
 
-from zkd.bus import messages as bus
+from zkd.base.bus import messages as bus
 from zkd.server.peer.member.upkeep import Upkeep
 from zkd.server.peer.primary import EXPIRED_AT_ONCE
 

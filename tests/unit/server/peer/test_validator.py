@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zkd.bus.messages import ACCEPT, HOLD, HOLD_MULTIS
+from zkd.base.bus.messages import ACCEPT, HOLD, HOLD_MULTIS
 from zkd.server.peer.validator import (
     HOLD_SHARE,
     RELEASE_MAX_S,

@@ -11,10 +11,10 @@ import pytest
 
 from tests.harness.generations import new_generation
 from tests.unit.server.peer.peer_support import LIFE, Child, configured
-from zkd.bus import messages as bus
+from zkd.base.bus import messages as bus
 from zkd.server.storage.process import Storage
-from zkd.storage import stored_settings
-from zkd.storage.check import check
+from zkd.storage.repair.check import check
+from zkd.storage.treefile import stored_settings
 
 ZXID = 1 << 32
 MEMBERS = {f"server.{sid}": f"127.0.0.1:{2880 + sid}:{3880 + sid}" for sid in (1, 2, 3)}

@@ -9,13 +9,13 @@ import pytest
 
 from tests.harness.snapshot_files import take
 from zkd import config as configuration
-from zkd import logs
 from zkd.server.storage import restore
-from zkd.storage import aside
 from zkd.storage.engine import Engine
 from zkd.storage.files import LOG_NAME, MARK_NAME, pending_restore
-from zkd.storage.replay import replayer
+from zkd.storage.repair import aside
 from zkd.storage.settings import StorageSettings
+from zkd.storage.txnlog.replay import replayer
+from zkd.telemetry import logs
 
 
 def test_it_is_done_once_whatever_happens_to_the_machine(

@@ -10,10 +10,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from zkd import logs
 from zkd.server.supervisor.process import Supervisor
 from zkd.server.supervisor.systemd import QUICK_DEATHS_MAX, STATUS_EVERY_S, Systemd, alive
 from zkd.server.supervisor.workers import Worker
+from zkd.telemetry import logs
 
 PATIENCE_S = {"peer": 20.0, "storage": 60.0}
 

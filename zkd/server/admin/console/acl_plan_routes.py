@@ -13,12 +13,12 @@ from dataclasses import asdict
 from functools import partial
 from typing import Final
 
-from zkd.client import requests as rq
-from zkd.client.subtree import writing
+from zkd.base.jute.codec import string
+from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.config.gate import Denied
-from zkd.jute.codec import string
-from zkd.jute.protocol import Err, Op, Perm
-from zkd.restore.consequences import Gain
+from zkd.ops.client import requests as rq
+from zkd.ops.client.subtree import writing
+from zkd.ops.restore.consequences import Gain
 from zkd.server.admin.console import acl_edits, acl_plans, acl_routes, subtree_routes, write_routes
 from zkd.server.admin.console.acl_plans import MODES, REMOVE, Edit, Plan, Planner, Step
 from zkd.server.admin.console.call import Call

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from zkd.jute.protocol import Perm
-from zkd.restore.consequences import Gain, gains
+from zkd.base.jute.protocol import Perm
+from zkd.ops.restore.consequences import Gain, gains
 from zkd.server.admin.console.acl_edits import DIGEST
 from zkd.tree import acl as acls
 from zkd.tree.acl import AclEntry

@@ -6,10 +6,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from zkd.base.jute.codec import int_at, long_at, string
+from zkd.base.jute.protocol import Err, Op, Perm
+from zkd.base.jute.records import Stat
 from zkd.base.units import hexadecimal
-from zkd.jute.codec import int_at, long_at, string
-from zkd.jute.protocol import Err, Op, Perm
-from zkd.jute.records import Stat
 from zkd.plugins.api import AuthFailed
 from zkd.plugins.logins import as_identities
 from zkd.server.admin.console import acl_edits, values, write_routes

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from zkd.base.errors import OperatorError
-from zkd.local import views
-from zkd.local.members import Replies
+from zkd.ops.local import views
+from zkd.ops.local.members import Replies
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json

@@ -5,7 +5,7 @@ from __future__ import annotations
 from zkd.config.gate import Need, meets
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
-from zkd.status.problems import BACKUP_OLD_S
+from zkd.telemetry.status.problems import BACKUP_OLD_S
 
 
 def backups(call: Call) -> Json:

@@ -13,12 +13,12 @@ from itertools import groupby
 from typing import Final
 
 from zkd.base.errors import OperatorError
-from zkd.client import requests as rq
-from zkd.client.subtree import writing
+from zkd.base.jute.codec import long_at
+from zkd.base.jute.protocol import Err, Op
 from zkd.config.gate import Denied
-from zkd.jute.codec import long_at
-from zkd.jute.protocol import Err, Op
-from zkd.local import rewriting
+from zkd.ops.client import requests as rq
+from zkd.ops.client.subtree import writing
+from zkd.ops.local import rewriting
 from zkd.server.admin.console import write_routes
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError

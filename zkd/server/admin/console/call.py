@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.jute.codec import wrap_long
+from zkd.base.jute.protocol import Perm
 from zkd.config.gate import Denied, Requester
-from zkd.jute.codec import wrap_long
-from zkd.jute.protocol import Perm
 from zkd.plugins.api import Identity, Origin
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import Znode
 from zkd.server.admin.console.state import Console
-from zkd.status.connections import user_in
+from zkd.telemetry.status.connections import user_in
 from zkd.tree.paths import ROOT, is_valid, parent_and_name
 
 if TYPE_CHECKING:

@@ -10,17 +10,17 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from zkd.archive.changes import ChangeFinder
-from zkd.archive.server import ServerTimeline
+from zkd.base.jute.records import Stat
 from zkd.base.units import hexadecimal
-from zkd.jute.records import Stat
+from zkd.ops.archive.changes import ChangeFinder
+from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import history_routes, past, subtree_acls
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.change_runs import DELETE, Entry, Page, Position
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import DEPTH_MAX
 from zkd.server.admin.console.values import Json
-from zkd.storage.log import MAX_ZXID
+from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.paths import parent_and_name
 
 PAGE_WITHIN_S: Final = 2.0

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from zkd.archive.changes import PAUSE_MS, HistoryEntry
-from zkd.jute.changes import CLOSED, EXPIRED
+from zkd.base.jute.changes import CLOSED, EXPIRED
+from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.tree import rewrite
 from zkd.tree.paths import parent_and_name
 

@@ -13,21 +13,21 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base.addresses import WILDCARDS
 from zkd.base.units import hexadecimal
 from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membership
-from zkd.local import views
-from zkd.local.member_shapes import LOAD
-from zkd.local.members import Replies
+from zkd.ops.local import views
+from zkd.ops.local.member_shapes import LOAD
+from zkd.ops.local.members import Replies
 from zkd.server.admin.console import series
 from zkd.server.admin.console.asking import chosen_members, member_fields
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.runbooks import runbooks
 from zkd.server.admin.console.values import Json
-from zkd.status.answers import Gathered
-from zkd.status.contacts import Contacts, absent_since_ms, contacts_in
-from zkd.status.environment import full_version
-from zkd.status.events import text_without_paths
-from zkd.status.health import FEED, lag
-from zkd.status.problems import RATE_LIMITS, Symptoms, problems
+from zkd.telemetry.status.answers import Gathered
+from zkd.telemetry.status.contacts import Contacts, absent_since_ms, contacts_in
+from zkd.telemetry.status.environment import full_version
+from zkd.telemetry.status.events import text_without_paths
+from zkd.telemetry.status.health import FEED, lag
+from zkd.telemetry.status.problems import RATE_LIMITS, Symptoms, problems
 
 if TYPE_CHECKING:
     from zkd.config import Config

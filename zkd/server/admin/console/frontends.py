@@ -1,11 +1,12 @@
-"""The console's queries to the front-ends, which zkd/server/frontend/console.py answers."""
+"""The console's queries to the front-ends, which zkd/server/frontend/reporting/console.py
+answers."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.queries import Children, ConsoleQuery, Sessions, Znodes
+from zkd.base.bus.queries import Children, ConsoleQuery, Sessions, Znodes
 from zkd.config.gate import Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError

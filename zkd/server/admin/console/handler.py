@@ -18,9 +18,9 @@ from typing import Any, Final
 
 from tornado.web import stream_request_body
 
-from zkd.client.explanation import operation_needing
+from zkd.base.jute.codec import wrap_long
 from zkd.config.gate import CONSOLE_WRITES, Denied, Need, Requester
-from zkd.jute.codec import wrap_long
+from zkd.ops.client.explanation import operation_needing
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.files import ConsoleHandler

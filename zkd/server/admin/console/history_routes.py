@@ -12,23 +12,23 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from zkd.archive.changes import HistoryEntry
-from zkd.archive.server import ServerTimeline
+from zkd.base.bus.queries import Applied
+from zkd.base.jute.protocol import Perm
+from zkd.base.jute.records import Stat
 from zkd.base.omitted import is_omitted, placeholder, size_of
 from zkd.base.units import hexadecimal
-from zkd.bus.queries import Applied
 from zkd.config.gate import UNKNOWN, Denied, letters
 from zkd.config.omission import Omission
-from zkd.jute.protocol import Perm
-from zkd.jute.records import Stat
-from zkd.local.authors import with_authors
+from zkd.ops.archive.changes import HistoryEntry
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.local.authors import with_authors
 from zkd.server.admin.console import past, past_acls, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import DEPTH_MAX, Znode
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import above
-from zkd.storage.log import MAX_ZXID
+from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree import acl as acls
 from zkd.tree.paths import parent_and_name
 

@@ -14,8 +14,8 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from zkd.config.gate import Requester
-from zkd.storage.reader import TreeReader
-from zkd.storage.schema import join
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.schema import join
 from zkd.tree.paths import ROOT
 from zkd.tree.stat import num_children
 from zkd.tree.tenants import TenantIdentities

@@ -7,15 +7,16 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
+from zkd.base.jute.codec import int_at, long_at
 from zkd.base.units import hexadecimal
-from zkd.jute.codec import int_at, long_at
-from zkd.local import views
+from zkd.ops.local import views
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.asking import all_members, member_fields, this_member
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
-from zkd.status.leaders import DATA_MAX, beside, leader_at, may_lead
-from zkd.status.locks import (
+from zkd.storage.treefile.reader import TreeReader
+from zkd.telemetry.status.leaders import DATA_MAX, beside, leader_at, may_lead
+from zkd.telemetry.status.locks import (
     IDENTITY_MAX,
     Contender,
     Lock,
@@ -26,7 +27,6 @@ from zkd.status.locks import (
     may_contend,
     related_paths,
 )
-from zkd.storage.reader import TreeReader
 from zkd.tree import stat as stats
 from zkd.tree.paths import ROOT, parent_and_name
 

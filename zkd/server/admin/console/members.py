@@ -9,12 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, Final
 
-from zkd.client.own_answers import knows_info, parse_feed
-from zkd.client.words import NOT_SERVING, REFUSED, ask, values_in
+from zkd.base.system.known_names import Known
+from zkd.base.system.network import Place, destinations
 from zkd.config.servers import Endpoint, ServerLine
+from zkd.ops.client.own_answers import knows_info, parse_feed
+from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, values_in
 from zkd.server.admin.console.cached import Cached
-from zkd.system.known_names import Known
-from zkd.system.network import Place, destinations
 
 ANSWER_WITHIN_S: Final = 1.5
 ANSWER_BYTES_MAX: Final = 1 << 20

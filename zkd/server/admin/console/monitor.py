@@ -10,14 +10,14 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any, Final
 
-from zkd.bus.queries import Statistics
-from zkd.metrics.registry import Dump, resident_bytes
+from zkd.base.bus.queries import Statistics
 from zkd.server.admin.console import series
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.sample_file import SampleFile
 from zkd.server.admin.console.sample_store import RECENT_MAX, Sample, SampleStore
 from zkd.server.admin.web.handlers import Site
-from zkd.status.answers import Gathered
+from zkd.telemetry.metrics.registry import Dump, resident_bytes
+from zkd.telemetry.status.answers import Gathered
 
 WATCHED_EVERY_S: Final = 0.8
 """The least time between two samples: a page that polls each second gets a new one each time."""

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
-from zkd.jute.codec import long_at
+from zkd.base.jute.codec import long_at
 from zkd.server.admin.console.errors import ApiError
 from zkd.tree import stat as stats
 

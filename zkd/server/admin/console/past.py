@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Final
 
 import apsw
 
-from zkd.archive.changes import ChangeFinder, HistoryEntry
-from zkd.archive.packing import unpacked
-from zkd.archive.segment import Segment, zxid_of
-from zkd.archive.server import ServerTimeline
-from zkd.archive.timeline import timelines
 from zkd.base.errors import OperatorError
-from zkd.jute.codec import Malformed
+from zkd.base.jute.codec import Malformed
+from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
+from zkd.ops.archive.packing import unpacked
+from zkd.ops.archive.segment import Segment, zxid_of
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.archive.timeline import timelines
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.files import tree_path
 

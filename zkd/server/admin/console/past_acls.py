@@ -13,16 +13,16 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
-from zkd.archive.changes import ChangeFinder, HistoryEntry
-from zkd.archive.names import SnapshotFile
-from zkd.archive.omitted_files import insert_placeholders
-from zkd.archive.packing import unpacked
-from zkd.archive.server import ServerTimeline
+from zkd.base.jute.records import Stat
 from zkd.config.gate import UNKNOWN
-from zkd.jute.records import Stat
+from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
+from zkd.ops.archive.names import SnapshotFile
+from zkd.ops.archive.omitted_files import insert_placeholders
+from zkd.ops.archive.packing import unpacked
+from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import past
 from zkd.server.admin.console.frontends import Znode
-from zkd.storage.reader import TreeReader
+from zkd.storage.treefile.reader import TreeReader
 from zkd.tree import acl as acls
 
 SEARCH_WITHIN_S: Final = 2.0

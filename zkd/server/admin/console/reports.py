@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Final
 
 from zkd.base.errors import OperatorError
-from zkd.local.members import Replies, ask
+from zkd.ops.local.members import Replies, ask
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
-from zkd.status.contacts import Contacts
+from zkd.telemetry.status.contacts import Contacts
 
 EVERY_S: Final = {"facts": 2.0, "contacts": 5.0, "tenants": 2.0, "backups": 5.0}
 """How long the answers to each topic are used."""

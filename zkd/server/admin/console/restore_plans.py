@@ -1,7 +1,8 @@
 """Plans a restore for a user of the console, within limits.
 
-The past tree and the comparison are those of `zkd restore --path`; zkd/restore/as_user.py reduces
-the result to the caller's rights. What the caller may read follows the rules of history_routes.py.
+The past tree and the comparison are those of `zkd restore --path`; zkd/ops/restore/as_user.py
+reduces the result to the caller's rights. What the caller may read follows the rules of
+history_routes.py.
 """
 
 from __future__ import annotations
@@ -13,24 +14,24 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from typing import Final
 
-from zkd.archive.changes import ChangeFinder
-from zkd.archive.history import History, Moment, time_text
-from zkd.archive.replay import tree_at
-from zkd.archive.server import ServerTimeline
 from zkd.base.errors import OperatorError
 from zkd.base.omitted import is_omitted
 from zkd.base.units import size
-from zkd.restore import live
-from zkd.restore.as_user import UNDOABLE, Reducer, User, UserPlan
+from zkd.ops.archive.changes import ChangeFinder
+from zkd.ops.archive.history import History, Moment, time_text
+from zkd.ops.archive.replay import tree_at
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.restore import live
+from zkd.ops.restore.as_user import UNDOABLE, Reducer, User, UserPlan
+from zkd.ops.snapshots.current import open_current
 from zkd.server.admin.console import history_routes, past, restore_warnings, subtree_acls
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.restore_warnings import Warnings
 from zkd.server.admin.console.visibility import above
-from zkd.snapshots.current import open_current
-from zkd.storage.reader import Node
-from zkd.storage.rows import Row, Rows, subtree
-from zkd.storage.schema import join
+from zkd.storage.treefile.reader import Node
+from zkd.storage.treefile.rows import Row, Rows, subtree
+from zkd.storage.treefile.schema import join
 from zkd.tree import ephemeral
 from zkd.tree.stat import owner
 

@@ -15,10 +15,10 @@ from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.units import hexadecimal
-from zkd.client import requests as rq
-from zkd.local import rewriting
-from zkd.restore.as_user import SKIP, UserPlan
-from zkd.restore.live import CHANGE, CREATE, DELETE
+from zkd.ops.client import requests as rq
+from zkd.ops.local import rewriting
+from zkd.ops.restore.as_user import SKIP, UserPlan
+from zkd.ops.restore.live import CHANGE, CREATE, DELETE
 from zkd.server.admin.console import acl_edits, batches, restore_plans, values
 from zkd.server.admin.console.call import DATA_BYTES, Call
 from zkd.server.admin.console.errors import ApiError

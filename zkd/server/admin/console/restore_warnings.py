@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 
+from zkd.base.jute.protocol import Perm
 from zkd.config.gate import UNKNOWN, Need, meets
-from zkd.jute.protocol import Perm
-from zkd.restore import consequences
-from zkd.restore.as_user import UserPlan
-from zkd.restore.consequences import HARD_QUOTA, TENANT, Change, ExceededLimit, Gain, WidenedAcl
+from zkd.ops.restore import consequences
+from zkd.ops.restore.as_user import UserPlan
+from zkd.ops.restore.consequences import HARD_QUOTA, TENANT, Change, ExceededLimit, Gain, WidenedAcl
+from zkd.ops.snapshots.current import CACHE_BYTES, CurrentTree
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
-from zkd.snapshots.current import CACHE_BYTES, CurrentTree
 from zkd.storage.errors import RowDamaged
-from zkd.storage.rows import Rows
+from zkd.storage.treefile.rows import Rows
 from zkd.tree import quota
 from zkd.tree.default_acls import DefaultAcls
 from zkd.tree.state import TreeState

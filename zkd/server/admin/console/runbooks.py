@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 
-from zkd.installation import manual
+from zkd.base.installation import manual
 
 
 @cache

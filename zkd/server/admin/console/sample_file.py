@@ -15,8 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from zkd.base.system.files import open_descriptor, replacing
 from zkd.server.admin.console.sample_store import FIELDS, Sample
-from zkd.system.files import open_descriptor, replacing
 
 FILE_NAME: Final = "charts.jsonl"
 FILE_BYTES_MAX: Final = 512 << 10

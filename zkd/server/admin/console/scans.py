@@ -17,8 +17,8 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.config.gate import Requester
 from zkd.server.admin.console.errors import ApiError
-from zkd.storage.reader import TreeReader, open_tree
-from zkd.storage.schema import split
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.treefile.schema import split
 from zkd.tree.acl import NO_PATH
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.stat import data_length, num_children

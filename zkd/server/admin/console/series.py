@@ -6,8 +6,8 @@ import statistics
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from zkd.metrics.render import percentile_ms
-from zkd.metrics.table import SECONDS
+from zkd.telemetry.metrics.render import percentile_ms
+from zkd.telemetry.metrics.table import SECONDS
 
 SAMPLES_MIN: Final = 3
 """A rate or a latency is typical only if at least this number of samples have it."""

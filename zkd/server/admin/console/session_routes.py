@@ -9,22 +9,22 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 from typing import Any, Final
 
+from zkd.base.bus.queries import CloseSession, Ephemerals
 from zkd.base.errors import OperatorError
+from zkd.base.jute.names import op_name
+from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal
-from zkd.bus.queries import CloseSession, Ephemerals
 from zkd.config import Config
-from zkd.jute.names import op_name
-from zkd.jute.protocol import Op
-from zkd.local import views
-from zkd.local.trusted import SessionRefused, TrustedSession
+from zkd.ops.local import views
+from zkd.ops.local.trusted import SessionRefused, TrustedSession
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.asking import all_members, chosen_members, member_fields
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.write_routes import refusal
-from zkd.status.connections import ORDERS, Connection, Paging
-from zkd.zab.sessions import password_of
+from zkd.telemetry.status.connections import ORDERS, Connection, Paging
+from zkd.zab.sessions.tracker import password_of
 
 PAGE_MAX: Final = 1000
 PATHS_MAX: Final = 1000

@@ -7,8 +7,8 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
+from zkd.base.jute.codec import long_at
 from zkd.config.derived import tree_settings
-from zkd.jute.codec import long_at
 from zkd.server.admin.console import homes, scans
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.change_runs import Position
@@ -17,8 +17,8 @@ from zkd.server.admin.console.members import Members
 from zkd.server.admin.console.monitor import Monitor
 from zkd.server.admin.console.reports import Reports
 from zkd.server.admin.web.handlers import Site
-from zkd.status.events import Event, read_events
-from zkd.storage.schema import join
+from zkd.storage.treefile.schema import join
+from zkd.telemetry.status.events import Event, read_events
 from zkd.tree.paths import ROOT
 from zkd.tree.stat import CZXID
 

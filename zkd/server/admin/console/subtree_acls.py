@@ -12,18 +12,18 @@ from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from zkd.archive.changes import ChangeFinder
-from zkd.archive.names import SnapshotFile
-from zkd.archive.segment import Segment
-from zkd.archive.server import ServerTimeline
+from zkd.base.jute.codec import int_, string
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.records import Stat
+from zkd.base.jute.txn import HEADER_BYTES
 from zkd.config.gate import UNKNOWN
-from zkd.jute.codec import int_, string
-from zkd.jute.protocol import Op
-from zkd.jute.records import Stat
-from zkd.jute.txn import HEADER_BYTES
+from zkd.ops.archive.changes import ChangeFinder
+from zkd.ops.archive.names import SnapshotFile
+from zkd.ops.archive.segment import Segment
+from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import past, past_acls
 from zkd.server.admin.console.frontends import Znode
-from zkd.storage.reader import TreeReader
+from zkd.storage.treefile.reader import TreeReader
 from zkd.tree import acl as acls
 
 if TYPE_CHECKING:

@@ -1,7 +1,7 @@
 """The routes that export, delete and copy a subtree.
 
 Each reads the subtree from the tree file, as it was at one zxid. The formats are the ones of
-`zkd subtree` (zkd/client/subtree), and batches.py writes.
+`zkd subtree` (zkd/ops/client/subtree), and batches.py writes.
 """
 
 from __future__ import annotations
@@ -12,21 +12,21 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from zkd.base.bus.queries import Applied
+from zkd.base.jute.codec import int_at, long_at, wrap_int
+from zkd.base.jute.protocol import Perm
 from zkd.base.units import hexadecimal
-from zkd.bus.queries import Applied
-from zkd.client import requests as rq
-from zkd.client.subtree import exporting, lines, stored, writing
-from zkd.client.subtree.counters import Tally
 from zkd.config.omission import Omission
-from zkd.jute.codec import int_at, long_at, wrap_int
-from zkd.jute.protocol import Perm
+from zkd.ops.client import requests as rq
+from zkd.ops.client.subtree import exporting, lines, stored, writing
+from zkd.ops.client.subtree.counters import Tally
 from zkd.plugins.api import SnapshotNode
 from zkd.server.admin.console import batches, scans, undo_obstacles, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
-from zkd.storage.reader import TreeReader
-from zkd.storage.schema import join
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.schema import join
 from zkd.tree import acl as acls
 from zkd.tree import rewrite
 from zkd.tree import stat as stats

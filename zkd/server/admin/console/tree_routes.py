@@ -8,10 +8,9 @@ from contextlib import closing
 from itertools import chain, islice
 from typing import Final
 
-from zkd.audit.sinks import PERMISSIONS
+from zkd.base.jute.protocol import Perm
+from zkd.base.jute.records import Stat
 from zkd.config.gate import Requester, letters
-from zkd.jute.protocol import Perm
-from zkd.jute.records import Stat
 from zkd.server.admin.console import acl_edits, scans, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -19,8 +18,9 @@ from zkd.server.admin.console.frontends import DEPTH_MAX, Znode
 from zkd.server.admin.console.homes import Homes
 from zkd.server.admin.console.orders import Child, Order
 from zkd.server.admin.console.values import Json
-from zkd.storage.reader import Node, TreeReader
-from zkd.storage.schema import join
+from zkd.storage.treefile.reader import Node, TreeReader
+from zkd.storage.treefile.schema import join
+from zkd.telemetry.audit.sinks import PERMISSIONS
 from zkd.tree import ephemeral, quota
 from zkd.tree import stat as stats
 from zkd.tree.paths import ROOT

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import int_at
+from zkd.base.jute.protocol import Perm
 from zkd.base.units import size
 from zkd.config.omission import Omission
-from zkd.jute.codec import int_at
-from zkd.jute.protocol import Perm
-from zkd.local import rewriting
+from zkd.ops.local import rewriting
 from zkd.plugins.api import SnapshotNode
 from zkd.server.admin.console import (
     batches,

@@ -9,9 +9,9 @@ from bisect import bisect_left, bisect_right
 from itertools import accumulate
 from typing import Any, Final
 
+from zkd.base.jute.codec import long_at
+from zkd.base.jute.records import Stat
 from zkd.base.units import hexadecimal
-from zkd.jute.codec import long_at
-from zkd.jute.records import Stat
 from zkd.tree import ephemeral
 from zkd.tree import stat as stats
 from zkd.tree.settings import TreeSettings

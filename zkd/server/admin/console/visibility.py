@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from zkd.base.jute.codec import int_at, long_at
 from zkd.config.gate import Requester
-from zkd.jute.codec import int_at, long_at
 from zkd.server.admin.console.homes import Homes
 from zkd.tree.paths import ROOT
 from zkd.tree.stat import AVERSION, CTIME, CVERSION, num_children

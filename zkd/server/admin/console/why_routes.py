@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from dataclasses import asdict
 
-from zkd.client.explanation import (
+from zkd.base.jute.protocol import Perm
+from zkd.config.gate import LETTERS, Denied, Need, meets
+from zkd.ops.client.explanation import (
     OPERATIONS,
     Evidence,
     Verdict,
@@ -16,8 +18,6 @@ from zkd.client.explanation import (
     explanation,
     operation_named,
 )
-from zkd.config.gate import LETTERS, Denied, Need, meets
-from zkd.jute.protocol import Perm
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json

@@ -11,11 +11,11 @@ from contextlib import ExitStack
 from typing import Final
 
 from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import Reader, buffer, int_, long_at, string
+from zkd.base.jute.protocol import Err, Op, Perm
+from zkd.base.jute.records import Create2Response, Stat
 from zkd.config.gate import LATE
-from zkd.jute.codec import Reader, buffer, int_, long_at, string
-from zkd.jute.protocol import Err, Op, Perm
-from zkd.jute.records import Create2Response, Stat
-from zkd.local.trusted import HEADER_BYTES, TrustedSession
+from zkd.ops.local.trusted import HEADER_BYTES, TrustedSession
 from zkd.server.admin.console import values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
-from zkd.bus import queries
+from zkd.base.bus import queries
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.answers import AnyCommandHandler
 from zkd.server.admin.web.handlers import json_of

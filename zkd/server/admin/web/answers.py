@@ -6,14 +6,14 @@ import asyncio
 import html
 from typing import Any, Final
 
-from zkd.bus.queries import Statistics
+from zkd.base.bus.queries import Statistics
 from zkd.config.gate import Denied, Need, is_open
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.web import commands, openapi
 from zkd.server.admin.web.commands import COMMANDS, Command
 from zkd.server.admin.web.fields import CommandInput, Refused, everything
 from zkd.server.admin.web.handlers import Handler
-from zkd.status import health
+from zkd.telemetry.status import health
 
 TEXTS: Final = {
     "login_required": "Auth info is missing for the command",

@@ -10,13 +10,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.queries import Order, Part, Query, Reset, SetTraceMask, Statistics
+from zkd.base.bus.queries import Order, Part, Query, Reset, SetTraceMask, Statistics
 from zkd.config.gate import Need
 from zkd.server.admin.web import ensemble, fields
 from zkd.server.admin.web.fields import CommandInput, Fields, Refused
 
 if TYPE_CHECKING:
-    from zkd.status.answers import Gathered
+    from zkd.telemetry.status.answers import Gathered
 
 SET_TRACE_MASK: Final = "set_trace_mask"
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests"

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from zkd.server.admin.web.commands import COMMANDS, Command
-from zkd.status.four_letter_words import WORDS
+from zkd.telemetry.status.four_letter_words import WORDS
 
 BEGIN = "<!-- commands: begin -->\n"
 END = "<!-- commands: end -->"

@@ -13,7 +13,7 @@ from zkd.base.units import hexadecimal
 from zkd.config.derived import own_line
 from zkd.config.servers import Membership, PeerAddress, ServerLine, parse_membership
 from zkd.server.admin.web.fields import CommandInput, Fields, Refused
-from zkd.status.four_letter_words import socket_address as address
+from zkd.telemetry.status.four_letter_words import socket_address as address
 
 EVERYWHERE: Final = {False: "0.0.0.0", True: "::"}
 COUNTER: Final = 0xFFFF_FFFF

@@ -14,19 +14,19 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.jute.codec import wrap_long
+from zkd.base.system import textfiles
 from zkd.config.redaction import shown, shown_file
-from zkd.jute.codec import wrap_long
-from zkd.metrics.names import without_names
-from zkd.metrics.registry import merge
-from zkd.metrics.render import monitor
-from zkd.status.environment import environment, full_version, or_unknown
-from zkd.status.four_letter_words import by_path, latencies, monitor_head, socket_address
-from zkd.system import textfiles
+from zkd.telemetry.metrics.names import without_names
+from zkd.telemetry.metrics.registry import merge
+from zkd.telemetry.metrics.render import monitor
+from zkd.telemetry.status.environment import environment, full_version, or_unknown
+from zkd.telemetry.status.four_letter_words import by_path, latencies, monitor_head, socket_address
 from zkd.tree.digest import DIGEST_VERSION
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.status.answers import Connection, Gathered, Peer
+    from zkd.telemetry.status.answers import Connection, Gathered, Peer
 
 Fields = dict[str, Any]
 

@@ -17,11 +17,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from tornado.web import HTTPError, RequestHandler, stream_request_body
 
-from zkd.bus.queries import Query
-from zkd.bus.questions import ANSWER_LIMIT_S
+from zkd.base.bus.queries import Query
+from zkd.base.bus.questions import ANSWER_LIMIT_S
 from zkd.config import gate
 from zkd.config.gate import Denied, Need, Requester
-from zkd.http.guard import Refusal
 from zkd.plugins.api import Origin, Page
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
@@ -34,11 +33,12 @@ from zkd.server.admin.web.logins import Login, Logins
 from zkd.server.admin.web.proxies import client_address
 from zkd.server.admin.web.schemes import Credentials, Schemes
 from zkd.server.admin.web.trail import Done, Trail
-from zkd.status.answers import Gathered
+from zkd.server.http.guard import Refusal
+from zkd.telemetry.status.answers import Gathered
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
 
 HSTS: Final = "max-age=86400; includeSubDomains"
 """As Apache ZooKeeper's admin server says under TLS."""
@@ -49,7 +49,7 @@ GATE_THREADS: Final = 16
 class Route:
     """One method at one path, in which `{name}` stands for an argument. `name` is for the log and
     the audit log. `target` is the command or the route of the API. `harmless` and `changes` are
-    as in `zkd.http.guard.GuardedRequest`."""
+    as in `zkd.server.http.guard.GuardedRequest`."""
 
     method: str
     path: str

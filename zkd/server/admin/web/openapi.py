@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from zkd import __version__
 from zkd.server.admin.web.commands import COMMANDS, Command
-from zkd.status.health import CHECKS
+from zkd.telemetry.status.health import CHECKS
 
 Part = dict[str, Any]
 

@@ -19,8 +19,8 @@ from tornado.httpserver import HTTPServer
 from tornado.httputil import HTTPServerConnectionDelegate
 from tornado.iostream import IOStream, SSLIOStream, StreamClosedError
 
-from zkd.logs import Log
-from zkd.metrics.descriptors import Reserve
+from zkd.telemetry.logs import Log
+from zkd.telemetry.metrics.descriptors import Reserve
 
 CONNECTIONS_MAX: Final = 256
 OF_ONE_ADDRESS_MAX: Final = 192

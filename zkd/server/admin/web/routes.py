@@ -16,8 +16,6 @@ from tornado.httputil import HTTPServerRequest
 from tornado.web import Application, RequestHandler
 
 from zkd.config.gate import Need
-from zkd.http import guard
-from zkd.http.host_names import add_machine_names
 from zkd.server.admin.console import files
 from zkd.server.admin.console.handler import ApiHandler, NoApiRouteHandler, ReturnHandler
 from zkd.server.admin.console.openapi import described_paths
@@ -28,6 +26,8 @@ from zkd.server.admin.web.actions import Limiter
 from zkd.server.admin.web.commands import BY_NAME
 from zkd.server.admin.web.handlers import Handler, NoRouteHandler, RefusalHandler, Route, Site
 from zkd.server.admin.web.pages import PAGES_MAX, PageHandler, page_route
+from zkd.server.http import guard
+from zkd.server.http.host_names import add_machine_names
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -16,15 +16,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from zkd.audit.events import Described
+from zkd.base.sasl import digest
+from zkd.base.sasl.mechanism import SaslFailed
 from zkd.config.gate import LATE, Denied, Identities, Requester
 from zkd.plugins import api, loader
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Identity, Origin, Unavailable
 from zkd.plugins.auth import SASL, AuthRegistry
 from zkd.plugins.running import RunningPlugins
-from zkd.sasl import digest
-from zkd.sasl.mechanism import SaslFailed
 from zkd.server.admin.web.redirects import Begun
+from zkd.telemetry.audit.events import Described
 from zkd.tree import acl as acls
 from zkd.tree.errors import Undecided
 

@@ -16,12 +16,12 @@ from functools import partial
 from typing import Final
 
 from zkd.base.errors import OperatorError
+from zkd.base.system import lookups, network
+from zkd.config.tls.contexts import admin_context
 from zkd.server.admin.console.state import Console
 from zkd.server.admin.web.handlers import Site
 from zkd.server.admin.web.ports import Port
 from zkd.server.admin.web.routes import AdminApplication
-from zkd.system import lookups, network
-from zkd.tls.contexts import admin_context
 
 RETRY_S: Final = 2.0
 UNLIMITED_S: Final = 10 * 365 * 86_400.0

@@ -14,15 +14,15 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from zkd.audit.sinks import AuditDispatcher
 from zkd.base.addresses import java_form
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 from zkd.plugins.api import AuditEvent, Identity
+from zkd.telemetry.audit.sinks import AuditDispatcher
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
     from zkd.server.admin.web.schemes import Schemes
+    from zkd.telemetry.logs import Log
 
 STOP_LIMIT_S: Final = 0.2
 CODES: Final = {401: int(Err.AUTH_FAILED), 403: int(Err.NO_AUTH)}

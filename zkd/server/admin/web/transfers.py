@@ -20,14 +20,14 @@ from tornado.http1connection import HTTP1Connection
 from tornado.iostream import StreamClosedError
 from tornado.web import stream_request_body
 
+from zkd.base.bus.queries import Statistics
 from zkd.base.errors import OperatorError
-from zkd.bus.queries import Statistics
 from zkd.config.gate import Denied
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.actions import Action, Limiter
 from zkd.storage.files import pending_restore
-from zkd.storage.generation import remove_tree
-from zkd.storage.recognition import HEAD_BYTES, NoSnapshot, recognise
+from zkd.storage.snapshots.recognition import HEAD_BYTES, NoSnapshot, recognise
+from zkd.storage.treefile.generation import remove_tree
 
 FORMAT: Final = "apache"
 PIECE_BYTES: Final = 256 << 10

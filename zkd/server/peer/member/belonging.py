@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.storage import identity
-from zkd.zab.leader import Leader
+from zkd.zab.leading.leader import Leader
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
     from zkd.zab.outputs import SaveIdentity, Stranger
     from zkd.zab.peer import Peer
 

@@ -2,8 +2,8 @@
 
     revalidations (the fence) -> sync (the barrier) -> createSession and another sync, to revive
 
-The front-end's part is `zkd/server/frontend/resumption.py`; the rules and their reasons are in
-docs/development/elections.md.
+The front-end's part is `zkd/server/frontend/writing/resumption.py`; the rules and their reasons are
+in docs/development/elections.md.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.bus.messages import CLAIMED, LOCAL, RECALLED, REVALIDATE, REVIVE, UNFENCED
+from zkd.base.bus.messages import CLAIMED, LOCAL, RECALLED, REVALIDATE, REVIVE, UNFENCED
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member.learner import Learner
 from zkd.server.peer.sessions import VACATED

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 from zkd.base.errors import OperatorError
 from zkd.config import dynamic_files, remembered, wildcards
 from zkd.config.remembered import Remembered
-from zkd.zab.lists import Served, share_a_server
+from zkd.zab.electing.lists import Served, share_a_server
 
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.config.servers import Membership, ServerLine
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
 
 
 class Configurations:

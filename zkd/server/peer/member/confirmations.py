@@ -1,4 +1,5 @@
-"""The leader's confirmation of the sessions that front-ends report (`zkd/zab/leases.py`)."""
+"""The leader's confirmation of the sessions that front-ends report
+(`zkd/zab/sessions/leases.py`)."""
 
 from __future__ import annotations
 
@@ -6,7 +7,7 @@ from collections import deque
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.bus.messages import CONFIRMED
+from zkd.base.bus.messages import CONFIRMED
 from zkd.zab.inputs import Report
 
 if TYPE_CHECKING:

@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterator
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.bus.messages import EPOCHS, IMPOSSIBLE, INSTALL, TRUNCATE
+from zkd.base.bus.messages import EPOCHS, IMPOSSIBLE, INSTALL, TRUNCATE
 from zkd.server.peer.validator import DIGEST_EVERY
 from zkd.storage.errors import LogCorrupt
-from zkd.storage.log import LOG_NAME, LogReader
-from zkd.storage.reader import tree_path
+from zkd.storage.treefile.reader import tree_path
+from zkd.storage.txnlog.log import LOG_NAME, LogReader
 from zkd.zab.inputs import Appended, EpochsSaved, SnapshotInstalled, Truncated
 from zkd.zab.outputs import Append, InstallSnapshot, SaveEpochs, Truncate
 

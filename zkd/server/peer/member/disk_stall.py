@@ -9,7 +9,7 @@ from zkd.zab.disk_watch import REASON
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
     from zkd.zab.peer import Peer
 
 

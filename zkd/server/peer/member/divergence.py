@@ -4,8 +4,8 @@ Each proposal carries the digest of the leader's tree after it. A learner that s
 with its own tree's before the proposal goes to the log, and before it serves it compares the digest
 of the last transaction. If they differ it serves nobody from then on, tells the leader, and comes
 back with a snapshot of a leader with whom a quorum agrees: who is wrong is decided there
-(`zkd/zab/disputes.py`). What was found is kept in dataDir: `diverged.json` until the snapshot is
-installed, so that a restart forgets nothing, then `diverged-ZXID.json`.
+(`zkd/zab/leading/disputes.py`). What was found is kept in dataDir: `diverged.json` until the
+snapshot is installed, so that a restart forgets nothing, then `diverged-ZXID.json`.
 
 A leader whose digests do not fit its own snapshot cannot be helped by another one: in one epoch
 this happens once, later differences are only counted, as Apache ZooKeeper does with all of them.
@@ -18,21 +18,21 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from zkd.jute.quorum import Kind, differs, encode
-from zkd.system.files import replace_bytes
+from zkd.base.jute.quorum import Kind, differs, encode
+from zkd.base.system.files import replace_bytes
 from zkd.tree import effects as fx
 from zkd.zab import outputs as o
-from zkd.zab.learner import Learner
+from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
     import asyncio
     from pathlib import Path
 
-    from zkd.logs import Log
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.network import Network
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.validator import Validator
+    from zkd.telemetry.logs import Log
     from zkd.tree.apply import Applied
     from zkd.zab.peer import Peer
 

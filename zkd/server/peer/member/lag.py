@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from zkd.storage.log import count_between
-from zkd.zab.learner_link import relayed
+from zkd.storage.txnlog.log import count_between
+from zkd.zab.leading.learner_link import relayed
 
 if TYPE_CHECKING:
-    from zkd.metrics.registry import Metrics
-    from zkd.zab.learner_link import LearnerLink
+    from zkd.telemetry.metrics.registry import Metrics
+    from zkd.zab.leading.learner_link import LearnerLink
 
 IN_TIME_MS: Final = 1000
 

@@ -17,12 +17,12 @@ from collections.abc import Iterable, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
-from zkd.jute.quorum import Kind
-from zkd.jute.txn import time_of
+from zkd.base.jute.quorum import Kind
+from zkd.base.jute.txn import time_of
 
 if TYPE_CHECKING:
-    from zkd.jute.quorum import Packet
-    from zkd.metrics.registry import Metrics, Summary
+    from zkd.base.jute.quorum import Packet
+    from zkd.telemetry.metrics.registry import Metrics, Summary
 
 LOOKED_AT: Final = 25
 

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from librt.strings import read_i64_be
 
+from zkd.base.bus.messages import CLOSE_CONN, DENIED, SESSION_CLOSED, SYNCED
 from zkd.base.ensemble_identity import EPOCH_JUMP
-from zkd.bus.messages import CLOSE_CONN, DENIED, SESSION_CLOSED, SYNCED
+from zkd.base.jute.protocol import Err, Op
 from zkd.config.reconfiguration import next_configuration
-from zkd.jute.protocol import Err, Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member import local_clients
 from zkd.server.peer.primary import HAND_ON_BYTES, Primary
@@ -24,11 +24,10 @@ from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import CONFIG
 from zkd.tree.stat import MZXID
 from zkd.zab.inputs import LearnerSync, RevalidateAnswer, Sync
-from zkd.zab.local_sessions import makes_ephemeral
 from zkd.zab.outputs import LearnerRequest, RevalidateAsked, Synced, Touched
+from zkd.zab.sessions.local_sessions import makes_ephemeral
 
 if TYPE_CHECKING:
-    from zkd.logs import Log
     from zkd.server.peer.frontends import FrontEnds
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.local_clients import LocalClients
@@ -36,6 +35,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.sessions import MemberSessions
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.validator import Validator
+    from zkd.telemetry.logs import Log
 
 UNCHECKED: Final = frozenset({Op.CREATE_SESSION, Op.CLOSE_SESSION})
 """Requests that need not come from the session's owner."""

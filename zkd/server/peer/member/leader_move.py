@@ -1,8 +1,8 @@
 """Transfer of leadership to another server, on request, before a shutdown, or after damage.
 
-What happens between the servers is the core's (`zkd/zab/handover.py`). An operator asks any member
-over the bus (`zkd leader move`); one that follows hands the wish on to the leader. A leader that is
-to stop first looks for a successor, so that nobody has to notice its end and vote.
+What happens between the servers is the core's (`zkd/zab/leading/handover.py`). An operator asks any
+member over the bus (`zkd leader move`); one that follows hands the wish on to the leader. A leader
+that is to stop first looks for a successor, so that nobody has to notice its end and vote.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from zkd.zab.outputs import HandOverAsked, HandOverRefused
 if TYPE_CHECKING:
     import asyncio
 
-    from zkd.logs import Log
     from zkd.server.peer.member.driver import Driver
+    from zkd.telemetry.logs import Log
 
 STOP_WITHIN_S: Final = 2.0
 """How long a stop waits for a successor at most."""

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     CLIENT_SESSION,
     CLOSE_CONN,
     DENIED,
@@ -28,8 +28,8 @@ from zkd.bus.messages import (
     THROTTLED,
     UNREADABLE,
 )
-from zkd.jute import quorum
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute import quorum
+from zkd.base.jute.protocol import Err, Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member import local_clients
 from zkd.server.peer.role import Role
@@ -37,8 +37,8 @@ from zkd.tree import effects as fx
 from zkd.tree import screen
 from zkd.zab.inputs import Forward, Revalidate, Sync
 from zkd.zab.outputs import Revalidated, Synced, Touched
-from zkd.zab.reports import SYNC_REQUEST
-from zkd.zab.resumption import has_moved
+from zkd.zab.sessions.reports import SYNC_REQUEST
+from zkd.zab.sessions.resumption import has_moved
 
 if TYPE_CHECKING:
     from zkd.config import Config

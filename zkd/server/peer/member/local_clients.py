@@ -2,7 +2,7 @@
 
 What concerns only them is answered here, in front of the role that serves; a request that must
 be answered behind the client's others goes on as an item of its own: the upgrade of the
-session, its end, a refusal. See `zkd/zab/local_sessions.py`.
+session, its end, a refusal. See `zkd/zab/sessions/local_sessions.py`.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.messages import CLOSE_CONN, NEW_SESSION, REATTACH
-from zkd.jute.protocol import Op
+from zkd.base.bus.messages import CLOSE_CONN, NEW_SESSION, REATTACH
+from zkd.base.jute.protocol import Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.zab.local_sessions import Verdict
+from zkd.zab.sessions.local_sessions import Verdict
 
 if TYPE_CHECKING:
-    from zkd.logs import Log
     from zkd.server.peer.frontends import FrontEnds
     from zkd.server.peer.member.sessions import MemberSessions
+    from zkd.telemetry.logs import Log
 
 UPGRADE: Final = -40
 """payload = timeout in ms: createSession of the connection's session, before what follows."""

@@ -11,15 +11,15 @@ from collections.abc import Mapping, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.txns import BODY, ZXID
-from zkd.jute.quorum import Kind
+from zkd.base.bus.txns import BODY, ZXID
+from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.latencies import Latencies
-from zkd.storage.log import count_between
-from zkd.zab.votes import ServerState
+from zkd.storage.txnlog.log import count_between
+from zkd.zab.electing.votes import ServerState
 
 if TYPE_CHECKING:
-    from zkd.metrics.moments import Marks
-    from zkd.metrics.registry import Metrics, Sizes
+    from zkd.telemetry.metrics.moments import Marks
+    from zkd.telemetry.metrics.registry import Metrics, Sizes
 
 TIMED_MAX: Final = 1024
 """This many batches on their way to a quorum are timed, not more."""

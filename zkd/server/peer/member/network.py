@@ -21,13 +21,12 @@ from typing import TYPE_CHECKING, Any
 
 import apsw
 
-from zkd import logs
 from zkd.base.errors import OperatorError
+from zkd.base.jute import election as votes
+from zkd.base.jute import quorum
+from zkd.base.jute.quorum import Kind, Packet, encode
 from zkd.config.derived import reachable
 from zkd.config.servers import ServerLine
-from zkd.jute import election as votes
-from zkd.jute import quorum
-from zkd.jute.quorum import Kind, Packet, encode
 from zkd.server.peer.member import lag, settings
 from zkd.server.peer.member.packet_log import PacketLog
 from zkd.server.peer.member.relay_port import BIND_AGAIN_S, RelayPort
@@ -41,25 +40,26 @@ from zkd.server.peer.wire.reachability import Connection, Watch
 from zkd.server.peer.wire.remote import GREETINGS, Remote
 from zkd.server.peer.wire.snapshots import STALL_S, receive_snapshot, send_snapshot
 from zkd.server.peer.wire.sockets import Address
-from zkd.storage.generation import remove_tree
-from zkd.storage.reader import tree_path
+from zkd.storage.treefile.generation import remove_tree
+from zkd.storage.treefile.reader import tree_path
+from zkd.telemetry import logs
 from zkd.zab import identities
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.establish import Establishing
-from zkd.zab.leader import Leader
-from zkd.zab.learner import Learner
-from zkd.zab.learner_link import LinkPhase, relayed
-from zkd.zab.votes import Notification, ServerState
+from zkd.zab.electing.votes import Notification, ServerState
+from zkd.zab.leading.establish import Establishing
+from zkd.zab.leading.leader import Leader
+from zkd.zab.leading.learner_link import LinkPhase, relayed
+from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
     from zkd.server.peer.member.configurations import Configurations
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.metrics import MemberMetrics
     from zkd.server.peer.member.service import Service
     from zkd.server.peer.member.sessions import MemberSessions
+    from zkd.telemetry.logs import Log
     from zkd.tree.settings import TreeSettings
     from zkd.zab.peer import Peer
 

@@ -12,13 +12,13 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from zkd.jute.quorum import name
-from zkd.logs.format import stamp
+from zkd.base.jute.quorum import name
+from zkd.telemetry.logs.format import stamp
 
 if TYPE_CHECKING:
-    from zkd.jute.quorum import Packet
-    from zkd.logs import Log
+    from zkd.base.jute.quorum import Packet
     from zkd.server.peer.wire.link import Link
+    from zkd.telemetry.logs import Log
 
 
 class PacketLog:

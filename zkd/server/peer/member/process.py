@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import uvloop
 
-from zkd import logs
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     CLAIM,
     CONFIRM,
     CONN_CLOSED,
@@ -34,7 +33,16 @@ from zkd.bus.messages import (
     TRUNCATED,
     decode,
 )
-from zkd.bus.queries import AskMembers, MoveLeader, Orders, Reply, Reset, Statistics, reply, unpack
+from zkd.base.bus.queries import (
+    AskMembers,
+    MoveLeader,
+    Orders,
+    Reply,
+    Reset,
+    Statistics,
+    reply,
+    unpack,
+)
 from zkd.config.derived import staleness_s
 from zkd.server.child import NOT_SERVING, SupervisorGone
 from zkd.server.peer import statistics
@@ -63,14 +71,15 @@ from zkd.server.peer.member.upkeep import Upkeep
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
 from zkd.server.peer.wire.sockets import is_from_canceled_handshake
-from zkd.status.answers import STALE
-from zkd.storage.agreement import MEND_INCOMPLETE
 from zkd.storage.errors import LogCorrupt, RowDamaged
+from zkd.storage.repair.agreement import MEND_INCOMPLETE
+from zkd.telemetry import logs
+from zkd.telemetry.status.answers import STALE
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.freshness import Freshness
+from zkd.zab.electing.votes import ServerState
+from zkd.zab.learning.freshness import Freshness
 from zkd.zab.peer import Peer
-from zkd.zab.votes import ServerState
 
 if TYPE_CHECKING:
     from zkd.server.child import Child

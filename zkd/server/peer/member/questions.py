@@ -1,6 +1,6 @@
 """Relays questions between this server's processes and the other members.
 
-    zkd/local/members.py -- QUERY --> ask --> wire/asking.py --> other members
+    zkd/ops/local/members.py -- QUERY --> ask --> wire/asking.py --> other members
     other members --> wire/askers.py --> answer -- QUERY --> admin process
 
 The bodies of questions and answers are not read here. The role of this server plays no part, so
@@ -15,19 +15,19 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.bus.messages import QUERY
+from zkd.base.bus.queries import AskMembers, pack
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.bus.messages import QUERY
-from zkd.bus.queries import AskMembers, pack
-from zkd.jute.codec import Malformed
-from zkd.jute.election import Notification
-from zkd.jute.member_questions import TIMEOUT_S_MAX, Question, Silence, pack_silence
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.election import Notification
+from zkd.base.jute.member_questions import TIMEOUT_S_MAX, Question, Silence, pack_silence
 from zkd.server.peer.wire.askers import Askers
 from zkd.server.peer.wire.asking import Asking, Then
 from zkd.zab import identities
 
 if TYPE_CHECKING:
-    from zkd.bus.bus import Bus
-    from zkd.bus.sockets import Outbox
+    from zkd.base.bus.bus import Bus
+    from zkd.base.bus.sockets import Outbox
     from zkd.config import Config
     from zkd.server.peer.wire.election_port import ElectionNet
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     CLOSE_CONN,
     DENIED,
     GONE,
@@ -21,7 +21,7 @@ from zkd.bus.messages import (
     REATTACH,
     SESSION_CLOSED,
 )
-from zkd.jute.protocol import Err, Op
+from zkd.base.jute.protocol import Err, Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.role import Role
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import ServerState
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.logs import Log
+    from zkd.telemetry.logs import Log
     from zkd.zab.outputs import LeaderBelow, RoleChanged
 
 

@@ -2,8 +2,8 @@
 
 The port opens with the first role that has neighbours, and stays open between roles. It answers
 the neighbours' questions at any time. Other connections go on to `Network` if the present role
-takes them. See docs/development/regions.md. The successor in a handover (`zkd/zab/handover.py`)
-opens the port in the same way, for a limited time.
+takes them. See docs/development/regions.md. The successor in a handover
+(`zkd/zab/leading/handover.py`) opens the port in the same way, for a limited time.
 """
 
 from __future__ import annotations
@@ -14,11 +14,10 @@ import math
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import logs
 from zkd.base.errors import OperatorError
-from zkd.jute.codec import Malformed
-from zkd.jute.neighbours import RELAYED_VERSION, Status
-from zkd.jute.quorum import Kind, LearnerInfo, Packet, encode
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.neighbors import RELAYED_VERSION, Status
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
 from zkd.server.peer.member import settings
 from zkd.server.peer.wire.quorum_port import (
     HandshakeFailed,
@@ -27,8 +26,9 @@ from zkd.server.peer.wire.quorum_port import (
     LinkSettings,
     connect_once,
 )
+from zkd.telemetry import logs
 from zkd.zab import inputs as i
-from zkd.zab.leader import Leader
+from zkd.zab.leading.leader import Leader
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -18,7 +18,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
-from zkd.bus.messages import (
+from zkd.base.bus.messages import (
     COMMITTED,
     CONFIGURED,
     FRESH,
@@ -30,16 +30,16 @@ from zkd.bus.messages import (
     TXNS,
     encode,
 )
-from zkd.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
+from zkd.base.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
 from zkd.config.derived import election_wait_s, staleness_s
 from zkd.config.servers import OBSERVER
 from zkd.server.peer.frontend_link import FrontEndLink
 from zkd.server.peer.held import Held
 from zkd.server.peer.member.pacing import Pacing
 from zkd.server.peer.role import NOBODY, Role
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Propose
-from zkd.zab.leader import Leader
-from zkd.zab.votes import ServerState
+from zkd.zab.leading.leader import Leader
 
 if TYPE_CHECKING:
     import asyncio

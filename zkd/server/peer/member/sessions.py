@@ -1,9 +1,9 @@
 """A member's sessions: all sessions on a leader, and only its own clients' on a learner.
 
 A leader tracks every session of the ensemble; an owner is a connection here, or a learner. A
-learner tracks nothing: it reports to the leader whom it has heard of (`zkd/zab/reports.py`).
-Local sessions outlive elections.
-Source: `LeaderSessionTracker.java`, `LearnerSessionTracker.java`, `LearnerHandler.java` of Apache
+learner tracks nothing: it reports to the leader whom it has heard of
+(`zkd/zab/sessions/reports.py`). Local sessions outlive elections. Source:
+`LeaderSessionTracker.java`, `LearnerSessionTracker.java`, `LearnerHandler.java` of Apache
 ZooKeeper; docs/development/quorum-protocol.md 9.
 """
 
@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.jute.protocol import Err
+from zkd.base.jute.protocol import Err
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.sessions import STALL_MS, VACATED, LearnerOwner, Sessions, shown
-from zkd.zab.leases import GRACE_MS
-from zkd.zab.local_sessions import LocalSessions
+from zkd.zab.sessions.leases import GRACE_MS
+from zkd.zab.sessions.local_sessions import LocalSessions
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -9,20 +9,20 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd import logs
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.system import textfiles
 from zkd.config.derived import is_observer, own_addresses, reachable, serves_observers
+from zkd.config.tls.contexts import Stores
+from zkd.config.tls.names import stands_for
 from zkd.server.peer.wire import election_port
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.remote import RemoteSettings
 from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
 from zkd.storage.identity import new_id
-from zkd.system import textfiles
-from zkd.tls.contexts import Stores
-from zkd.tls.names import stands_for
-from zkd.zab import election
+from zkd.telemetry import logs
+from zkd.zab.electing import election
+from zkd.zab.leading.synchronize import Limits
 from zkd.zab.settings import Settings, Standing
-from zkd.zab.synchronise import Limits
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -10,20 +10,21 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.jute.quorum import Kind
+from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.driver import now_ms
-from zkd.zab import catch_up, establish
-from zkd.zab.establish import Establishing
-from zkd.zab.leader import Leader
-from zkd.zab.learner import Learner
-from zkd.zab.learner_link import FORWARDING, relayed
-from zkd.zab.votes import ServerState
+from zkd.zab.electing.votes import ServerState
+from zkd.zab.leading import establish
+from zkd.zab.leading.establish import Establishing
+from zkd.zab.leading.leader import Leader
+from zkd.zab.leading.learner_link import FORWARDING, relayed
+from zkd.zab.learning import catch_up
+from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
-    from zkd.metrics.registry import Metrics
     from zkd.server.peer.wire.link import Link
-    from zkd.zab.freshness import Freshness
-    from zkd.zab.learner_link import LearnerLink
+    from zkd.telemetry.metrics.registry import Metrics
+    from zkd.zab.leading.learner_link import LearnerLink
+    from zkd.zab.learning.freshness import Freshness
     from zkd.zab.peer import Peer
 
 READ_ONLY: Final = "read-only"

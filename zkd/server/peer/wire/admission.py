@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from zkd.base.addresses import parse_ip
-from zkd.system import lookups
+from zkd.base.system import lookups
 
 REFUSAL: Final = b"zkd refuses: "
 """Begins the text that a refused server gets on the election port, instead of the protocol."""
@@ -119,7 +119,7 @@ async def _look_up(host: str, timeout_s: float) -> list[str]:
 def _is_for_servers(transport: Any) -> bool:
     from cryptography import x509
 
-    from zkd.tls.authority import is_for_servers
+    from zkd.config.tls.authority import is_for_servers
 
     try:
         der = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from zkd.jute import member_questions as wire
-from zkd.jute.member_questions import Frame, FrameDecoder, Question
+from zkd.base.jute import member_questions as wire
+from zkd.base.jute.member_questions import Frame, FrameDecoder, Question
 from zkd.server.peer.wire.election_connection import ElectionConnection
 from zkd.server.peer.wire.sockets import log
 

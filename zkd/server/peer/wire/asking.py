@@ -21,8 +21,8 @@ import ssl
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from zkd.jute import member_questions as wire
-from zkd.jute.member_questions import Frame, FrameDecoder, Question, Silence
+from zkd.base.jute import member_questions as wire
+from zkd.base.jute.member_questions import Frame, FrameDecoder, Question, Silence
 from zkd.server.peer.wire.election_connection import ElectionConnection
 from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.sockets import Address

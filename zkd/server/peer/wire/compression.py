@@ -20,7 +20,7 @@ from typing import Final
 from zlib_ng import zlib_ng
 
 from zkd.base.checksums import crc32
-from zkd.jute.codec import Malformed
+from zkd.base.jute.codec import Malformed
 
 FRAME_BYTES: Final = 32 << 10
 """The longest content of a frame."""

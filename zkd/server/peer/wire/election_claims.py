@@ -14,8 +14,8 @@ from math import inf
 from struct import Struct
 from typing import Final
 
+from zkd.base.system import lookups
 from zkd.server.peer.wire.sockets import Address
-from zkd.system import lookups
 
 ANSWER_S: Final = 2.0
 """A machine that acknowledges nothing for so long is taken for dead."""

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import Protocol, cast
 
 from zkd.base.escape import printable
-from zkd.jute import election, member_questions
-from zkd.jute.codec import Malformed
+from zkd.base.jute import election, member_questions
+from zkd.base.jute.codec import Malformed
 from zkd.server.peer.wire.admission import REFUSAL
 from zkd.server.peer.wire.election_claims import ANSWER_S, Replacements
 from zkd.server.peer.wire.election_settings import ElectionSettings

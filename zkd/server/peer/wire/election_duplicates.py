@@ -16,13 +16,13 @@ import asyncio
 from collections.abc import Collection, Coroutine, Sequence
 from typing import Any, Protocol
 
-from zkd.jute.election import Initial
+from zkd.base.jute.election import Initial
+from zkd.base.system import lookups
+from zkd.base.system.network import is_local, show
 from zkd.server.peer.wire import election_claims as claims
 from zkd.server.peer.wire.election_connection import ElectionConnection, ElectionPeer
 from zkd.server.peer.wire.election_settings import ElectionSettings
 from zkd.server.peer.wire.sockets import Address, log
-from zkd.system import lookups
-from zkd.system.network import is_local, show
 
 REASON = "another server has the same server ID"
 

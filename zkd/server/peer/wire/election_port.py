@@ -26,13 +26,13 @@ from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from typing import Any, Protocol
 
 from zkd.base.errors import OperatorError
-from zkd.jute import election
+from zkd.base.jute import election
+from zkd.base.system.network import show
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.election_connection import ElectionConnection, ElectionPeer, Talk
 from zkd.server.peer.wire.election_duplicates import Duplicates
 from zkd.server.peer.wire.election_settings import ElectionSettings
 from zkd.server.peer.wire.sockets import Address, log
-from zkd.system.network import show
 
 __all__ = ["ElectionEvents", "ElectionNet", "ElectionSettings"]
 

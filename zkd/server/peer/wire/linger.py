@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from zkd.jute.quorum import Kind, Packet
+from zkd.base.jute.quorum import Kind, Packet
 
 LONGEST_S: Final = 0.05
 SHORTEST_S: Final = 0.002

@@ -29,9 +29,9 @@ from typing import Any, Protocol, cast
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.jute import quorum
-from zkd.jute.codec import DEFAULT_LIMIT, Malformed
-from zkd.jute.quorum import Kind, Packet, PacketDecoder
+from zkd.base.jute import quorum
+from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
+from zkd.base.jute.quorum import Kind, Packet, PacketDecoder
 from zkd.server.peer.wire.compression import Deflater, Inflater, stored
 from zkd.server.peer.wire.linger import Linger
 from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms

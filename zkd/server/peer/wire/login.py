@@ -24,15 +24,15 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final
 
 from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import Malformed
+from zkd.base.sasl import gss
+from zkd.base.sasl.digest import SERVERS, DigestClient, DigestServer
+from zkd.base.sasl.logins import Logins
+from zkd.base.sasl.mechanism import Mechanism, SaslFailed, ServerSide
+from zkd.base.system.known_names import Known
 from zkd.config.derived import own_line
-from zkd.jute.codec import Malformed
 from zkd.plugins.api import flag
-from zkd.sasl import gss
-from zkd.sasl.digest import SERVERS, DigestClient, DigestServer
-from zkd.sasl.logins import Logins
-from zkd.sasl.mechanism import Mechanism, SaslFailed, ServerSide
 from zkd.server.peer.wire.sockets import Exchange, log
-from zkd.system.known_names import Known
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -20,14 +20,14 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from zkd.base.errors import OperatorError
-from zkd.jute.codec import DEFAULT_LIMIT, Malformed
-from zkd.jute.election import ANONYMOUS
-from zkd.jute.quorum import Kind, LearnerInfo, Packet
+from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
+from zkd.base.jute.election import ANONYMOUS
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet
+from zkd.base.system.network import show
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.election_claims import ANSWER_S, Replacements, fit
 from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link, LinkEvents
 from zkd.server.peer.wire.sockets import Address, log
-from zkd.system.network import show
 
 LINKS_MAX = 1024
 UNKNOWN_MAX = 128

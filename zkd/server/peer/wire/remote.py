@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
-from zkd.jute.codec import Malformed
-from zkd.jute.quorum import Kind, LearnerInfo, Packet, encode, name
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode, name
 from zkd.server.peer.wire import snapshot_spool
 from zkd.server.peer.wire.history import PurgeHolds
 from zkd.server.peer.wire.linger import Linger

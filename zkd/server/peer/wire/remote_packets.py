@@ -8,7 +8,7 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final, NamedTuple
 
-from zkd.jute.codec import Malformed
+from zkd.base.jute.codec import Malformed
 
 PARTS: Final = 1
 """A feature: snapshots are sent in parts and can be resumed."""

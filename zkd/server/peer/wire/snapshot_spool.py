@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from zkd.base.errors import OperatorError
-from zkd.jute.quorum import Kind, encode
+from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire.compression import FRAME_BYTES
 from zkd.server.peer.wire.history import PurgeHolds
 from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link, Sink
@@ -26,9 +26,9 @@ from zkd.server.peer.wire.remote_packets import ID_BYTES, Position
 from zkd.server.peer.wire.snapshots import Child
 from zkd.server.peer.wire.sockets import log
 from zkd.storage.files import with_beside
-from zkd.storage.log import LOG_NAME, LogReader
-from zkd.storage.reader import tree_path
-from zkd.zab.synchronise import count_rows
+from zkd.storage.treefile.reader import tree_path
+from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.zab.leading.synchronize import count_rows
 
 KEEP_S: Final = 600.0
 """How long both sides keep a snapshot after its connection has ended."""

@@ -20,15 +20,15 @@ from pathlib import Path
 from typing import Any
 
 from zkd.base.errors import OperatorError
-from zkd.jute.codec import DEFAULT_LIMIT
-from zkd.jute.quorum import Kind, encode
+from zkd.base.jute.codec import DEFAULT_LIMIT
+from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire.link import Link, Sink
 from zkd.server.peer.wire.snapshot_child import Job
 from zkd.server.peer.wire.sockets import log
 from zkd.storage.errors import RowDamaged
-from zkd.storage.generation import remove_tree
-from zkd.storage.log import LOG_NAME, LogReader
-from zkd.storage.reader import tree_path
+from zkd.storage.treefile.generation import remove_tree
+from zkd.storage.treefile.reader import tree_path
+from zkd.storage.txnlog.log import LOG_NAME, LogReader
 from zkd.tree.settings import TreeSettings
 
 MODULE = "zkd.server.peer.wire.snapshot_child"

@@ -20,12 +20,12 @@ from typing import Any, Protocol
 
 import uvloop
 
-from zkd import logs
+from zkd.base.system import lookups, network
+from zkd.base.system.network import Place, show
 from zkd.base.units import WAIT_MAX_S
-from zkd.metrics.descriptors import Reserve
 from zkd.server.peer.wire.admission import Allows, Gate
-from zkd.system import lookups, network
-from zkd.system.network import Place, show
+from zkd.telemetry import logs
+from zkd.telemetry.metrics.descriptors import Reserve
 
 Address = tuple[str, int]
 """Host (a name or a number) and port, as a server line has them."""

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from net_support import LOOPS, free_port, run
 
-from zkd.jute.codec import Malformed
+from zkd.base.jute.codec import Malformed
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.election_port import ElectionNet, ElectionSettings
 

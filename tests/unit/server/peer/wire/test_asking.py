@@ -10,8 +10,8 @@ import pytest
 from election_ports import Group, OnLoop, Raw, on_loop, security
 from net_support import until
 
-from zkd.jute import member_questions as wire
-from zkd.jute.member_questions import Frame, Question, Silence
+from zkd.base.jute import member_questions as wire
+from zkd.base.jute.member_questions import Frame, Question, Silence
 from zkd.server.peer.wire import askers, asking
 from zkd.server.peer.wire.askers import Askers
 from zkd.server.peer.wire.asking import Asking

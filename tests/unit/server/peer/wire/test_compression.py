@@ -13,8 +13,8 @@ from net_support import until
 from test_learner_net import OnLoop, Pair, on_loop, tls  # noqa: F401  (fixtures)
 
 from tests.regions.values import json_values
-from zkd.jute.codec import Malformed, string
-from zkd.jute.quorum import Kind, encode
+from zkd.base.jute.codec import Malformed, string
+from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.compression import FRAME_BYTES, Deflater, Inflater, stored
 from zkd.server.peer.wire.link import WRITE_BYTES

@@ -13,7 +13,7 @@ from election_ports import BACK_OFF, LOCAL, Group, OnLoop, Raw, Recorder
 from election_ports import on_loop as on_loop
 from net_support import free_port, until
 
-from zkd.jute.election import encode_initial, frame
+from zkd.base.jute.election import encode_initial, frame
 from zkd.server.peer.wire import election_claims as claims
 from zkd.server.peer.wire.election_port import ElectionNet, ElectionSettings
 

@@ -14,8 +14,8 @@ from election_ports import on_loop as on_loop
 from net_support import free_port, has_ipv6, until
 
 from zkd.base.errors import OperatorError
+from zkd.base.system import lookups
 from zkd.server.peer.wire import sockets
-from zkd.system import lookups
 
 
 def test_every_pair_talks_over_the_connection_of_the_larger_id(on_loop: OnLoop) -> None:

@@ -10,7 +10,7 @@ from election_ports import LOCAL, Group, OnLoop, Password, Raw
 from election_ports import on_loop as on_loop
 from net_support import until
 
-from zkd.jute.election import ANONYMOUS, encode_initial, frame
+from zkd.base.jute.election import ANONYMOUS, encode_initial, frame
 from zkd.server.peer.wire import election_port, sockets
 
 BAD = {

@@ -19,13 +19,13 @@ from net_support import LOOPS, free_port, run, until
 
 from tests.harness.waiting import quickest
 from zkd.base.errors import OperatorError
-from zkd.jute import quorum
-from zkd.jute.quorum import Kind, LearnerInfo, Packet, encode
+from zkd.base.jute import quorum
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
 from zkd.server.peer.wire import election_claims, sockets
 from zkd.server.peer.wire.history import history
 from zkd.server.peer.wire.link import Link, Sink
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
-from zkd.storage.log import LogWriter
+from zkd.storage.txnlog.log import LogWriter
 
 LOCAL = "127.0.0.1"
 FIRST = encode(Kind.FOLLOWER_INFO, 0, LearnerInfo(1).encode())

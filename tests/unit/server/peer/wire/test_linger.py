@@ -8,7 +8,7 @@ import pytest
 from net_support import until
 from test_learner_net import OnLoop, Pair, on_loop  # noqa: F401  (fixture)
 
-from zkd.jute.quorum import Kind, encode
+from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire.linger import ENOUGH_BYTES, Linger
 from zkd.server.peer.wire.reachability import round_trip_s
 

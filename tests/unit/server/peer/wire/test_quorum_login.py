@@ -19,12 +19,12 @@ from net_support import LOOPS, run, until
 from test_learner_net import Events, Pair
 
 from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.quorum import encode_commits
+from zkd.base.sasl import users
+from zkd.base.sasl.digest import SERVERS, DigestServer, keys
+from zkd.base.sasl.mechanism import SaslFailed
 from zkd.config import Config, load
-from zkd.jute.codec import Malformed
-from zkd.jute.quorum import encode_commits
-from zkd.sasl import users
-from zkd.sasl.digest import SERVERS, DigestServer, keys
-from zkd.sasl.mechanism import SaslFailed
 from zkd.server.peer.member import settings as standing
 from zkd.server.peer.wire import login
 from zkd.server.peer.wire.login import QuorumLogins, ServerLogin

@@ -19,8 +19,8 @@ from test_snapshots import AFTER, TREE, ZXID, children, contents, engine_of
 from tests.harness.generations import new_generation
 from tests.harness.raw_stat import RAW_STAT
 from zkd.base.errors import OperatorError
-from zkd.jute.codec import DEFAULT_LIMIT
-from zkd.jute.quorum import Kind, LearnerInfo, Packet, encode
+from zkd.base.jute.codec import DEFAULT_LIMIT
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
 from zkd.server.peer.wire import snapshot_spool
 from zkd.server.peer.wire.compression import stored
 from zkd.server.peer.wire.history import PurgeHolds
@@ -29,7 +29,7 @@ from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, conn
 from zkd.server.peer.wire.remote import Remote, RemoteSettings
 from zkd.server.peer.wire.remote_packets import COMPRESSION, PARTS, Position, Terms
 from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
-from zkd.storage.log import MAX_ZXID, LogReader
+from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 
 VERSION, EPOCH = b"\0\1\0\0", b"\0\0\0\3"
 FAR, NEAR = 4, 2

@@ -22,12 +22,12 @@ from test_learner_net import (  # noqa: F401  (fixtures)
 
 from tests.harness import certificates
 from tests.harness.certificates import Authority
+from zkd.config.tls import authority
+from zkd.config.tls.contexts import Stores
+from zkd.config.tls.names import stands_for
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.admission import Gate
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
-from zkd.tls import authority
-from zkd.tls.contexts import Stores
-from zkd.tls.names import stands_for
 
 
 class Made(asyncio.Protocol):

@@ -17,17 +17,17 @@ from tests.harness.generations import new_generation
 from tests.harness.raw_stat import RAW_STAT
 from tests.harness.waiting import quickest
 from zkd.base.errors import OperatorError
-from zkd.jute.quorum import Kind, encode
+from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.link import Sink
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.snapshots import MODULE, receive_snapshot, send_snapshot
-from zkd.storage.check import check
+from zkd.storage.apache.snap_stream import write_stream
 from zkd.storage.engine import Engine
-from zkd.storage.reader import open_tree
-from zkd.storage.replay import replayer
+from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snap_stream import write_stream
+from zkd.storage.treefile.reader import open_tree
+from zkd.storage.txnlog.replay import replayer
 from zkd.tree.settings import TreeSettings
 
 pytestmark = pytest.mark.heavy

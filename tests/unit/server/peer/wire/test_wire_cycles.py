@@ -18,7 +18,7 @@ from net_support import free_port, run, until
 from test_learner_net import Events, Pair, tls  # noqa: F401  (a fixture)
 from test_quorum_login import MakeConfig, config  # noqa: F401  (a fixture)
 
-from zkd.jute import member_questions
+from zkd.base.jute import member_questions
 from zkd.server.peer.wire import login
 from zkd.server.peer.wire.askers import Askers
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect

@@ -1,0 +1,119 @@
+"""Every certificate of a trust store is an anchor, in the contexts of servers and of commands."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import NoEncryption, load_pem_private_key, pkcs12
+
+from tests.harness.certificates import by_openssl, client_context, handshake, root, settings
+from zkd import config
+from zkd.base.errors import OperatorError
+from zkd.config.tls.authority import now
+from zkd.config.tls.contexts import server_context
+from zkd.config.tls.examine import examine, share_a_ca
+from zkd.config.tls.sets import Set
+from zkd.ops.client.tls import Tls
+
+Side = Callable[[Path, Path], object]
+"""Does a handshake in which one side trusts the first file, and the other presents the second."""
+
+
+def listening(trusted: Path, peer: Path) -> object:
+    client = client_context(settings(peer, None), "ssl.")
+    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+    return handshake(server_context(settings(peer, trusted), "ssl."), client)
+
+
+def serving(peer: Path) -> ssl.SSLContext:
+    return server_context(settings(peer, None, client_auth="none"), "ssl.")
+
+
+def connecting(trusted: Path, peer: Path) -> object:
+    return handshake(serving(peer), client_context(settings(None, trusted), "ssl.quorum."))
+
+
+def command(trusted: Path, peer: Path) -> object:
+    return handshake(serving(peer), Tls(str(trusted)).context)
+
+
+def command_with_config(trusted: Path, peer: Path) -> object:
+    loaded = config.load(None, {"ssl.trustStore.location": str(trusted)})
+    return handshake(serving(peer), Tls(config=loaded).context)
+
+
+@pytest.mark.parametrize("side", [listening, connecting, command, command_with_config])
+def test_a_store_admits_what_it_holds_and_nothing_beside_it(tmp_path: Path, side: Side) -> None:
+    top = root(tmp_path)
+    issuing, sibling = top.below("Issuing"), top.below("Sibling")
+    peers = [issuing.issue("app"), issuing.issue("neighbor"), sibling.issue("stranger")]
+    single = tmp_path / "single.pem"
+    single.write_bytes(peers[0].read_bytes().removesuffix(issuing.chain))
+
+    def admits(trusted: Path, peer: Path) -> bool:
+        try:
+            side(trusted, peer)
+        except ssl.SSLCertVerificationError:
+            return False
+        return True
+
+    assert [admits(top.trusted, peer) for peer in peers] == [True, True, True]
+    assert [admits(issuing.trusted, peer) for peer in peers] == [True, True, False]
+    assert [admits(single, peer) for peer in peers] == [True, False, False]
+
+
+def test_a_key_store_as_trust_store_admits_only_its_own_certificate(tmp_path: Path) -> None:
+    issuing = root(tmp_path).below("Issuing")
+    own, neighbor, store = issuing.issue("app"), issuing.issue("neighbor"), tmp_path / "store.p12"
+    key = load_pem_private_key(own.read_bytes(), None)
+    leaf = x509.load_pem_x509_certificates(own.read_bytes())[0]
+    chain = [issuing.identity.certificate]
+    store.write_bytes(pkcs12.serialize_key_and_certificates(b"a", key, leaf, chain, NoEncryption()))
+    listening(store, own)
+    with pytest.raises(ssl.SSLCertVerificationError):
+        listening(store, neighbor)
+
+
+def test_an_issuing_ca_can_revoke(tmp_path: Path) -> None:
+    issuing = root(tmp_path).below("Issuing")
+    good, revoked = issuing.issue("good"), issuing.issue("revoked")
+    issuing.trusted.write_bytes(issuing.chain + issuing.revoke(revoked))
+    server = server_context(settings(good, issuing.trusted, crl=True), "ssl.")
+    assert handshake(server, client_context(settings(good, issuing.trusted), "ssl.")).getpeercert()
+    with pytest.raises(ssl.SSLError, match="revoked"):
+        handshake(server, client_context(settings(revoked, issuing.trusted), "ssl."))
+
+
+def test_members_with_an_issuing_ca_pass_the_check(tmp_path: Path) -> None:
+    issuing = root(tmp_path).below("Issuing")
+    stores = settings(issuing.issue("server"), issuing.trusted)
+    found = examine(Set("ssl.quorum.", stores, ("localhost",), mutual=True), now())
+    assert [one.what for one in found if one.wrong] == []
+
+
+def test_members_that_trust_the_root_also_trust_the_clients_of_an_issuing_ca(
+    tmp_path: Path,
+) -> None:
+    top = root(tmp_path)
+    clients, members = (settings(None, top.below(name).trusted) for name in ("Clients", "Members"))
+    assert share_a_ca(settings(None, top.trusted), clients)
+    assert not share_a_ca(members, clients)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("options", "what"),
+    [(("rsa:1024",), "a key in it is too short"), (("rsa:2048", "-sha1"), "signed with SHA-1")],
+)
+def test_a_weak_certificate_is_explained(
+    tmp_path: Path, options: tuple[str, ...], what: str
+) -> None:
+    ca = by_openssl(tmp_path / "ca.pem", "-newkey", "rsa:2048")
+    weak = by_openssl(tmp_path / "weak.pem", "-CA", str(ca), "-newkey", *options)
+    with pytest.raises(OperatorError, match=what) as refused:
+        serving(weak)
+    assert "reissue" in refused.value.mend

@@ -1,0 +1,63 @@
+"""The figures and the screen of `zkd top`, from readings that the tests make."""
+
+from __future__ import annotations
+
+import pytest
+from rich.cells import cell_len
+
+from zkd import config as configuration
+from zkd.cli.diagnosis.screen import screen
+from zkd.ops.diagnosis.figures import figures_of
+from zkd.ops.diagnosis.readings import Reading
+from zkd.telemetry.metrics.instruments import Histogram
+from zkd.telemetry.metrics.render import monitor
+from zkd.telemetry.metrics.top_keys import TopKeys
+from zkd.telemetry.status.problems import Symptoms
+from zkd.telemetry.status.top import top_lists
+
+WRITES = "zkd_write_latency_seconds"
+
+
+def reading(at: float, seconds: list[float], pid: int = 1) -> Reading:
+    histogram = Histogram()
+    histogram.add_all(seconds)
+    dump = {WRITES: histogram.dump()}
+    return Reading(at, "leader", values=monitor(dump), dump=dump, processes=frozenset({pid}))
+
+
+def test_percentiles_are_those_between_two_readings() -> None:
+    earlier = [0.001] * 10_000
+    before, now = reading(0, earlier), reading(2, earlier + [0.2] * 100)
+    figures = figures_of("zk", before, now, [], 0)
+    assert (figures.writes.per_second, figures.writes.mean_ms) == (50, 200)
+    assert 100 < figures.writes.p50_ms < figures.writes.p99_ms <= 250
+    assert [one.page for one in figures.problems] == ["runbooks/slow-writes.md"]
+
+
+def test_a_restarted_process_gives_no_rate() -> None:
+    figures = figures_of("zk", reading(0, [0.1]), reading(1, [0.1] * 9, pid=2), [], 0)
+    assert figures.writes.per_second is None
+
+
+def test_what_is_busy_now_comes_before_what_was_busy() -> None:
+    paths = TopKeys(configuration.load(None, {}))
+    paths.add("/earlier", 1_000_000, 100)
+    for second in range(200, 205):
+        paths.add("/now", 30, second)
+    dump = {"zkd_top_path_reads": paths.top(204), "zkd_top_path_reads_rate": paths.rates(204)}
+    rows = top_lists([dump, dump]).reads
+    assert [(row.name, row.per_second) for row in rows] == [("/now", 60), ("/earlier", 0)]
+
+
+@pytest.mark.parametrize(("width", "height"), [(80, 24), (200, 60), (40, 10), (1, 1)])
+def test_the_screen_fits_and_names_stay_text(width: int, height: int) -> None:
+    names = {f"/\x1b[2J[red]\n{'語' * 200}{n}": 5.0 for n in range(30)}
+    now = reading(1, [0.1])
+    now.symptoms = Symptoms(complaints=["\x1b[2J" * 50] * 5)
+    now.top = top_lists([{"zkd_top_path_reads_rate": names, "zkd_top_user_requests_rate": names}])
+    lines = screen(figures_of("zk", now, now, [], 0), width, height, live=True).plain.split("\n")
+    assert len(lines) <= height
+    assert all(cell_len(line) <= width and line.isprintable() for line in lines)
+    if width >= 80:
+        assert any(line.startswith(r"/\x1b[2J[red]\n") for line in lines)
+        assert any("Slow requests" in line for line in lines)

@@ -1,0 +1,190 @@
+"""The rules of problems, and their agreement with the alerts in conf/."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+from zkd.telemetry.metrics.render import monitor
+from zkd.telemetry.status import problems as rules
+from zkd.telemetry.status.answers import STALE, Gathered
+from zkd.telemetry.status.events import Event
+from zkd.telemetry.status.health import LAG_MAX
+from zkd.telemetry.status.problems import Symptoms, problems
+
+ROOT = Path(__file__).parents[4]
+RATES = {code: limit for _, limit, code, *_ in rules.RATE_LIMITS}
+EVENTS = {code: (within_s, most) for _, within_s, most, code, *_ in rules.EVENT_LIMITS}
+
+
+def codes(symptoms: Symptoms) -> list[str]:
+    found = problems(symptoms)
+    assert all((ROOT / "docs" / one.page).is_file() for one in found)
+    return [one.code for one in found]
+
+
+def event(name: str, age_s: int, count: int = 1) -> Event:
+    return Event(0, "", "", "", {}, event=name, count=count, until_ms=-1000 * age_s)
+
+
+def member(sid: int, **more: object) -> dict[str, object]:
+    fields = {"id": sid, "self": sid == 1, "voter": True, "role": "follower", "serving": True}
+    return fields | {"lag": 0, "disk_free_bytes": None} | more
+
+
+def near_limits(share: float) -> dict[str, object]:
+    return {
+        "zkd_exposed_files": {"read": 1} if share > 0.9 else {},
+        "zkd_disk_free_bytes": {"/a": (1 << 30) * 0.9 / share, "/b": 1 << 40},
+        "open_file_descriptor_count": 900 * share,
+        "max_file_descriptor_count": 1000,
+        "zkd_memory_used_bytes": 1000 * share,
+        "zkd_memory_limit_bytes": 1000,
+        "zkd_backup_age_seconds": 100_000 * share,
+        "zkd_log_backlog_txns": 6_000_000 * share,
+        "zkd_sequence_highest": {"/locks": 2_000_000_000 * share},
+        "zkd_tenant_bytes": {"shop": 100 * share, "free": 500},
+        "zkd_tenant_bytes_limit": {"shop": 100, "uncounted": 5},
+        "zkd_quota_used_percent": {"app": 100 * share},
+    }
+
+
+def test_a_rule_without_its_reading_says_nothing() -> None:
+    assert codes(Symptoms()) == codes(Symptoms.of(Gathered([], None, None, []))) == []
+    assert (
+        codes(Symptoms(metrics={"open_file_descriptor_count": 9, "zkd_memory_used_bytes": 9})) == []
+    )
+
+
+def test_problems_come_worst_first() -> None:
+    leader = member(1, role="leader")
+    assert codes(Symptoms(members=[leader, member(2), member(3)])) == []
+    symptoms = Symptoms.of(
+        Gathered([{"reload_refused": True}], None, {"full": True}, ["peer"]),
+        members=[
+            leader, member(2, lag=20_000, disk_free_bytes=1), member(3, role="down", serving=False)
+        ],
+        metrics={"zkd_backup_failed": 1, "zkd_certificate_expiry_seconds": {"a": 3600}},
+        rates={"write_p95_ms": 80, "fsync_p99_ms": None, "watch_events_per_s": 20_000},
+        events=[
+            event("election.finished", 10, 4), event("process.died", 5000),
+            event("member.diverged", 60),
+        ],
+    )  # fmt: skip
+    assert codes(symptoms) == [
+        "disk_full", "process_silent", "diverged", "quorum_at_risk", "complaint", "member_lags",
+        "disk_low", "member_down", "certificate", "backup_failed", "writes_slow", "watch_storm",
+        "leader_flaps",
+    ]  # fmt: skip
+    assert codes(Symptoms(events=[event("member.diverged", 4000)])) == []
+
+
+@pytest.mark.parametrize(
+    ("fields", "code"),
+    [
+        ({"answers": False, "serving": False}, "no_answer"),
+        ({"role": "looking", "serving": False}, "no_leader"),
+        ({"role": "read-only"}, "no_leader"),
+        ({"serving": False}, "not_serving"),
+        ({"reason": "the storage process is restarting"}, "writes_wait"),
+        ({"reason": "the disk is full", "disk_full": True}, "disk_full"),
+    ],
+)
+def test_a_server_that_takes_no_writes_has_one_problem(fields: dict, code: str) -> None:
+    assert codes(Symptoms(**fields)) == [code]
+
+
+@pytest.mark.parametrize(
+    ("fields", "roles", "text"),
+    [
+        ({}, (None, None), "This server has no leader and serves no clients."),
+        ({}, ("down", "looking"), "This server has no leader and serves no clients."),
+        ({}, ("down", "down"),
+         "There is no quorum: servers 2 and 3 are not responding. This server serves no clients."),
+        ({"reason": "the disk stalls"}, ("down",),
+         "There is no quorum: server 2 is not responding. This server serves no clients: the disk "
+         "stalls."),
+        ({"kept": 2}, (None, None),
+         "This server has no leader and refuses new clients; connected clients can only read old "
+         "data."),
+        ({"role": "read-only", "serving": True}, (None, None),
+         "This server has no leader and serves only reads, to clients that allow read-only mode."),
+    ],
+)  # fmt: skip
+def test_an_outage_says_what_clients_get(fields: dict, roles: tuple, text: str) -> None:
+    own = {"role": "looking", "serving": False} | fields
+    others = [member(n, role=role, serving=role and False) for n, role in enumerate(roles, 2)]
+    members = [member(1, role=own["role"], serving=own["serving"]), *others]
+    ended = Event(7000, "", "", "", {}, event="role.ended")
+    found = problems(Symptoms(**own, members=members, events=[ended], time_ms=9000))
+    assert (found[0].text, found[0].since_ms) == (text, 7000)
+    assert "quorum_at_risk" not in [one.code for one in found]
+
+
+def test_a_server_that_has_just_started_predicts_no_full_disk() -> None:
+    metrics = {"zkd_disk_full_seconds": {"/a": 600}}
+    assert codes(Symptoms(metrics=metrics, uptime_ms=120_000)) == []
+    assert codes(Symptoms(metrics=metrics | {"uptime": 120_000})) == []
+    assert codes(Symptoms(metrics=metrics, uptime_ms=3_600_000)) == ["disk_full_soon"]
+
+
+def test_a_dump_and_mntr_show_the_same_limits() -> None:
+    assert codes(Symptoms(metrics=near_limits(0.8))) == []
+    dump = Symptoms(metrics=near_limits(0.95))
+    assert codes(dump) == [
+        "files_exposed", "disk_low", "files_low", "memory_low", "backup_old", "backlog",
+        "sequence_ceiling", "tenant_near_limit", "quota_near_limit",
+    ]  # fmt: skip
+    assert problems(Symptoms(metrics=monitor(near_limits(0.95)))) == problems(dump)
+
+
+@pytest.mark.parametrize(
+    ("alert", "condition"),
+    [
+        ("ZkdDiskLow", f"< {rules.DISK_LOW_BYTES}"),
+        ("ZkdDiskFullSoon", f"< {rules.DISK_FULL_SOON_S / 3600:g} * 3600"),
+        ("ZkdCertificateEnds", f"< {rules.CERTIFICATE_S / 86400:g} * 86400"),
+        ("ZkdBackupOld", f"> {rules.BACKUP_OLD_S / 3600:g} * 3600"),
+        ("ZkdOpenFilesLow", f"> {rules.FILES_SHARE} * max_file_descriptor_count"),
+        ("ZkdMemoryLow", f"> {rules.LIMIT_SHARE} * zkd_memory_limit_bytes"),
+        ("ZkdTenantNearLimit", f"> {rules.LIMIT_SHARE})"),
+        ("ZkdSequenceCeiling", f"> {rules.SEQUENCE_HIGH / 2147483647:g} * 2147483647"),
+        ("ZkdStartWillBeSlow", f"> {rules.BACKLOG_TXNS}"),
+        ("ZkdFollowerLags", f"> {LAG_MAX}"),
+        ("ZkdDiskSlow", f"> {RATES['disk_slow'] / 1000}"),
+        ("ZkdWatchStorm", f"> {RATES['watch_storm']}"),
+        ("ZkdLeaderFlaps", "[{:g}h])) > {}.5".format(
+            EVENTS["leader_flaps"][0] / 3600, EVENTS["leader_flaps"][1])),
+        ("ZkdSessionsExpire", "[{:g}m])) > {:g}".format(
+            EVENTS["sessions_expire"][0] / 60,
+            EVENTS["sessions_expire"][1] / EVENTS["sessions_expire"][0])),
+    ],
+)  # fmt: skip
+def test_the_thresholds_are_the_same_as_in_the_alerts(alert: str, condition: str) -> None:
+    groups = yaml.safe_load((ROOT / "conf" / "alerts.yaml").read_text())["groups"]
+    (rule,) = (one for group in groups for one in group["rules"] if one.get("alert") == alert)
+    assert rule["expr"].endswith(condition)
+
+
+def test_writes_are_slow_when_they_miss_their_objective() -> None:
+    bucket = f'zkd_write_latency_seconds_bucket{{le="{RATES["writes_slow"] / 1000}"}}'
+    assert bucket in (ROOT / "conf" / "objectives.yaml").read_text()
+
+
+def test_the_console_loads_no_client_for_the_rules() -> None:
+    code = "import sys, zkd.server.admin.console.ensemble_routes; print(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    loaded = done.stdout.split()
+    assert "zkd.telemetry.status.problems" in loaded
+    clients = ("click", "rich", "kazoo", "zkd.ops.client.session", "zkd.ops.client.server_status")
+    assert [one for one in loaded if one.startswith(clients)] == []
+
+
+def test_a_stale_observer_is_not_taken_for_one_that_starts() -> None:
+    for serving in (True, False):  # by its peer process, and by `srvr`
+        [found] = problems(Symptoms(serving=serving, reason=STALE))
+        assert (found.code, found.runbook) == ("not_serving", None)

@@ -1,0 +1,99 @@
+"""One process's end of the bus: its inbox, and its connections to the other inboxes."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import zmq
+
+from zkd.base.bus.messages import QUERY, REPLY
+from zkd.base.bus.places import UNIX, ZEROMQ
+from zkd.base.bus.queries import Query, Reply, unpack
+from zkd.base.bus.sockets import Inbox, Outbox, QueueOutbox, StreamOutbox
+
+if TYPE_CHECKING:
+    import socket
+
+LINGER_MS: Final = 500
+"""How long the messages of a closed outbox wait for their receiver."""
+
+
+class Bus:
+    """The inbox of one life of a process, and the lives of all processes."""
+
+    def __init__(
+        self,
+        name: str,
+        life: int,
+        runtime_dir: Path,
+        listener: socket.socket | None = None,
+        transport: str = UNIX,
+    ) -> None:
+        """`listener`: for streams (places.listen). Raises ZMQError if the inbox cannot be made."""
+        self.name = name
+        self.life = life
+        self.runtime_dir = runtime_dir
+        self.lives: dict[str, int] = {}
+        """The present life of every process of the server, by name."""
+        self._transport = transport
+        self._context: zmq.Context[Any] = zmq.Context()
+        self.inbox = Inbox(self._context, runtime_dir, name, life, listener)
+        self._kept: dict[tuple[str, int], Outbox] = {}
+        """The outboxes of `send`. A socket for each message would fragment the C library's heap."""
+        self._lock = threading.Lock()
+
+    def connect(self, name: str, life: int) -> Outbox:
+        """A way for what clients wait for."""
+        if self._transport == ZEROMQ:
+            return self.connect_queue(name, life)
+        return StreamOutbox(self.inbox, self.runtime_dir, name, life)
+
+    def connect_queue(self, name: str, life: int) -> Outbox:
+        """A way for what may wait a moment."""
+        return QueueOutbox(self._context, self.runtime_dir, name, life)
+
+    def send(self, name: str, life: int, message: tuple[Any, ...]) -> None:
+        """Send a single message that may wait a moment. Any thread may call this method."""
+        with self._lock:
+            if (name, life) not in self._kept:
+                self._kept[name, life] = self.connect_queue(name, life)
+            self._kept[name, life].send(message)
+            self._keep_only(self.lives)
+
+    def _keep_only(self, lives: dict[str, int], linger_ms: int = LINGER_MS) -> None:
+        """Close the outboxes of `send` to commands and to ended processes. Call with the lock."""
+        for key in self._kept.keys() - lives.items():
+            self._kept.pop(key).close(linger_ms)
+
+    def ask(self, name: str, life: int, ident: int, form: dict[str, Any]) -> None:
+        """Send a QUERY; the REPLY has the same `ident`."""
+        self.send(name, life, (QUERY, ident, form, (self.name, self.life)))
+
+    def answer(self, message: tuple[Any, ...], reply: Callable[[Query], Reply]) -> None:
+        """Answer a QUERY with what `reply` returns for its query."""
+        self.reply(message, reply(unpack(message[2])))
+
+    def reply(self, message: tuple[Any, ...], answer: Reply) -> None:
+        """Send the REPLY to a QUERY. Any thread may call this method."""
+        _, ident, _, (name, life) = message
+        self.send(name, life, (REPLY, ident, self.name, answer))
+
+    def stay_reachable(self, runtime_dir: Path) -> None:
+        """Listen again, in this directory, if the sockets of the inbox have been removed. Stop
+        connecting to ended processes, and to the earlier directory."""
+        with self._lock:
+            self._keep_only(self.lives if runtime_dir == self.runtime_dir else {})
+            self.runtime_dir = runtime_dir
+        with contextlib.suppress(OSError, zmq.ZMQError):  # the next call tries again
+            self.inbox.listen_again(runtime_dir)
+
+    def close(self, linger_ms: int = LINGER_MS) -> None:
+        """End the inbox and all outboxes. Single messages may wait so long for their receivers."""
+        with self._lock:
+            self._keep_only({}, linger_ms)
+        self.inbox.close()
+        self._context.destroy()

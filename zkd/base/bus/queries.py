@@ -1,0 +1,194 @@
+"""The queries and commands that a QUERY carries, and their encoding on the bus.
+
+The form is fixed: after an upgrade of the package, a new `zkd` command talks to a server of an
+earlier release until that server is restarted. A process ignores what it does not know.
+zkd/telemetry/status/answers.py describes the replies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple
+
+Reply = dict[str, Any]
+
+Part = Literal[
+    "callers", "connections", "digests", "ensemble", "ephemerals", "metrics", "requests", "sample",
+    "scrape", "sessions", "sizes", "watches",
+]  # fmt: skip
+"""A part of the statistics that is costly, and therefore collected only on request."""
+
+
+class Statistics(NamedTuple):
+    """Ask a process for its basic figures, and for the optional parts that it has."""
+
+    parts: Collection[Part] = ()
+    steps: Sequence[int] = ()
+    """Zxids: when did each transaction pass the peer and the storage process?"""
+    clients: Sequence[int] = ()
+    """Sessions: from which address is or was each one connected?"""
+    owners: Sequence[int] = ()
+    """Sessions: which address and user does each connected one have?"""
+
+
+# -- orders: a process carries one out, and replies with the result and its basic figures --------
+
+
+class Reset(NamedTuple):
+    """Set counters to zero: crst, srst and orst."""
+
+    scope: Literal["connections", "server", "observers"]
+
+
+class SetTraceMask(NamedTuple):
+    """Set the mask that gtmk shows."""
+
+    mask: int
+
+
+class Shed(NamedTuple):
+    """Close a share of the client connections. The reply's `shed` is their number."""
+
+    percent: float
+
+
+class MoveLeader(NamedTuple):
+    """Make another member the leader. `move_refused` in this or a later reply is a refusal."""
+
+    to: int
+
+
+# -- the console's queries, which zkd/server/frontend/reporting/console.py answers -------
+
+
+class Applied(NamedTuple):
+    """Ask for the last zxid that the front-end has applied."""
+
+
+class Znodes(NamedTuple):
+    """Ask for the znodes that exist at these paths, each with at most `data_bytes` of its data."""
+
+    paths: list[str]
+    data_bytes: int
+
+
+class Children(NamedTuple):
+    """Ask for a page of children, without data, and whether more follow."""
+
+    path: str
+    after: str
+    limit: int
+
+
+class SessionPage(NamedTuple):
+    """Ask for the sessions of up to `limit` connections with numbers above `after`, and for the
+    number of the last of these connections, which is 0 if no more follow."""
+
+    after: int
+    limit: int
+
+
+class Sessions(NamedTuple):
+    """Ask for the connections of these sessions."""
+
+    sessions: list[int]
+
+
+class SessionCount(NamedTuple):
+    """Ask for the number of connected sessions."""
+
+
+class WatchPaths(NamedTuple):
+    """Ask for at most `limit` paths that a session watches."""
+
+    session: int
+    limit: int
+
+
+class Ephemerals(NamedTuple):
+    """Ask for the number of a session's ephemeral znodes, and the first `limit` paths."""
+
+    session: int
+    limit: int
+
+
+class SlowRequests(NamedTuple):
+    """Ask for the latest slow requests."""
+
+
+class CloseSession(NamedTuple):
+    """Order the front-end to send a closeSession in the name of a client."""
+
+    session: int
+
+
+# -- questions between members (zkd/ops/local/members.py) ------------------------------------
+
+
+class AskMembers(NamedTuple):
+    """A question as in zkd/base/jute/member_questions.py. The admin process replies with this
+    server's answer in `body`. A member's peer replies with the other members' answers in
+    `bodies`."""
+
+    body: bytes
+    timeout_s: float
+    only: list[int] | None = None
+    """The server IDs that are meant; None for all."""
+
+
+Order = Reset | SetTraceMask | Shed | MoveLeader
+ConsoleQuery = (
+    Applied | Znodes | Children | SessionPage | Sessions | SessionCount | WatchPaths | Ephemerals
+    | SlowRequests | CloseSession
+)  # fmt: skip
+Query = Statistics | Order | ConsoleQuery | AskMembers
+
+_ORDERS: Final[dict[str, type[Order]]] = {
+    "reset": Reset, "trace_mask": SetTraceMask, "shed": Shed, "move_leader": MoveLeader,
+}  # fmt: skip
+_CONSOLE: Final[dict[str, type[ConsoleQuery]]] = {
+    "applied": Applied, "znodes": Znodes, "children": Children, "session_page": SessionPage,
+    "sessions": Sessions, "session_count": SessionCount, "watch_paths": WatchPaths,
+    "ephemerals": Ephemerals, "slow_requests": SlowRequests, "close_session": CloseSession,
+}  # fmt: skip
+_NAMES: Final[dict[type, str]] = {kind: name for name, kind in (_ORDERS | _CONSOLE).items()}
+
+
+def pack(query: Query) -> dict[str, Any]:
+    """Return the form of a query on the bus."""
+    if isinstance(query, Statistics):
+        lists = {"zxids": query.steps, "clients": query.clients, "owners": query.owners}
+        parts = sorted([*query.parts, "steps"] if query.steps else query.parts)
+        return {"parts": parts} | {key: list(ids) for key, ids in lists.items() if ids}
+    if isinstance(query, AskMembers):
+        return {"parts": [], "members": tuple(query)}
+    if isinstance(query, Order):
+        needed = ["ensemble"] if query == Reset("observers") else []  # by earlier releases
+        return {"parts": needed, _NAMES[type(query)]: query[0]}
+    return {"console": (_NAMES[type(query)], tuple(query))}
+
+
+def unpack(form: Mapping[str, Any]) -> Query:
+    """Return the query that has this form on the bus."""
+    if "members" in form:
+        return AskMembers(*form["members"][:3])
+    if "console" in form:
+        name, arguments = form["console"]
+        return _CONSOLE[name](*arguments)
+    for name, order in _ORDERS.items():
+        if name in form:
+            return order(form[name])
+    parts = [part for part in form.get("parts", ()) if part != "steps"]
+    return Statistics(parts, form.get("zxids", ()), form.get("clients", ()), form.get("owners", ()))
+
+
+Orders = Mapping[type, Callable[[Any], Reply | None]]
+"""For each type of order that concerns a process, the function that carries it out."""
+
+
+def reply(query: Query, statistics: Callable[[Statistics], Reply], orders: Orders) -> Reply:
+    """Answer a question for statistics, or carry out an order if it concerns this process."""
+    if isinstance(query, Statistics):
+        return statistics(query)
+    result = orders[type(query)](query) if type(query) in orders else None
+    return statistics(Statistics()) | (result or {})

@@ -1,0 +1,78 @@
+"""Sending one query (zkd/base/bus/queries.py) to several processes, and collecting their
+replies."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.base.bus.queries import Query, pack
+
+if TYPE_CHECKING:
+    from zkd.base.bus.bus import Bus
+
+ANSWER_LIMIT_S: Final = 1.0
+"""How long the processes have time to answer."""
+
+
+class Question:
+    """One question, and what has been answered so far."""
+
+    def __init__(
+        self, ident: int, missing: Iterable[str], then: Callable[[Question], None]
+    ) -> None:
+        self.ident = ident
+        self.then = then
+        self.answers: dict[str, dict[str, Any]] = {}
+        """By the name of the process."""
+        self.missing = set(missing)
+        """Processes that have not answered."""
+        self.deadline = time.monotonic() + ANSWER_LIMIT_S
+
+
+class Questions:
+    """What one process has asked and still waits for."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._open: dict[int, Question] = {}
+        self._idents = itertools.count(1)
+
+    def ask(self, query: Query, names: Iterable[str], then: Callable[[Question], None]) -> Question:
+        """Ask the processes with these names. `then` is called once: when all have answered, or by
+        `end`."""
+        question = Question(next(self._idents), names, then)
+        self._open[question.ident] = question
+        form = pack(query)
+        for name in question.missing:
+            self._bus.ask(name, self._bus.lives[name], question.ident, form)
+        if not question.missing:
+            self.end(question)
+        return question
+
+    def take_reply(self, message: tuple[Any, ...]) -> None:
+        """Handle a REPLY."""
+        _, ident, name, answer = message
+        question = self._open.get(ident)
+        if question is not None:
+            question.missing.discard(name)
+            question.answers[name] = answer
+            if not question.missing:
+                self.end(question)
+
+    def end(self, question: Question) -> None:
+        """Wait no longer for those who have not answered."""
+        if self._open.pop(question.ident, None) is not None:
+            question.then(question)
+
+    def next_deadline(self) -> float:
+        """When `end_late` has something to do, by time.monotonic(); infinite if never."""
+        return min((one.deadline for one in self._open.values()), default=float("inf"))
+
+    def end_late(self) -> None:
+        """End the questions whose time is over."""
+        now = time.monotonic()
+        for question in [one for one in self._open.values() if now >= one.deadline]:
+            self.end(question)

@@ -1,0 +1,457 @@
+"""The sockets between the processes of one server.
+
+Each process has one inbox, named after the process and its life, which takes messages from two
+kinds of outbox:
+
+- `QueueOutbox`, a ZeroMQ PUSH socket: statistics, counts, whatever may wait a moment;
+- `StreamOutbox`, a Unix stream socket: what lies on the way of a client's write. ZeroMQ wakes two
+  more threads for each message, its I/O threads on both sides; on two cores that is what a write's
+  latency and most of a small batch's CPU were made of. `bus.transport=zeromq` does without it.
+
+A sender need not wake the receiver: what is sent by `send_unheard` is read with the next message
+that comes from anybody. The stream is not watched any more then, and everything else that is sent
+on it is followed by an empty message on a second one, the bell.
+
+Neither ever blocks or drops: what a receiver does not take yet is kept here, and is bounded by the
+requests that were admitted (credits of the front-ends). Order holds within one outbox, not between
+a process's two outboxes to the same receiver.
+
+The supervisor binds the listener for streams before it forks the receiver, so that a connect never
+comes too early; a receiver that is gone takes nothing any more, which is no error: its life has
+ended and the supervisor says so.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+from collections import deque
+from pathlib import Path
+from typing import Any, Final
+
+import zmq
+
+from zkd.base.bus.messages import encode
+from zkd.base.bus.places import direct_place, is_there, listen, place
+
+RECONNECT_MS: Final = 5
+"""How soon a connect to a ZeroMQ inbox that is not bound yet is tried again."""
+READ_BYTES: Final = 1 << 18
+"""How many bytes are read from a stream at once, but for the rest of a longer message."""
+SEND_BUFFER_BYTES: Final = 1 << 20
+"""What a stream holds of messages that the receiver has not read yet; Linux may allow less
+(net.core.wmem_max). A sender with more to send has to be woken again and again."""
+APART_BYTES: Final = 1 << 16
+"""A message of this many bytes is sent without a copy that has its length in front."""
+EMPTY: Final = b""
+LENGTH_BYTES: Final = 4
+RING: Final = bytes(LENGTH_BYTES)
+"""An empty message, which is no message: it wakes the receiver."""
+UNHEARD: Final = 0xFFFFFFFF
+"""In the place of a length: the stream need not be watched, its sender has a bell."""
+LEAST_ROOM: Final = 1 << 14
+"""So much of the buffer has to be free to read another stream into it."""
+
+
+def _length(data: memoryview, at: int) -> int:
+    """The length that precedes a message."""
+    return data[at] | data[at + 1] << 8 | data[at + 2] << 16 | data[at + 3] << 24
+
+
+class _Stream:
+    """The receiving end of one sender's `StreamOutbox`."""
+
+    __slots__ = ("have", "long", "rest", "sock")
+
+    def __init__(self, sock: socket.socket) -> None:
+        self.sock = sock
+        self.rest = b""
+        """The beginning of a message that has not come whole, and whose length is not known."""
+        self.long: memoryview | None = None
+        """Room for a message whose length is known and that has not come whole;"""
+        self.have = 0
+        """This many bytes of it have come."""
+
+
+class Inbox:
+    """What others send to this process, in each outbox's order."""
+
+    def __init__(
+        self,
+        context: zmq.Context[Any],
+        runtime_dir: Path,
+        name: str,
+        life: int,
+        listener: socket.socket | None = None,
+    ) -> None:
+        self._name = name
+        self._life = life
+        self.socket = context.socket(zmq.PULL)
+        self.socket.set(zmq.RCVHWM, 0)
+        self.socket.set(zmq.LINGER, 0)
+        self.socket.bind("ipc://" + place(runtime_dir, name, life))
+        self._zmq_fd: int = self.socket.get(zmq.FD)
+        self._listener = listener
+        self._epoll = select.epoll()
+        self._epoll.register(self._zmq_fd, select.EPOLLIN)
+        self._streams: dict[int, _Stream] = {}
+        self._full: dict[int, StreamOutbox] = {}
+        """Outboxes that wait until their receiver takes more."""
+        self._unheard: list[_Stream] = []
+        """Streams that are not watched."""
+        self._ready: deque[Any] = deque()
+        self._buffer = memoryview(bytearray(READ_BYTES))
+        self.unread = False
+        """The last `recv` may have left a part of what had arrived."""
+        self._used = 0
+        """How much of it holds messages that are ready."""
+        if listener is not None:
+            self._epoll.register(listener.fileno(), select.EPOLLIN)
+        self.fd = self._epoll.fileno()
+        """Readable when something is there."""
+
+    def listen_again(self, runtime_dir: Path) -> None:
+        """Listen at the paths in this directory at which there is no socket any more. Connections
+        that there are stay. Raises OSError or ZMQError."""
+        path = place(runtime_dir, self._name, self._life)
+        if not is_there(path):
+            self.socket.bind("ipc://" + path)
+            self._receive()  # binding may have used up the signal that something has come
+        before = self._listener
+        if before is not None and not is_there(path + "d"):
+            self._listener = listen(runtime_dir, self._name, self._life)
+            self._epoll.register(self._listener.fileno(), select.EPOLLIN)
+            while self._accept(before):
+                pass
+            self._epoll.unregister(before.fileno())
+            before.close()
+
+    def recv(self, timeout_s: float = 0.0) -> Any:
+        """The next message, to be decoded before the next call; EMPTY if none comes in time, or if
+        somebody has only connected meanwhile."""
+        ready = self._ready
+        while not ready:
+            self.unread = False
+            events = self._epoll.poll(timeout_s)
+            if not events:
+                return EMPTY
+            for fd, _ in events:
+                stream = self._streams.get(fd)
+                if stream is not None:
+                    self._take(stream)
+                else:
+                    self._other(fd)
+            for stream in self._unheard:
+                while self._take(stream):
+                    pass
+            timeout_s = 0.0
+        return ready.popleft()
+
+    def read(self) -> Any:
+        """The next of the messages that the last `recv` has read; EMPTY if there is none left. A
+        system call less than asking for more: who comes back to `recv` soon finds it then."""
+        return self._ready.popleft() if self._ready else EMPTY
+
+    def _take(self, stream: _Stream) -> bool:
+        """Read what has come, and cut it into messages. True if there may be more."""
+        if stream.long is not None:
+            self.unread = True
+            return self._take_long(stream, stream.long)
+        if not self._ready:
+            self._used = 0
+        data = self._buffer[self._used :]
+        if len(data) < LEAST_ROOM:
+            data = memoryview(bytearray(READ_BYTES))
+        room = len(data)
+        try:
+            size = stream.sock.recv_into(data)
+        except BlockingIOError:
+            return False
+        except OSError:
+            size = 0
+        if not size:
+            self._end(stream)
+            return False
+        self._used += size
+        more = size == room
+        self.unread |= more
+        if stream.rest:
+            data = memoryview(stream.rest + data[:size])
+            size = len(data)
+            stream.rest = b""
+        pos = 0
+        while size - pos >= LENGTH_BYTES:
+            start = pos + LENGTH_BYTES
+            length = _length(data, pos)
+            if length == UNHEARD:
+                self._epoll.modify(stream.sock.fileno(), 0)  # but for its end
+                self._unheard.append(stream)
+                pos = start
+                continue
+            if start + length > size:
+                stream.long = memoryview(bytearray(length))
+                stream.have = size - start
+                stream.long[: stream.have] = data[start:size]
+                return more
+            pos = start + length
+            if length:
+                self._ready.append(data[start:pos])
+        if pos < size:
+            stream.rest = bytes(data[pos:size])
+        return more
+
+    def _take_long(self, stream: _Stream, message: memoryview) -> bool:
+        """Read more of a message that has not come whole, into its place. True if it is whole now:
+        there may be more behind it."""
+        try:
+            size = stream.sock.recv_into(message[stream.have :])
+        except BlockingIOError:
+            return False
+        except OSError:
+            size = 0
+        if not size:
+            self._end(stream)
+            return False
+        stream.have += size
+        if stream.have < len(message):
+            return False
+        stream.long = None
+        self._ready.append(message)
+        return True
+
+    def _end(self, stream: _Stream) -> None:
+        self._epoll.unregister(stream.sock.fileno())
+        del self._streams[stream.sock.fileno()]
+        if stream in self._unheard:
+            self._unheard = [one for one in self._unheard if one is not stream]
+        stream.sock.close()
+
+    def _other(self, fd: int) -> None:
+        if fd == self._zmq_fd:
+            self._receive()
+        elif fd in self._full:
+            self._full[fd].flush()
+        elif self._listener is not None:
+            self._accept(self._listener)
+
+    def _receive(self) -> None:
+        """Take all that ZeroMQ has: it signals only what comes after that."""
+        with contextlib.suppress(zmq.Again):
+            while True:
+                self._ready.append(self.socket.recv(zmq.DONTWAIT))
+
+    def _accept(self, listener: socket.socket) -> bool:
+        """Take a sender that connects; False if there is none."""
+        try:
+            sock, _ = listener.accept()
+        except BlockingIOError:
+            return False
+        sock.setblocking(False)
+        self._streams[sock.fileno()] = _Stream(sock)
+        self._epoll.register(sock.fileno(), select.EPOLLIN)
+        return True
+
+    def wait_for(self, outbox: StreamOutbox, full: bool) -> None:
+        """Flush this outbox as soon as its receiver takes more, or no longer."""
+        fd = outbox.sock.fileno()
+        if full and fd not in self._full:
+            self._full[fd] = outbox
+            self._epoll.register(fd, select.EPOLLOUT)
+        elif not full and self._full.pop(fd, None) is not None:
+            self._epoll.unregister(fd)
+
+    def close(self) -> None:
+        self.socket.close(0)
+        self._epoll.close()
+        if self._listener is not None:
+            self._listener.close()
+        for stream in self._streams.values():
+            stream.sock.close()
+        self._streams.clear()
+
+
+class Outbox:
+    """One way to one life of another process. No method blocks."""
+
+    def __init__(self, name: str, life: int) -> None:
+        self.name = name
+        self.life = life
+
+    def send(self, message: tuple[Any, ...]) -> None:
+        """Queue a message."""
+        self.send_frame(encode(message))
+
+    def send_frame(self, frame: bytes) -> None:
+        """Queue an encoded message."""
+        raise NotImplementedError
+
+    def send_frames(self, frames: list[bytes]) -> None:
+        """Queue several encoded messages."""
+        raise NotImplementedError
+
+    def send_unheard(self, frame: bytes) -> None:
+        """Queue an encoded message that the receiver needs only with another one, from anybody."""
+        self.send_frame(frame)
+
+    def close(self, linger_ms: int = 0) -> None:
+        """End it. What is still queued is dropped after this time."""
+        raise NotImplementedError
+
+
+class QueueOutbox(Outbox):
+    """A way through ZeroMQ."""
+
+    def __init__(self, context: zmq.Context[Any], runtime_dir: Path, name: str, life: int) -> None:
+        super().__init__(name, life)
+        self.socket = context.socket(zmq.PUSH)
+        self.socket.set(zmq.SNDHWM, 0)
+        self.socket.set(zmq.LINGER, 0)
+        self.socket.set(zmq.RECONNECT_IVL, RECONNECT_MS)
+        self.socket.connect("ipc://" + place(runtime_dir, name, life))
+
+    def send_frame(self, frame: bytes) -> None:
+        self.socket.send(frame, zmq.DONTWAIT)
+
+    def send_frames(self, frames: list[bytes]) -> None:
+        for frame in frames:
+            self.socket.send(frame, zmq.DONTWAIT)
+
+    def close(self, linger_ms: int = 0) -> None:
+        self.socket.close(linger_ms)
+
+
+class StreamOutbox(Outbox):
+    """A way through a Unix stream socket, without threads."""
+
+    def __init__(self, inbox: Inbox, runtime_dir: Path, name: str, life: int) -> None:
+        super().__init__(name, life)
+        self._inbox = inbox
+        self._waiting: deque[memoryview] = deque()
+        self._place = direct_place(runtime_dir, name, life)
+        self._bell: socket.socket | None = None
+        self._may_have_bell = True
+        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
+        self._open = True
+        try:
+            self.sock.connect(self._place)
+        except OSError:  # this life has ended already
+            self._open = False
+        self.sock.setblocking(False)
+
+    def send_frame(self, frame: bytes) -> None:
+        self._send(frame)
+        if self._bell is not None:
+            self._ring()
+
+    def send_unheard(self, frame: bytes) -> None:
+        if self._may_have_bell:
+            self._may_have_bell = False
+            self._get_bell()
+        self._send(frame)
+        if self._waiting and self._bell is not None:
+            self._ring()
+
+    def _get_bell(self) -> None:
+        """Connect the bell. If that fails, the stream stays watched."""
+        bell = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        try:
+            bell.connect(self._place)
+        except OSError:
+            bell.close()
+            return
+        bell.setblocking(False)
+        self._bell = bell
+        self._write(UNHEARD.to_bytes(LENGTH_BYTES, "little"))
+
+    def _ring(self) -> None:
+        """Wake the receiver. If the bell takes no more, it has not heard it yet."""
+        assert self._bell is not None
+        with contextlib.suppress(OSError):
+            self._bell.send(RING)
+
+    def _send(self, frame: bytes) -> None:
+        length = len(frame).to_bytes(LENGTH_BYTES, "little")
+        if len(frame) < APART_BYTES:
+            self._write(length + frame)
+        else:
+            self._write_apart(length, frame)
+
+    def send_frames(self, frames: list[bytes]) -> None:
+        """Queue several encoded messages, for which the receiver is woken once."""
+        parts: list[bytes] = []
+        for frame in frames:
+            parts.append(len(frame).to_bytes(LENGTH_BYTES, "little"))
+            parts.append(frame)
+        self._write(b"".join(parts))
+        if self._bell is not None:
+            self._ring()
+
+    def _write(self, data: bytes | memoryview) -> None:
+        if not self._open:
+            return
+        if self._waiting:
+            self._waiting.append(memoryview(data))
+            return
+        try:
+            sent = self.sock.send(data)
+        except BlockingIOError:
+            sent = 0
+        except OSError:
+            self._gone()
+            return
+        if sent < len(data):
+            self._waiting.append(memoryview(data)[sent:])
+            self._inbox.wait_for(self, True)
+
+    def _write_apart(self, length: bytes, frame: bytes) -> None:
+        """Send a long message and its length, which lie apart in memory."""
+        sent = 0
+        if self._open and not self._waiting:
+            try:
+                sent = self.sock.sendmsg((length, frame))
+            except BlockingIOError:
+                pass
+            except OSError:
+                self._gone()
+        if sent < LENGTH_BYTES:
+            self._write(length[sent:])
+            sent = LENGTH_BYTES
+        if sent < LENGTH_BYTES + len(frame):
+            self._write(memoryview(frame)[sent - LENGTH_BYTES :])
+
+    def flush(self) -> None:
+        """Send on what was kept."""
+        self._send_waiting()
+        if self._bell is not None:
+            self._ring()
+
+    def _send_waiting(self) -> None:
+        waiting = self._waiting
+        while waiting:
+            try:
+                sent = self.sock.send(waiting[0])
+            except BlockingIOError:
+                return
+            except OSError:
+                self._gone()
+                return
+            if sent < len(waiting[0]):
+                waiting[0] = waiting[0][sent:]
+                return
+            waiting.popleft()
+        self._inbox.wait_for(self, False)
+
+    def _gone(self) -> None:
+        """The receiver is no more: so is what was meant for it."""
+        self._inbox.wait_for(self, False)
+        self._waiting.clear()
+        self._open = False
+
+    def close(self, linger_ms: int = 0) -> None:
+        self._inbox.wait_for(self, False)
+        self._open = False
+        self.sock.close()
+        if self._bell is not None:
+            self._bell.close()

@@ -1,0 +1,140 @@
+"""Reads a transaction as a list of changes. Pure.
+
+The history, `zkd log`, `zkd requests` and the commit observers all start from `changes`. Each of
+them selects the changes that it shows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from zkd.base.jute import records as rec
+from zkd.base.jute.codec import Malformed, Reader
+from zkd.base.jute.names import CREATES, OP_NAMES, ZNODE_WRITES
+from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.txn import DecodedTxn, TxnHeader, decode_record, part_error
+from zkd.base.omitted import is_omitted, size_of
+
+MULTI: Final = "multi"
+CLOSED: Final = "session closed"
+EXPIRED: Final = "session expired"
+REAPED: Final = "container or TTL"
+"""The values of `TxnChange.cause`."""
+
+_IN_MULTI: Final = ZNODE_WRITES | {Op.CHECK, Op.ERROR}
+
+
+@dataclass(slots=True)
+class TxnChange:
+    """One operation of a transaction.
+
+    `header` belongs to the whole transaction. `type` and `record` belong to this operation; the end
+    of a session and its deletions have no record. `path` is empty if no znode is concerned.
+    """
+
+    header: TxnHeader
+    type: int
+    path: str
+    record: rec.Record | None
+
+    @property
+    def op(self) -> str:
+        """The name of the operation, such as setData."""
+        return OP_NAMES[self.type]
+
+    @property
+    def zxid(self) -> int:
+        return self.header.zxid
+
+    @property
+    def time_ms(self) -> int:
+        return self.header.time_ms
+
+    @property
+    def session(self) -> int:
+        """The session id as an unsigned number; 0 for the server itself."""
+        return self.header.session & (1 << 64) - 1
+
+    @property
+    def data(self) -> bytes | None:
+        """The data that were written; None for null, and for an operation without data. In a
+        history it may be a placeholder (zkd/base/omitted.py)."""
+        return getattr(self.record, "data", None)
+
+    @property
+    def omitted(self) -> bool:
+        """Whether the history has omitted the data."""
+        return is_omitted(self.data)
+
+    @property
+    def size(self) -> int | None:
+        """The length of the data; None for an operation without data."""
+        return size_of(self.data) if hasattr(self.record, "data") else None
+
+    @property
+    def version(self) -> int | None:
+        """The new version of the data or the ACL, or the version that a check has found."""
+        return 0 if self.type in CREATES else getattr(self.record, "version", None)
+
+    @property
+    def acl(self) -> tuple[rec.ACL, ...] | None:
+        """The ACL that a create or a setAcl has set."""
+        return getattr(self.record, "acl", None)
+
+    @property
+    def ephemeral(self) -> bool:
+        """Whether the operation creates an ephemeral znode."""
+        return isinstance(self.record, rec.CreateTxn) and self.record.ephemeral
+
+    @property
+    def error(self) -> int:
+        """The code of an error; 0 for any other operation."""
+        return self.record.err if isinstance(self.record, rec.ErrorTxn) else 0
+
+    @property
+    def cause(self) -> str:
+        """Why the change was made; empty if a client has sent it as a request of its own."""
+        header = self.header
+        if header.type == Op.CLOSE_SESSION:
+            return CLOSED if header.cxid else EXPIRED
+        if header.type == Op.DELETE_CONTAINER and not header.session:
+            return REAPED
+        return MULTI if header.type == Op.MULTI else ""
+
+    @property
+    def by_server(self) -> bool:
+        """Whether no client has asked for the change."""
+        return self.cause in (EXPIRED, REAPED)
+
+
+def changes(transaction: DecodedTxn) -> list[TxnChange]:
+    """Return the operations of a transaction in their order. Raises Malformed.
+
+    A multi gives its parts. A multi that has failed has parts of the type error, and its other
+    parts had no effect. The end of a session gives a delete for each ephemeral znode that the
+    transaction names, and then closeSession.
+    """
+    header, record = transaction.header, transaction.record
+    if header.type == Op.CLOSE_SESSION:
+        paths = record.paths2Delete or () if isinstance(record, rec.CloseSessionTxn) else ()
+        deletes = [TxnChange(header, Op.DELETE, path, None) for path in paths if path]
+        return [*deletes, TxnChange(header, Op.CLOSE_SESSION, "", None)]
+    if not isinstance(record, rec.MultiTxn):
+        return [TxnChange(header, header.type, getattr(record, "path", None) or "", record)]
+    found = []
+    for part in record.txns or ():
+        if part.type not in _IN_MULTI:
+            raise Malformed(f"type {part.type} is not allowed in a multi")
+        inner = decode_record(part.type, Reader(part.data or b""))
+        if isinstance(inner, rec.ErrorTxn):
+            inner = rec.ErrorTxn(part_error(inner.err))
+        found.append(TxnChange(header, part.type, getattr(inner, "path", None) or "", inner))
+    return found
+
+
+def refusal(found: Iterable[TxnChange]) -> int:
+    """Return the code with which the transaction of these changes was refused, or 0. For a multi
+    this is the code of the part that has failed."""
+    return next((one.error for one in found if one.error not in (0, Err.RUNTIME_INCONSISTENCY)), 0)

@@ -1,0 +1,203 @@
+"""The questions that members ask each other on the election port, and their answers.
+
+    first message, of the asker:   long mark   long sid
+    frame: int length   byte kind   int number   rest
+    rest of a QUESTION: long sid of the receiver   short length   identity of the ensemble   body
+    rest of an ANSWER: body
+    body: byte packing (0 none, 1 zlib)   JSON
+
+The peer processes read only the frames. A body is packed by whoever asks or answers.
+docs/development/quorum-protocol.md 21.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from struct import Struct
+from typing import Any, Final, Literal, NamedTuple, get_args
+
+from zkd.base.escape import visible
+from zkd.base.jute.codec import INT, LONG, Malformed
+from zkd.base.jute.election import Initial
+
+QUESTION_BYTES_MAX: Final = 256 << 10
+ANSWER_BYTES_MAX: Final = 8 << 20
+"""The limits of a packed body."""
+JSON_BYTES_MAX: Final = 32 << 20
+"""The limit of a body's JSON."""
+TIMEOUT_S_MAX: Final = 60.0
+COMPRESS_FROM_BYTES: Final = 4096
+TEXT_MAX: Final = 1000
+"""The characters of a `Silence` that are kept."""
+FRAMES_AT_ONCE_MAX: Final = 128
+"""More frames in one read are a flood: a member has far fewer questions open."""
+
+MARK: Final = b"\xffzkd-ask"
+"""In the place of the election protocol's version. It is negative, so it is no server ID."""
+WELCOME: Final = 1
+QUESTION: Final = 2
+ANSWER: Final = 3
+"""The kinds of frames. Frames of other kinds are skipped."""
+PING: Final = b""
+"""The body of a question that asks only whether the admin process runs."""
+
+_PLAIN: Final = b"\x00"
+_ZLIB: Final = b"\x01"
+_HEAD: Final = Struct(">BI")
+_RECEIVER: Final = Struct(">qH")
+_ENVELOPE_BYTES: Final = 4096
+
+Reason = Literal["unreachable", "timeout", "apache", "older", "refused", "error"]
+
+
+class Silence(NamedTuple):
+    """Why a member has given no answer. `text` is a clause such as "it runs Apache ZooKeeper"."""
+
+    reason: Reason
+    text: str
+
+
+# ---- bodies
+
+
+def pack_question(topic: str, arguments: Any, *, compress: bool = True) -> bytes:
+    """The body of a question. Raises ValueError if it is too large."""
+    return _pack({"topic": topic, "arguments": arguments}, QUESTION_BYTES_MAX, compress)
+
+
+def read_question(body: bytes) -> tuple[str, Any]:
+    """The topic and the arguments of a question. Raises Malformed."""
+    found = _unpack(body)
+    if not isinstance(found.get("topic"), str):
+        raise Malformed("the question has no topic")
+    return found["topic"], found.get("arguments")
+
+
+def pack_answer(answer: Any, *, compress: bool = True) -> bytes:
+    """The body of an answer. Raises ValueError if it is too large."""
+    return _pack({"answer": answer}, ANSWER_BYTES_MAX, compress)
+
+
+def pack_silence(reason: Reason, text: str) -> bytes:
+    """The body that stands in the place of an answer."""
+    return _pack({"reason": reason, "text": text[:TEXT_MAX]}, ANSWER_BYTES_MAX, compress=False)
+
+
+def read_answer(body: bytes) -> Any:
+    """The answer in a body, or a `Silence`. Raises Malformed."""
+    found = _unpack(body)
+    if "answer" in found:
+        return found["answer"]
+    reason, text = found.get("reason"), found.get("text")
+    if not isinstance(reason, str) or not isinstance(text, str):
+        raise Malformed("it contains neither an answer nor a reason")
+    known: tuple[Reason, ...] = get_args(Reason)
+    return Silence(next((one for one in known if one == reason), "error"), visible(text[:TEXT_MAX]))
+
+
+def _pack(value: dict[str, Any], limit: int, compress: bool) -> bytes:
+    text = json.dumps(value, separators=(",", ":")).encode()
+    if len(text) > JSON_BYTES_MAX:
+        raise ValueError(f"{len(text)} bytes of JSON exceed the limit of {JSON_BYTES_MAX}")
+    large = compress and len(text) >= COMPRESS_FROM_BYTES
+    body = _ZLIB + zlib.compress(text, 1) if large else _PLAIN + text
+    if len(body) > limit:
+        raise ValueError(f"a message of {len(body)} bytes exceeds the limit of {limit}")
+    return body
+
+
+def _unpack(body: bytes) -> dict[str, Any]:
+    packing, text = body[:1], body[1:]
+    if packing not in (_PLAIN, _ZLIB):
+        raise Malformed("its packing is unknown")
+    try:
+        if packing == _ZLIB:
+            stream = zlib.decompressobj()
+            text = stream.decompress(text, JSON_BYTES_MAX + 1)
+            if not stream.eof or len(text) > JSON_BYTES_MAX:
+                raise ValueError(f"it is cut off, or exceeds the limit of {JSON_BYTES_MAX} bytes")
+        found = json.loads(text, parse_constant=lambda _: None)
+    except (ValueError, RecursionError, zlib.error) as error:
+        raise Malformed(f"its JSON cannot be read: {error}") from None
+    if not isinstance(found, dict):
+        raise Malformed("its JSON is not an object")
+    return found
+
+
+# ---- frames
+
+
+def encode_greeting(sid: int) -> bytes:
+    """The first message of a connection for questions."""
+    return MARK + LONG.pack(sid)
+
+
+def read_greeting(data: bytes) -> tuple[Initial, int] | None:
+    """Who connects, and the length of the message; None if bytes are missing. `data` begins with
+    MARK."""
+    end = len(MARK) + LONG.size
+    return (Initial(*LONG.unpack_from(data, len(MARK))), end) if len(data) >= end else None
+
+
+class Frame(NamedTuple):
+    """One message. An ANSWER has the `number` of its QUESTION."""
+
+    kind: int
+    number: int = 0
+    rest: bytes = b""
+
+    def encode(self) -> bytes:
+        """The frame with its length in front."""
+        head = INT.pack(_HEAD.size + len(self.rest)) + _HEAD.pack(self.kind, self.number)
+        return head + self.rest
+
+
+class Question(NamedTuple):
+    """The rest of a QUESTION frame."""
+
+    receiver: int
+    identity: bytes
+    """The asker's `EnsembleIdentity.text`."""
+    body: bytes
+
+    def encode(self) -> bytes:
+        """The reverse of `read`."""
+        return _RECEIVER.pack(self.receiver, len(self.identity)) + self.identity + self.body
+
+    @classmethod
+    def read(cls, rest: bytes) -> Question:
+        """Raises Malformed."""
+        if len(rest) >= _RECEIVER.size:
+            receiver, size = _RECEIVER.unpack_from(rest)
+            end = _RECEIVER.size + size
+            if size <= _ENVELOPE_BYTES and end <= len(rest):
+                return cls(receiver, rest[_RECEIVER.size : end], rest[end:])
+        raise Malformed("a question has an invalid header")
+
+
+class FrameDecoder:
+    """Finds frames in a stream that comes in pieces of any size."""
+
+    def __init__(self, body_bytes_max: int) -> None:
+        self._limit = body_bytes_max + _ENVELOPE_BYTES
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes) -> list[Frame]:
+        """The frames that are complete with `data`. Raises Malformed."""
+        buffer = self._buffer
+        buffer += data
+        frames: list[Frame] = []
+        while len(buffer) >= INT.size:
+            (size,) = INT.unpack_from(buffer)
+            if not _HEAD.size <= size <= self._limit:
+                raise Malformed(f"a frame has {size} bytes; the limit is {self._limit}")
+            end = INT.size + size
+            if len(buffer) < end:
+                break
+            if len(frames) == FRAMES_AT_ONCE_MAX:
+                raise Malformed(f"more than {FRAMES_AT_ONCE_MAX} frames have come at once")
+            kind, number = _HEAD.unpack_from(buffer, INT.size)
+            frames.append(Frame(kind, number, bytes(buffer[INT.size + _HEAD.size : end])))
+            del buffer[:end]
+        return frames

@@ -1,0 +1,94 @@
+"""The data of the quorum packets that members of a region exchange. Only zkd knows them.
+
+    NEIGHBOUR   a member's `Status`, as the only packet of a connection in each direction
+    FEEDS       long[]: the observers of a relay, on the relay's side connection
+    MOVED       long session, int cxid: a relay has not forwarded this request
+
+Readers ignore bytes behind the fields that they know, and raise `Malformed`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from struct import Struct
+from typing import Final, NamedTuple
+
+from zkd.base.jute.codec import LONG, Malformed
+
+RELAYED_VERSION: Final = 0x17A40
+"""The protocol version in OBSERVERINFO to a relay."""
+ANY_LEADER: Final = -1
+
+_STATUS = Struct(">qiqqqq??")
+_MOVED = Struct(">qi")
+
+
+class Stage:
+    """How near a member is to feeding its region."""
+
+    NONE: Final = 0
+    ASKING: Final = 1
+    CONNECTING: Final = 2
+    FETCHING: Final = 3
+    SERVING: Final = 4
+
+
+class Status(NamedTuple):
+    """What a member tells its neighbours (docs/development/regions.md)."""
+
+    sid: int
+    stage: int = Stage.NONE
+    leader: int = ANY_LEADER
+    epoch: int = 0
+    zxid: int = 0
+    """The end of its log when its role began."""
+    attempt: int = 0
+    """A number that differs between its roles."""
+    voter: bool = False
+    steady: bool = False
+    """It has served for syncLimit, without hanging."""
+
+    def encode(self) -> bytes:
+        return _STATUS.pack(*self)
+
+    @classmethod
+    def read(cls, data: bytes | None) -> Status:
+        if data is None or len(data) < _STATUS.size:
+            raise Malformed("a NEIGHBOUR without its status")
+        return cls(*_STATUS.unpack_from(data))
+
+
+def feeds(sids: Iterable[int]) -> bytes:
+    """The data of FEEDS."""
+    return b"".join(LONG.pack(sid) for sid in sids)
+
+
+def read_feeds(data: bytes | None) -> tuple[int, ...]:
+    """The server IDs in FEEDS."""
+    if data is None or len(data) % LONG.size:
+        raise Malformed("FEEDS without a list of server IDs")
+    return tuple(sid for (sid,) in LONG.iter_unpack(data))
+
+
+def moved(session: int, cxid: int) -> bytes:
+    """The data of MOVED."""
+    return _MOVED.pack(session, cxid)
+
+
+def read_moved(data: bytes | None) -> tuple[int, int]:
+    """The session and the cxid in MOVED."""
+    if data is None or len(data) < _MOVED.size:
+        raise Malformed("MOVED without its request")
+    session, cxid = _MOVED.unpack_from(data)
+    return session, cxid
+
+
+def delay(ms: int) -> bytes | None:
+    """The data of SYNC and COMMIT on a relay's side connection: how late or how old they are."""
+    return LONG.pack(ms) if ms else None
+
+
+def read_delay(data: bytes | None) -> int:
+    """The milliseconds of `delay`, small enough to be added to and passed on."""
+    ms: int = LONG.unpack_from(data)[0] if data and len(data) >= LONG.size else 0
+    return min(max(0, ms), 1 << 40)

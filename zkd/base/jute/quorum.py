@@ -1,0 +1,433 @@
+"""QuorumPackets, the messages of the quorum port.
+
+    int type   long zxid   buffer data   vector<Id{ustring scheme, ustring id}> authinfo
+
+The packets stand back to back in the stream without any length around them: a reader must take a
+packet apart to find its end. A packet is the plain tuple `(type, zxid, data, authinfo)`; data None
+(null) and b"" are different things, authinfo None is null. The data of each type have their pair of
+functions here; a function `read_...` raises `Malformed`.
+Source: `zookeeper.jute`, `quorum/Leader.java`, `quorum/Learner.java`, `quorum/LearnerHandler.java`
+of Apache ZooKeeper; docs/development/quorum-protocol.md 3, 7 and 9.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from struct import Struct
+from typing import Final, NamedTuple
+
+from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be, write_i64_be
+
+from zkd.base.jute.codec import DEFAULT_LIMIT, INT, LONG, NULL, Malformed, string, text
+
+Authinfo = tuple[tuple[str, str], ...] | None
+"""(scheme, id) of a client."""
+
+Packet = tuple[int, int, bytes | None, Authinfo]
+"""type, zxid, data, authinfo."""
+
+
+class Kind:
+    """Packet types. From 0x7A01 on they are zkd's own: Apache ZooKeeper warns, and ignores them."""
+
+    REQUEST: Final = 1
+    PROPOSAL: Final = 2
+    ACK: Final = 3
+    COMMIT: Final = 4
+    PING: Final = 5
+    REVALIDATE: Final = 6
+    SYNC: Final = 7
+    INFORM: Final = 8
+    COMMIT_AND_ACTIVATE: Final = 9
+    NEW_LEADER: Final = 10
+    FOLLOWER_INFO: Final = 11
+    UP_TO_DATE: Final = 12
+    DIFF: Final = 13
+    TRUNC: Final = 14
+    SNAP: Final = 15
+    OBSERVER_INFO: Final = 16
+    LEADER_INFO: Final = 17
+    ACK_EPOCH: Final = 18
+    INFORM_AND_ACTIVATE: Final = 19
+    DIFFERS: Final = 0x7A01
+    HAND_OVER: Final = 0x7A02
+    REACH: Final = 0x7A03
+    SIDE: Final = 0x7A10
+    QUESTION: Final = 0x7A11
+    IDENTITY: Final = 0x7A12
+    BEAT: Final = 0x7A20
+    SNAP_BEGIN: Final = 0x7A30
+    SNAP_PART: Final = 0x7A31
+    SNAP_PROGRESS: Final = 0x7A32
+    NEIGHBOUR: Final = 0x7A40
+    FEEDS: Final = 0x7A41
+    MOVED: Final = 0x7A42
+
+
+NAMES: Final[dict[int, str]] = {
+    value: name.replace("_", "") for name, value in vars(Kind).items() if isinstance(value, int)
+}
+"""Names as Apache ZooKeeper's logs have them."""
+
+PROTOCOL_VERSION: Final = 0x10000
+IDS_MAX: Final = 4096
+"""Identities of one client that a packet may carry."""
+ENCODED_IDS: Final = 256
+"""Of this many clients the encoded identities are kept: each of their requests carries them."""
+
+_LEARNER_INFO = Struct(">qiq")
+_TOUCH = Struct(">qi")
+_VALID = Struct(">q?")
+_BEAT = Struct(">q?")
+_VOTE = Struct(">qqqq")
+_HEAD_BYTES: Final = 16
+"""Type, zxid, length of the data."""
+_REQUEST_HEAD: Final = 16
+"""Session, cxid, operation."""
+
+
+def name(kind: int) -> str:
+    """The name of a packet type, for logs."""
+    return NAMES.get(kind, f"type {kind}")
+
+
+# -- packets -----------------------------------------------------------------------------------
+
+
+def encode(kind: int, zxid: int, data: bytes | None = None, authinfo: Authinfo = None) -> bytes:
+    """One packet's bytes."""
+    return encode_all([(kind, zxid, data, authinfo)])
+
+
+def encode_all(packets: Iterable[Packet]) -> bytes:
+    """The bytes of several packets."""
+    out = BytesWriter()
+    for kind, zxid, data, authinfo in packets:
+        _write(out, kind, zxid, data, NULL if authinfo is None else _encoded_ids(authinfo))
+    return out.getvalue()
+
+
+def _write(out: BytesWriter, kind: int, zxid: int, data: bytes | None, ids: bytes) -> None:
+    """Add a packet. `ids`: its authinfo, encoded."""
+    write_i32_be(out, kind)
+    write_i64_be(out, zxid)
+    if data is None:
+        write_i32_be(out, -1)
+    else:
+        write_i32_be(out, len(data))
+        out.write(data)
+    out.write(ids)
+
+
+@lru_cache(ENCODED_IDS)
+def _encoded_ids(authinfo: tuple[tuple[str, str], ...]) -> bytes:
+    parts = [INT.pack(len(authinfo))]
+    for scheme, identity in authinfo:
+        parts += (string(scheme), string(identity))
+    return b"".join(parts)
+
+
+def encode_proposals(txns: Iterable[tuple[int, bytes]], kind: int = Kind.PROPOSAL) -> bytes:
+    """A run of PROPOSAL (or INFORM) packets of (zxid, body)."""
+    out = BytesWriter()
+    for zxid, body in txns:
+        _write(out, kind, zxid, body, NULL)
+    return out.getvalue()
+
+
+def encode_history(txns: Iterable[tuple[int, bytes]]) -> bytes:
+    """PROPOSAL and COMMIT of each (zxid, body): how a learner is brought up to date."""
+    out = BytesWriter()
+    for zxid, body in txns:
+        _write(out, Kind.PROPOSAL, zxid, body, NULL)
+        _write(out, Kind.COMMIT, zxid, None, NULL)
+    return out.getvalue()
+
+
+def encode_commits(zxids: Iterable[int]) -> bytes:
+    """A run of COMMIT packets."""
+    return _encode_bare(Kind.COMMIT, zxids)
+
+
+def encode_acks(zxids: Iterable[int]) -> bytes:
+    """A run of ACK packets: a learner acknowledges every proposal by itself."""
+    return _encode_bare(Kind.ACK, zxids)
+
+
+def _encode_bare(kind: int, zxids: Iterable[int]) -> bytes:
+    """Packets that are a type and a zxid."""
+    out = BytesWriter()
+    for zxid in zxids:
+        _write(out, kind, zxid, None, NULL)
+    return out.getvalue()
+
+
+class PacketDecoder:
+    """Finds packets in a stream that comes in pieces of any size.
+
+    Holds at most one packet that is not complete, and refuses a length above `limit` as soon as it
+    is read. Behind a SNAP other bytes follow than packets: there it stops, and holds what it has
+    until `take_rest` or `go_on`.
+    """
+
+    __slots__ = ("_buffer", "_ids", "_ids_bytes", "_need", "limit", "stopped")
+
+    def __init__(self, limit: int = DEFAULT_LIMIT) -> None:
+        self.limit = limit
+        """Longest data, and longest authinfo, in bytes: jute.maxbuffer and its extra size."""
+        self.stopped = False
+        """A SNAP was found: the bytes behind it are not packets."""
+        self._buffer = bytearray()
+        self._need = 1
+        self._ids: Authinfo = None
+        """The identities that were read last: most clients of a learner have the same ones."""
+        self._ids_bytes = NULL
+
+    def feed(self, data: bytes) -> list[Packet]:
+        """The packets that are complete with `data`, in order. Raises Malformed; nothing that
+        comes later has a meaning then."""
+        held = self._buffer
+        if held or self.stopped:
+            held += data
+            if self.stopped or len(held) < self._need:
+                return []
+            data = bytes(held)
+            held.clear()
+        packets: list[Packet] = []
+        pos = self._parse(data, packets)
+        if pos < len(data):
+            held += memoryview(data)[pos:]
+        return packets
+
+    def take_rest(self) -> bytes:
+        """What was fed and is in no packet yet; the decoder is empty then, and not stopped."""
+        rest = bytes(self._buffer)
+        self._buffer.clear()
+        self._need = 1
+        self.stopped = False
+        return rest
+
+    def go_on(self, data: bytes = b"") -> list[Packet]:
+        """Behind the bytes that followed a SNAP: `data` and what comes now are packets again."""
+        return self.feed(self.take_rest() + data)
+
+    def _parse(self, buf: bytes, packets: list[Packet]) -> int:
+        """Add the complete packets of `buf`; where the rest begins. Sets how much it needs."""
+        pos, end = 0, len(buf)
+        while True:
+            at = pos + _HEAD_BYTES
+            if at + 4 > end:
+                self._need = _HEAD_BYTES if end < at else self._checked(buf, pos)
+                return pos
+            kind: int = read_i32_be(buf, pos)
+            zxid: int = read_i64_be(buf, pos + 4)
+            size: int = read_i32_be(buf, pos + 12)
+            data: bytes | None = None
+            if size != -1:
+                if size < 0 or size > self.limit:
+                    self._checked(buf, pos)
+                after = at + size
+                if after + 4 > end:
+                    self._need = after + 4 - pos
+                    return pos
+                data = buf[at:after]
+                at = after
+            if read_i32_be(buf, at) == -1:
+                packets.append((kind, zxid, data, None))
+                pos = at + 4
+            elif buf.startswith(self._ids_bytes, at):
+                packets.append((kind, zxid, data, self._ids))
+                pos = at + len(self._ids_bytes)
+            else:
+                authinfo, after = self._authinfo(buf, at, kind)
+                if after > end:
+                    self._need = after - pos
+                    return pos
+                self._ids, self._ids_bytes = authinfo, buf[at:after]
+                packets.append((kind, zxid, data, authinfo))
+                pos = after
+            if kind == Kind.SNAP:
+                self.stopped = True
+                return pos
+
+    def _checked(self, buf: bytes, pos: int) -> int:
+        """How many bytes the packet at `pos` needs at least, by its head."""
+        size: int = read_i32_be(buf, pos + 12)
+        if size < -1 or size > self.limit:
+            raise Malformed(
+                f"a packet of {name(read_i32_be(buf, pos))} claims {size} bytes of data, but the "
+                f"limit is {self.limit} (the sender is not a ZooKeeper server, or has a different "
+                "jute.maxbuffer)"
+            )
+        return _HEAD_BYTES + max(size, 0) + 4
+
+    def _authinfo(self, buf: bytes, pos: int, kind: int) -> tuple[Authinfo, int]:
+        """The identities at `pos` and where they end; (None, at least this many) if some bytes are
+        missing."""
+        count: int = read_i32_be(buf, pos)
+        if count > IDS_MAX:
+            raise Malformed(f"a packet of {name(kind)} claims {count} identities")
+        start, end = pos, len(buf)
+        pos += 4
+        texts: list[str] = []
+        for left in range(2 * count, 0, -1):
+            if pos + 4 * left > end:
+                return None, pos + 4 * left
+            size: int = read_i32_be(buf, pos)
+            pos += 4
+            if size < -1 or pos + size - start > self.limit:
+                raise Malformed(f"a packet of {name(kind)} has an identity of {size} bytes")
+            after = pos + max(size, 0)
+            if after > end:
+                return None, after + 4 * (left - 1)
+            texts.append(text(buf[pos:after]))
+            pos = after
+        return tuple(zip(texts[::2], texts[1::2], strict=True)), pos
+
+
+# -- the data of packets -----------------------------------------------------------------------
+
+
+class LearnerInfo(NamedTuple):
+    """FOLLOWERINFO and OBSERVERINFO."""
+
+    sid: int | None
+    """None: the learner does not say; the leader invents a negative one."""
+    protocol_version: int = PROTOCOL_VERSION
+    config_version: int = 0
+    """The version of the configuration that the learner has committed."""
+    identity: bytes = b""
+    """The identity of the learner's data, as JSON. Apache ZooKeeper sends and reads none."""
+
+    def encode(self) -> bytes:
+        """20 bytes and the identity; `sid` must be known."""
+        numbers = _LEARNER_INFO.pack(self.sid, self.protocol_version, self.config_version)
+        return numbers + self.identity
+
+    @classmethod
+    def read(cls, data: bytes | None) -> LearnerInfo:
+        """Also the shorter forms of old servers: without configuration, without version."""
+        if data is None:
+            return cls(None, 1)
+        if len(data) >= _LEARNER_INFO.size:
+            sid, protocol, version = _LEARNER_INFO.unpack_from(data)
+            rest = data[_LEARNER_INFO.size :]
+            return cls(sid, protocol, version, rest if rest.startswith(b"{") else b"")
+        if len(data) >= 12:
+            return cls(*_TOUCH.unpack_from(data))
+        return cls(read_long(data, "LearnerInfo"), 1)
+
+
+def read_int(data: bytes | None, what: str) -> int:
+    """The int of LEADERINFO (protocol version) or ACKEPOCH (current epoch, -1: accepted before)."""
+    if data is None or len(data) < 4:
+        raise Malformed(f"{what} without its number")
+    return int(INT.unpack_from(data)[0])
+
+
+def read_long(data: bytes | None, what: str) -> int:
+    """The long that COMMITANDACTIVATE and INFORMANDACTIVATE begin with: the designated leader."""
+    if data is None or len(data) < 8:
+        raise Malformed(f"{what} without its number")
+    return int(LONG.unpack_from(data)[0])
+
+
+def beat(echo_ms: int, busy: bool) -> bytes:
+    """The data of BEAT: the receiver's time as the sender knows it, or -1; whether it is busy."""
+    return _BEAT.pack(echo_ms, busy)
+
+
+def read_beat(data: bytes) -> tuple[int, bool]:
+    """The reverse of `beat`. Later versions may append fields."""
+    if len(data) < _BEAT.size:
+        raise Malformed(f"BEAT with {len(data)} bytes")
+    echo_ms, busy = _BEAT.unpack_from(data)
+    return int(echo_ms), bool(busy)
+
+
+def touches(table: Mapping[int, int]) -> bytes:
+    """A learner's answer to PING: session -> timeout in ms. Never null, b"" if there are none."""
+    return b"".join([_TOUCH.pack(session, timeout) for session, timeout in table.items()])
+
+
+def read_touches(data: bytes | None) -> list[tuple[int, int]]:
+    """(session, timeout in ms) of a PING."""
+    if not data:
+        return []
+    if len(data) % _TOUCH.size:
+        raise Malformed(f"a touch table of {len(data)} bytes")
+    return list(_TOUCH.iter_unpack(data))
+
+
+def request(session: int, cxid: int, op: int, body: bytes) -> bytes:
+    """REQUEST: a client's request as its learner forwards it."""
+    out = BytesWriter()
+    write_i64_be(out, session)
+    write_i32_be(out, cxid)
+    write_i32_be(out, op)
+    out.write(body)
+    return out.getvalue()
+
+
+def read_request(data: bytes | None) -> tuple[int, int, int, bytes]:
+    """(session, cxid, operation, body)."""
+    if data is None or len(data) < _REQUEST_HEAD:
+        raise Malformed("a REQUEST without its header")
+    return read_i64_be(data, 0), read_i32_be(data, 8), read_i32_be(data, 12), data[_REQUEST_HEAD:]
+
+
+def revalidate(session: int, timeout_ms: int) -> bytes:
+    """REVALIDATE: a learner asks for a session."""
+    return _TOUCH.pack(session, timeout_ms)
+
+
+def read_revalidate(data: bytes | None) -> tuple[int, int]:
+    """(session, timeout in ms)."""
+    if data is None or len(data) < _TOUCH.size:
+        raise Malformed("a REVALIDATE without its session")
+    session, timeout = _TOUCH.unpack_from(data)
+    return session, timeout
+
+
+def revalidated(session: int, valid: bool) -> bytes:
+    """REVALIDATE: the leader's answer."""
+    return _VALID.pack(session, valid)
+
+
+def read_revalidated(data: bytes | None) -> tuple[int, bool]:
+    """(session, valid)."""
+    if data is None or len(data) < _VALID.size:
+        raise Malformed("an answer to REVALIDATE without its session")
+    session, valid = _VALID.unpack_from(data)
+    return session, valid
+
+
+def differs(digest: int) -> bytes:
+    """DIFFERS: the digest of a follower's tree after the packet's zxid, unlike the leader's."""
+    return digest.to_bytes(8, "big")
+
+
+def read_differs(data: bytes | None) -> int:
+    """See `differs`."""
+    if data is None or len(data) != 8:
+        raise Malformed("DIFFERS without a digest")
+    return int.from_bytes(data, "big")
+
+
+def appoint(leader: int, zxid: int, round_: int, peer_epoch: int) -> bytes:
+    """HAND_OVER: the vote of an election that nobody held."""
+    return _VOTE.pack(leader, zxid, round_, peer_epoch)
+
+
+def read_appointed(data: bytes) -> tuple[int, int, int, int]:
+    """See `appoint`."""
+    if len(data) != _VOTE.size:
+        raise Malformed("HANDOVER with an incomplete vote")
+    leader, zxid, round_, peer_epoch = _VOTE.unpack(data)
+    return leader, zxid, round_, peer_epoch
+
+
+def designate(leader: int, body: bytes = b"") -> bytes:
+    """COMMITANDACTIVATE: who leads from now on; with the transaction: INFORMANDACTIVATE."""
+    return LONG.pack(leader) + body

@@ -1,0 +1,173 @@
+"""GSSAPI (RFC 4752), that is Kerberos, both sides, over MIT's library.
+
+    client: GSS tokens until both know each other
+    server: wrapped: the security layers it offers (none)
+    client: wrapped: the one it takes (none), and who it wants to be
+
+Unlike in other mechanisms, a step may take a long time: it reads keytabs, and the client's side
+asks the KDC for tickets. The library `gssapi` (the extra `kerberos`) is imported by the first use.
+Source: Java's SASL provider (GssKrb5Server, GssKrb5Client), to which Apache ZooKeeper leaves it.
+"""
+
+from __future__ import annotations
+
+import sys
+from abc import ABC, abstractmethod
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.sasl.mechanism import SaslFailed
+
+if TYPE_CHECKING:
+    import gssapi
+
+NO_LAYER: Final = 1
+"""The bit, and the choice, of no security layer."""
+CACHE: Final = "MEMORY:zkd"
+"""Where the tickets of this process are, for itself alone."""
+
+
+@dataclass(frozen=True, slots=True)
+class Login:
+    """`keytab`: None is the system's (KRB5_KTNAME, /etc/krb5.keytab), or the user's tickets for the
+    side that connects. `principal`: whose key it is; empty: any."""
+
+    keytab: Path | None = None
+    principal: str = ""
+
+
+def library() -> Any:
+    """The module gssapi. OperatorError if it is not installed."""
+    try:
+        import gssapi
+    except ImportError as error:
+        raise OperatorError(
+            f"Kerberos requires the Python package gssapi: {error}",
+            "",
+            f"{sys.executable} -m pip install gssapi (on Debian it needs gcc, libkrb5-dev and "
+            "python3-dev)",
+        ) from None
+    return gssapi
+
+
+def default_realm() -> str:
+    """The realm of names without one, from krb5.conf; empty if there is none."""
+    gss = library()
+    try:
+        name = gss.Name("user", gss.NameType.user).canonicalize(gss.MechType.kerberos)
+    except gss.exceptions.GSSError:
+        return ""
+    return str(name).partition("@")[2]
+
+
+def credentials(login: Login, *, accept: bool) -> gssapi.Credentials:
+    """What a login is made with. OperatorError if the keytab has no such key."""
+    gss = library()
+    name = gss.Name(login.principal, gss.NameType.kerberos_principal) if login.principal else None
+    store = {}
+    if login.keytab is not None and accept:
+        store = {"keytab": str(login.keytab)}
+    elif login.keytab is not None:
+        store = {"client_keytab": str(login.keytab), "ccache": CACHE}
+    try:
+        found: gssapi.Credentials = gss.Credentials(
+            name=name, usage="accept" if accept else "initiate", store=store or None
+        )
+    except gss.exceptions.GSSError as error:
+        raise OperatorError(
+            f"no Kerberos credentials for {login.principal or 'any principal'}: {_text(error)}",
+            str(login.keytab or "the system's keytab"),
+            "check that `klist -k` shows the principal, that this user can read the file, and that "
+            "krb5.conf is correct",
+        ) from None
+    return found
+
+
+def _text(error: Exception) -> str:
+    return " ".join(str(error).split())
+
+
+def _context(gss: Any, **how: Any) -> Any:
+    """A security context whose `step` raises at once what is wrong, instead of at the next call."""
+    context = gss.SecurityContext(**how)
+    context.__DEFER_STEP_ERRORS__ = False
+    return context
+
+
+class _Side(ABC):
+    """What both sides have in common."""
+
+    _gss: Any
+
+    def step(self, token: bytes) -> bytes | None:
+        """The answer to a token; None when there is none. SaslFailed: why it comes to nothing."""
+        try:
+            return self._step(token)
+        except self._gss.exceptions.GSSError as error:
+            raise SaslFailed(_text(error)) from None
+
+    @abstractmethod
+    def _step(self, token: bytes) -> bytes | None: ...
+
+
+class GssServer(_Side):
+    """The server's side."""
+
+    def __init__(self, login: Login) -> None:
+        self.done = False
+        self.who = self.wanted = ""
+        self._gss = gss = library()
+        self._context = _context(gss, creds=credentials(login, accept=True), usage="accept")
+        self._offered = False
+
+    def _step(self, token: bytes) -> bytes | None:
+        context = self._context
+        if not context.complete:
+            answer: bytes | None = context.step(token)
+            if answer or not context.complete:
+                return answer or b""
+            token = b""
+        if not self._offered:
+            if token:
+                raise SaslFailed("an empty token was expected")
+            self._offered = True
+            return bytes(context.wrap(bytes((NO_LAYER, 0, 0, 0)), False).message)
+        chosen: bytes = context.unwrap(token).message
+        if len(chosen) < 4 or chosen[0] != NO_LAYER:
+            raise SaslFailed("it requests a security layer")
+        self.who = str(context.initiator_name)
+        self.wanted = chosen[4:].decode("utf-8", "replace") or self.who
+        self.done = True
+        return None
+
+
+class GssClient(_Side):
+    """The client's side, of one server towards another, whose principal is `target`."""
+
+    def __init__(self, login: Login, target: str) -> None:
+        self.done = False
+        self._gss = gss = library()
+        own = credentials(login, accept=False)
+        self._name = str(own.name)
+        self._context = _context(
+            gss,
+            name=gss.Name(target, gss.NameType.kerberos_principal),
+            creds=own,
+            usage="initiate",
+            mech=gss.MechType.kerberos,
+            flags=gss.RequirementFlag.mutual_authentication | gss.RequirementFlag.integrity,
+        )
+
+    def _step(self, token: bytes) -> bytes | None:
+        context = self._context
+        if not context.complete:
+            answer: bytes | None = context.step(token or None)
+            return answer or b""
+        offered: bytes = context.unwrap(token).message
+        if len(offered) != 4 or not offered[0] & NO_LAYER:
+            raise SaslFailed("it requests a security layer")
+        self.done = True
+        chosen = bytes((NO_LAYER, 0, 0, 0)) + self._name.encode()
+        return bytes(context.wrap(chosen, False).message)

@@ -1,0 +1,144 @@
+"""SASL credentials of clients and of this server, from a users file, a keytab or a JAAS file.
+
+What zkd's own keys (`sasl.users`, `sasl.keytab`) say wins over the JAAS file, each for its
+mechanism. The files are read again when they have changed; one that cannot be read then leaves in
+force what was read before.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+import threading
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, Generic, TypeVar
+
+from zkd.base.errors import OperatorError
+from zkd.base.sasl import digest, jaas, users
+from zkd.base.sasl.digest import Keys, Service
+from zkd.base.sasl.gss import Login
+from zkd.base.sasl.java_properties import JAAS_FILE
+
+T = TypeVar("T")
+
+_KEYTAB_TYPE: Final = re.compile(r"^(?:(?:ANY:)?FILE|SRVTAB):", re.IGNORECASE)
+
+log = logging.getLogger("zkd.sasl")
+
+
+@dataclass(frozen=True, slots=True)
+class KnownLogins:
+    """`users`: by DIGEST-MD5. `own`: as whom this server logs in at others. `kerberos`: its key."""
+
+    users: Mapping[str, Keys] = field(default_factory=dict)
+    own: tuple[str, Keys] | None = None
+    kerberos: Login | None = None
+
+    def __bool__(self) -> bool:
+        """Whether there is any login at all."""
+        return bool(self.users or self.own or self.kerberos)
+
+
+class WatchedFile(Generic[T]):
+    """What a file says, read again when the file is another one than before."""
+
+    def __init__(self, path: Path, read: Callable[[Path], T]) -> None:
+        """Reads it. Raises what `read` raises, which is OperatorError."""
+        self._path = path
+        self._read = read
+        self._lock = threading.Lock()
+        self._mark = self._look()
+        self._value = read(path)
+
+    def _look(self) -> tuple[int, ...]:
+        try:
+            found = self._path.stat()
+        except OSError:
+            return ()
+        return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
+
+    def get(self) -> T:
+        """What the file says now, or said when it could last be read. While one thread reads a
+        changed file the others wait, so that none of them accepts a removed user."""
+        with self._lock:
+            mark = self._look()
+            if mark != self._mark:
+                self._mark = mark
+                try:
+                    self._value = self._read(self._path)
+                    log.info("%s was reloaded", self._path)
+                except OperatorError as error:
+                    log.error("%s: the previous users remain valid", error)
+            return self._value
+
+
+def of_context(modules: tuple[jaas.Module, ...], service: Service) -> KnownLogins:
+    """What a login context of a JAAS file amounts to (server/ServerCnxnFactory.java,
+    quorum/auth/SaslQuorumServerCallbackHandler.java, server/auth/DigestLoginModule.java)."""
+    known: dict[str, Keys] = {}
+    own: tuple[str, Keys] | None = None
+    kerberos: Login | None = None
+    for module in modules:
+        options = module.options
+        for option, value in options.items():
+            if option.startswith("user_"):
+                user = option.removeprefix("user_")
+                known[user] = digest.keys(user, service.realm, value)
+        if module.name == jaas.DIGEST and "username" in options:
+            user = options["username"]
+            own = user, digest.keys(user, service.realm, options.get("password", ""))
+        if module.name == jaas.KERBEROS:
+            keytab = _KEYTAB_TYPE.sub("", options.get("keyTab", ""))
+            principal = options.get("principal", "*")  # a star is any principal of the keytab
+            kerberos = Login(
+                Path(keytab) if keytab else None, "" if principal == "*" else principal
+            )
+    return KnownLogins(known, own, kerberos)
+
+
+class Logins:
+    """The logins of one purpose, as the files have them at each moment."""
+
+    def __init__(self, settings: Mapping[str, str], group: str, context: str) -> None:
+        """`settings`: keys and values as in zoo.cfg. `group`: of the users file. `context`: of the
+        JAAS file. Reads both; OperatorError."""
+        self._settings = settings
+        self._group = group
+        self._context = context
+        self._only_jaas = not (settings.get("sasl.users") or settings.get("sasl.keytab"))
+        self.missing_section = ""
+        """A sentence for messages, if the JAAS file lacks the section."""
+        self._users: WatchedFile[users.Users] | None = None
+        self._jaas: WatchedFile[KnownLogins] | None = None
+        self._kerberos: Login | None = None
+        if path := settings.get("sasl.users"):
+            self._users = WatchedFile(Path(path), users.read)
+        if path := settings.get(JAAS_FILE):
+            self._jaas = WatchedFile(Path(path), self._read_jaas)
+        if path := settings.get("sasl.keytab"):
+            principal = settings.get("sasl.principal", "") if group == "clients" else ""
+            self._kerberos = Login(Path(path), principal)
+
+    def _read_jaas(self, file: Path) -> KnownLogins:
+        sections = jaas.read(file, self._settings)
+        self.missing_section = ""
+        if self._context not in sections:
+            found = ", ".join(sections) or "none"
+            self.missing_section = (
+                f"{file} has no section {self._context}; its sections are: {found}"
+            )
+            if self._only_jaas and self._group == "clients":
+                log.warning("no client can authenticate with SASL: %s", self.missing_section)
+        return of_context(sections.get(self._context, ()), users.GROUPS[self._group])
+
+    def get(self) -> KnownLogins:
+        """What they are now."""
+        known = self._jaas.get() if self._jaas is not None else KnownLogins()
+        kerberos = self._kerberos or known.kerberos
+        if self._users is None:
+            return KnownLogins(known.users, known.own, kerberos)
+        found = self._users.get()
+        own = (found.login, found.groups["servers"][found.login]) if found.login else None
+        return KnownLogins(found.groups[self._group], own, kerberos)

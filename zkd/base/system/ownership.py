@@ -1,0 +1,100 @@
+"""Ownership of files that root writes for a server: they must belong to the server's user.
+
+Commands are often typed as root, for a server that runs as another user. What they leave in a
+directory gets the owner of that directory, so that the server can open, replace and remove it.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
+from zkd.base.system import rights
+
+ROOT: Final = 0
+_LEFT_ALONE: Final = ("lost+found", SOCKETS_NAME, SOCKETS_RECORD)
+"""What belongs to the file system, or to the user of the server that runs now."""
+
+
+def give_to_owner(folder: Path) -> None:
+    """Give everything below `folder` that belongs to root to the owner of `folder`.
+
+    Does nothing for another user than root, and in a directory of root's. Links are not followed,
+    and files with several names are left alone: one of them may lie elsewhere.
+    """
+    if os.geteuid() != ROOT or not folder.is_dir():
+        return
+    owner = folder.stat()
+    if owner.st_uid == ROOT:
+        return
+    for _, folders, files, place in os.fwalk(folder):
+        folders[:] = [name for name in folders if name not in _LEFT_ALONE]
+        for name in (*folders, *(name for name in files if name not in _LEFT_ALONE)):
+            try:
+                found = os.stat(name, dir_fd=place, follow_symlinks=False)
+                single = stat.S_ISREG(found.st_mode) and found.st_nlink == 1
+                if found.st_uid == ROOT and (single or stat.S_ISDIR(found.st_mode)):
+                    os.chown(name, owner.st_uid, owner.st_gid, dir_fd=place, follow_symlinks=False)
+            except FileNotFoundError:  # a running server has removed it
+                continue
+
+
+def adopt(path: Path) -> None:
+    """Give what root has just made to the owner of the directory in which it lies.
+
+    In a directory of root's that another group may enter, as /etc/zkd, that group may read it.
+    """
+    if os.geteuid() != ROOT:
+        return
+    owner = path.parent.stat()
+    os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
+    if owner.st_uid == ROOT != owner.st_gid:
+        mode = stat.S_IMODE(path.stat().st_mode)
+        path.chmod(mode | (stat.S_IRGRP | stat.S_IXGRP if path.is_dir() else stat.S_IRGRP))
+
+
+def make_folder(folder: Path) -> bool:
+    """Make a directory and those above it, each for the owner of the one above; whether it was
+    missing. Raises OSError."""
+    missing = [one for one in (folder, *folder.parents) if not one.exists()]
+    for one in reversed(missing):
+        one.mkdir(exist_ok=True)
+        adopt(one)
+        _sync_name(one)
+    if not folder.is_dir():
+        raise NotADirectoryError(20, os.strerror(20), str(folder))
+    return bool(missing)
+
+
+def _sync_name(path: Path) -> None:
+    """Without its name, a power loss takes a directory away with all that was synced in it."""
+    with suppress(PermissionError):
+        descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def mend(path: Path) -> str:
+    """The command with which root gives a directory to the user of this process, if something in it
+    belongs to another one; otherwise "". `path`: the directory, or a file in it."""
+    folder = next((one for one in (path, *path.parents) if one.is_dir()), path)
+    user = os.geteuid()
+    if user == ROOT:
+        return ""
+    try:
+        owners = {one.lstat().st_uid for one in (folder, *folder.iterdir())} - {user}
+    except OSError:
+        try:
+            owners = {folder.stat().st_uid} - {user}
+        except OSError:
+            return ""
+    if not owners:
+        return ""
+    whose = " and ".join(sorted(map(rights.user_name, owners)))
+    return f"files there belong to {whose}; run as root: {rights.how_to_own(folder)}"

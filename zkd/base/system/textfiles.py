@@ -1,0 +1,130 @@
+"""The reader of files that people write: configurations, users, passwords, certificates.
+
+Editors and shells on Windows add a byte order mark, end lines with CRLF, or save as UTF-16. Such a
+file is read like its equivalent in plain UTF-8.
+"""
+
+from __future__ import annotations
+
+import codecs
+import itertools
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.system import rights
+
+_MARKS: Final = (
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
+_UTF_8: Final = "utf-8-sig"
+_LINE_END: Final = re.compile(r"\r\n?")
+
+
+def encoding_of(start: bytes) -> str:
+    """The codec for a file that begins with these bytes. The codec skips a byte order mark."""
+    for mark, encoding in _MARKS:
+        if start.startswith(mark):
+            return encoding
+    # UTF-16 without a mark: every other byte of ASCII text is zero.
+    even, odd = start[0:4:2], start[1:4:2]
+    if odd and all(even) and not any(odd):
+        return "utf-16-le"
+    if odd and all(odd) and not any(even):
+        return "utf-16-be"
+    return _UTF_8
+
+
+def decode(data: bytes) -> str:
+    """The text of a file, with its own line ends. This function never fails: it reads invalid
+    bytes as ISO-8859-1, which is the encoding of Java's properties files."""
+    try:
+        return data.decode(encoding_of(data))
+    except UnicodeDecodeError:
+        return data.removeprefix(codecs.BOM_UTF8).decode("iso-8859-1")
+
+
+def text_of(data: bytes, what: str, where: str) -> str:
+    """The text of a file, with LF at the end of lines. `what` and `where` name it in errors.
+
+    Raises OperatorError for invalid bytes, because a guessed code page would change a password.
+    """
+    encoding = encoding_of(data)
+    try:
+        return _LINE_END.sub("\n", data.decode(encoding))
+    except UnicodeDecodeError as error:
+        before = error.object[: error.start].decode(error.encoding, "replace")
+        line = _LINE_END.sub("\n", before).count("\n") + 1
+        raise _invalid(what, f"{where}:{line}", encoding) from None
+
+
+def read(path: Path, what: str = "the file", mend: str = "") -> str:
+    """The text of a file, with LF at the end of lines. Raises OperatorError.
+
+    `what` names the file in errors. `mend` is the advice for a file that cannot be opened.
+    """
+    try:
+        data = path.read_bytes()
+    except OSError as error:
+        mend = rights.how_to_read(path, error, mend)
+        raise OperatorError(f"{what} cannot be read: {error.strerror}", str(path), mend) from None
+    return text_of(data, what, str(path))
+
+
+def first_line(path: Path, what: str = "the file", mend: str = "") -> str:
+    """The first line of a file without its end; blanks are kept. Raises OperatorError."""
+    return read(path, what, mend).partition("\n")[0]
+
+
+def password(path: Path) -> str:
+    """The password in the first line of a file. Raises OperatorError, also if it is empty."""
+    found = first_line(path, "the password file")
+    if not found:
+        what = "the password file contains no password"
+        raise OperatorError(what, str(path), "write the password on the first line")
+    return found
+
+
+def pem(data: bytes) -> bytes:
+    """PEM text in the form that OpenSSL reads. Other data, such as PKCS#12, is returned as it is.
+
+    A file that was concatenated from several files can have a byte order mark in the middle.
+    """
+    text = decode(data)
+    if "-----BEGIN " not in text:
+        return data
+    return _LINE_END.sub("\n", text.replace("\ufeff", "")).encode()
+
+
+def lines(file: Iterable[bytes], where: str) -> Iterator[bytes]:
+    """The lines of a large file in UTF-8, without their ends. Lines in UTF-8 are not validated.
+
+    Raises OperatorError for invalid UTF-16.
+    """
+    pieces = iter(file)
+    start = b""
+    while len(start) < len(codecs.BOM_UTF32) and (piece := next(pieces, b"")):
+        start += piece
+    encoding = encoding_of(start)
+    if encoding == _UTF_8:
+        pieces = itertools.chain([start.removeprefix(codecs.BOM_UTF8)], pieces)
+    else:
+        pieces = map(str.encode, codecs.iterdecode(itertools.chain([start], pieces), encoding))
+    rest = b""
+    try:
+        for piece in pieces:
+            whole, end, rest = (rest + piece).rpartition(b"\n")
+            yield from (whole + end).splitlines()
+    except UnicodeError:
+        raise _invalid("the file", where, encoding) from None
+    yield from rest.splitlines()
+
+
+def _invalid(what: str, where: str, encoding: str) -> OperatorError:
+    name = "UTF-8" if encoding == _UTF_8 else encoding[:6].upper()
+    return OperatorError(f"{what} is not {name}", where, "save the file as UTF-8")

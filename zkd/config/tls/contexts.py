@@ -1,0 +1,294 @@
+"""TLS contexts that are built from the configuration and reloaded when their files change.
+
+    stores = Stores(config.client_tls, "ssl.", log)
+    stores.server       an ssl.SSLContext for a listening side, for as long as the process lives
+    stores.accepting()  one for the next connection that comes: cheaper, and nobody who was trusted
+                        before a change resumes his session (TLS 1.2) after it
+    stores.client()     one for the next connection that this side makes
+
+Files that have changed are read again at the next handshake, at most once a second, and by `look`.
+Connections that stand keep what they began with. Files that cannot be used are logged, and the
+contexts stay as they were. Nothing here needs a thread or a timer.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Protocol
+
+from zkd.base.errors import OperatorError
+from zkd.base.system import syscalls
+from zkd.config import Config
+from zkd.config.sections.admin import MetricsTlsSettings
+from zkd.config.sections.security import StoreSettings, TlsSettings
+from zkd.config.tls import ciphers
+from zkd.config.tls.stores import Store, key_store, read_identity, read_trusted, trust_store
+
+LOOK_EVERY_S = 1.0
+_VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
+_ASKED = {"none": ssl.CERT_NONE, "want": ssl.CERT_OPTIONAL, "need": ssl.CERT_REQUIRED}
+_WEAK = {
+    "EE_KEY_TOO_SMALL": "a key in it is too short",
+    "CA_KEY_TOO_SMALL": "a CA's key in it is too short",
+    "CA_MD_TOO_WEAK": "a certificate in it is signed with SHA-1 or MD5",
+}
+REISSUE = (
+    "reissue the certificate with SHA-256 and a key of RSA 2048 or P-256; no setting relaxes this"
+)
+
+Stamp = tuple[tuple[int, int, int], ...]
+
+
+class Log(Protocol):
+    """A log of zkd/telemetry/logs/__init__.py, or one like it."""
+
+    def info(self, event: str, /, **fields: Any) -> None: ...
+    def warning(self, event: str, /, **fields: Any) -> None: ...
+
+
+def new_context(protocol: int) -> ssl.SSLContext:
+    """A context in which every trusted certificate is a trust anchor, as in Java.
+
+    By default OpenSSL requires a chain to end in a self-signed certificate. A store with only an
+    issuing CA, or with single peers, would then admit nobody.
+    """
+    context = ssl.SSLContext(protocol)
+    context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
+    return context
+
+
+def server_context(
+    settings: StoreSettings, prefix: str, log: Log | None = None, *, client_auth: str | None = None
+) -> ssl.SSLContext:
+    """The context of a listening side; it follows its files by itself. `prefix`: what the keys of
+    these settings begin with (`ssl.`), for errors. `client_auth`: none, want or need, if it is not
+    to be the settings' own. Raises OperatorError."""
+    return Stores(settings, prefix, log, client_auth=client_auth).server
+
+
+def admin_context(config: Config, log: Log | None = None) -> ssl.SSLContext | None:
+    """The context of the admin server, if it accepts TLS. As in Apache ZooKeeper, it has the stores
+    of the quorum port. Raises OperatorError."""
+    if not (config.admin_force_https or config.admin_port_unification):
+        return None
+    asked = "need" if config.admin_need_client_auth else "none"
+    return server_context(config.quorum_tls, "ssl.quorum.", log, client_auth=asked)
+
+
+class Stores:
+    """The contexts of one set of keys (`ssl.*`, `ssl.quorum.*`, `metricsProvider.ssl.*`)."""
+
+    def __init__(
+        self,
+        settings: StoreSettings,
+        prefix: str,
+        log: Log | None = None,
+        *,
+        client_auth: str | None = None,
+    ) -> None:
+        self.settings = settings
+        self.prefix = prefix
+        self._log = log
+        self._asked = _ASKED[client_auth or _client_auth(settings)]
+        self._lock = threading.Lock()
+        self._look_at = 0.0
+        self._stamp: Stamp = ()
+        self._refused: Stamp = ()
+        self._server: ssl.SSLContext | None = None
+        self._newest: ssl.SSLContext | None = None
+        self._client: ssl.SSLContext | None = None
+
+    @property
+    def server(self) -> ssl.SSLContext:
+        """The listening context, always the same object. Its first use may raise OperatorError."""
+        if self._server is None:
+            self._stamp = self._stamp or self._files()
+            self._server = self._newest = self._make(ssl.PROTOCOL_TLS_SERVER)
+            self._server.sni_callback = self._begin
+        return self._server
+
+    def accepting(self) -> ssl.SSLContext:
+        """The context for the next connection: ask anew for each one."""
+        self.look()
+        return self._newest or self.server
+
+    def client(self) -> ssl.SSLContext:
+        """The context for the next connection: ask anew for each one."""
+        self.look()
+        if self._client is None:
+            self._stamp = self._stamp or self._files()
+            self._client = self._make(ssl.PROTOCOL_TLS_CLIENT)
+        return self._client
+
+    def look(self, *, now: bool = False) -> bool:
+        """Read the files again if they have changed; whether that was done. `now`: also if it is
+        less than a second since the last time."""
+        if not self._stamp or (time.monotonic() < self._look_at and not now):
+            return False
+        with self._lock:
+            self._look_at = time.monotonic() + LOOK_EVERY_S
+            stamp = self._files()
+            if stamp in (self._stamp, self._refused):
+                return False
+            try:
+                server = self._make(ssl.PROTOCOL_TLS_SERVER) if self._server else None
+                client = self._make(ssl.PROTOCOL_TLS_CLIENT) if self._client else None
+            except OperatorError as e:
+                self._refused = stamp
+                if self._log is not None:
+                    self._log.warning("tls.not_reloaded", what=e.what, where=e.where, mend=e.mend)
+                return False
+            self._stamp, self._newest, self._client = stamp, server, client
+        if self._log is not None:
+            self._log.info("tls.reloaded", keys=f"{self.prefix}*")
+        return True
+
+    def _begin(
+        self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _context: ssl.SSLContext
+    ) -> None:
+        """A handshake begins (also one without a server name): under the newest files."""
+        self.look()
+        if self._newest is not None and self._newest is not self._server:
+            connection.context = self._newest
+
+    def _files(self) -> Stamp:
+        """What tells one state of the files from another."""
+        own = self.settings
+        stores = (own.key_store_location, own.trust_store_location)
+        passwords = (own.key_store_password_path, own.trust_store_password_path)
+        return tuple(map(_stamp, stores + passwords))
+
+    def _make(self, protocol: int) -> ssl.SSLContext:
+        context = new_context(protocol)
+        listening = protocol == ssl.PROTOCOL_TLS_SERVER
+        self._set_versions(context)
+        context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
+        context.options |= ssl.OP_CIPHER_SERVER_PREFERENCE
+        identity = key_store(self.settings, self.prefix)
+        if identity is not None:
+            load_identity(context, identity)
+        elif listening:
+            raise OperatorError(
+                what="TLS requires a key and a certificate, but none is configured",
+                where=f"{self.prefix}keyStore.location",
+                mend="set it to a PEM, PKCS12 or JKS file; `zkd tls init` creates these files",
+            )
+        if listening:
+            context.num_tickets = 0  # clients stay connected: there is nothing to resume
+            context.verify_mode = self._asked
+        else:
+            checked = getattr(self.settings, "hostname_verification", True)
+            context.check_hostname = bool(checked)
+        if context.verify_mode != ssl.CERT_NONE:
+            self._load_trusted(context, listening=listening)
+        return context
+
+    def _set_versions(self, context: ssl.SSLContext) -> None:
+        key = f"{self.prefix}enabledProtocols"
+        wanted = self.settings.enabled_protocols or tuple(_VERSIONS)
+        versions = [_VERSIONS[name] for name in wanted if name in _VERSIONS]
+        if not versions:
+            raise OperatorError(
+                what=f"none of these protocols is still supported: {', '.join(wanted)}",
+                where=key,
+                mend="set it to TLSv1.3,TLSv1.2",
+            )
+        new, old = ciphers.split(self.settings.ciphersuites)
+        if new and not old:
+            versions = [ssl.TLSVersion.TLSv1_3]
+        if old and not new:
+            versions = [ssl.TLSVersion.TLSv1_2]
+        context.minimum_version, context.maximum_version = min(versions), max(versions)
+        if old:
+            try:
+                context.set_ciphers(":".join(old))
+            except ssl.SSLError:
+                raise OperatorError(
+                    what=f"OpenSSL supports none of these cipher suites: {', '.join(old)}",
+                    where=f"{self.prefix}ciphersuites",
+                    mend="remove the key, or choose from `openssl ciphers -stdname`",
+                ) from None
+            known = {cipher["name"] for cipher in context.get_ciphers()}
+            if self._log is not None and not known.issuperset(old):
+                unknown = [name for name in old if name not in known]
+                self._log.warning("tls.unknown_ciphers", key=f"{self.prefix}*", names=unknown)
+
+    def _load_trusted(self, context: ssl.SSLContext, *, listening: bool) -> None:
+        trusted = trust_store(self.settings, self.prefix)
+        if trusted is None:
+            if not listening:
+                context.load_default_certs()
+                return
+            raise OperatorError(
+                what="clients must present a certificate, but no trusted CA is configured",
+                where=f"{self.prefix}trustStore.location",
+                mend="set it to the CA's certificate, or do not require certificates",
+            )
+        crl = getattr(self.settings, "crl", False)
+        with in_memory(read_trusted(trusted)) as path:
+            try:
+                context.load_verify_locations(cafile=path)
+            except ssl.SSLError as e:
+                raise _unusable(trusted, e) from None
+        if crl:
+            context.verify_flags |= ssl.VerifyFlags.VERIFY_CRL_CHECK_LEAF
+
+
+def _client_auth(settings: StoreSettings) -> str:
+    if isinstance(settings, TlsSettings):
+        return settings.client_auth
+    if isinstance(settings, MetricsTlsSettings):
+        if settings.need_client_auth:
+            return "need"
+        return "want" if settings.want_client_auth else "none"
+    return "none"
+
+
+def _stamp(path: Path | None) -> tuple[int, int, int]:
+    try:
+        seen = path.stat() if path is not None else None
+    except OSError:
+        seen = None
+    return (seen.st_mtime_ns, seen.st_size, seen.st_ino) if seen is not None else (0, 0, 0)
+
+
+@contextmanager
+def in_memory(data: bytes) -> Iterator[str]:
+    """The name of a file that holds this and is on no disk: OpenSSL's loaders want names."""
+    fd = syscalls.memory_file("tls")
+    try:
+        os.write(fd, data)
+        yield f"/proc/self/fd/{fd}"
+    finally:
+        os.close(fd)
+
+
+def load_identity(context: ssl.SSLContext, store: Store) -> None:
+    """Load the key and certificate of a key store. Raises OperatorError."""
+    pem, password = read_identity(store)
+    with in_memory(pem) as path:
+        try:
+            context.load_cert_chain(path, password=lambda: password)
+        except ssl.SSLError as e:
+            raise _unusable(store, e) from None
+
+
+def _unusable(store: Store, e: ssl.SSLError) -> OperatorError:
+    if e.reason == "KEY_VALUES_MISMATCH":
+        what, mend = (
+            "the key does not match the first certificate in the file",
+            "put that certificate first",
+        )
+    elif e.reason in _WEAK:
+        what, mend = _WEAK[e.reason], REISSUE
+    elif b"ENCRYPTED" in read_identity(store)[0]:
+        what, mend = "the password does not decrypt the key", store.password_advice()
+    else:
+        what, mend = f"OpenSSL cannot use it: {e}", "restore the file, or export it again"
+    return OperatorError(what=f"{store.key}: {what}", where=str(store.path), mend=mend)

@@ -1,0 +1,239 @@
+"""Checks a set of key and trust stores for problems and for certificate expiry.
+
+Whether a chain holds is tried out: a handshake of the set with itself, in memory, by the same code
+that serves. Everything else is read from the certificates.
+"""
+
+from __future__ import annotations
+
+import datetime
+import ssl
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import rsa
+
+from zkd.base.addresses import parse_ip
+from zkd.base.errors import OperatorError
+from zkd.base.system.rights import open_to_others
+from zkd.config.sections.security import StoreSettings
+from zkd.config.tls.contexts import REISSUE, Stores
+from zkd.config.tls.names import stands_for
+from zkd.config.tls.sets import Set
+from zkd.config.tls.stores import Store, key_store, read_identity, read_trusted, trust_store
+
+SOON = datetime.timedelta(days=30)
+RSA_BITS_MIN = 2048
+_WEAK_SIGNATURES = (
+    x509.SignatureAlgorithmOID.RSA_WITH_MD5,
+    x509.SignatureAlgorithmOID.RSA_WITH_SHA1,
+    x509.SignatureAlgorithmOID.DSA_WITH_SHA1,
+    x509.SignatureAlgorithmOID.ECDSA_WITH_SHA1,
+)
+_BEGIN, _END = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
+
+
+@dataclass(frozen=True)
+class Finding:
+    """`wrong`: it does not work so; otherwise it is worth a look."""
+
+    wrong: bool
+    what: str
+    where: str
+    mend: str
+
+
+def certificates(pem: bytes) -> list[x509.Certificate]:
+    """All certificates of a PEM text, in their order; others are left out. ValueError."""
+    parts = pem.split(_BEGIN)[1:]
+    return [
+        x509.load_pem_x509_certificate(_BEGIN + part.partition(_END)[0] + _END) for part in parts
+    ]
+
+
+def share_a_ca(one: StoreSettings, other: StoreSettings) -> bool:
+    """Whether the first trust store holds a key of the second store, or the issuer of one of its
+    certificates, in whatever file and format.
+
+    Stores that cannot be read are compared by their paths.
+    """
+    try:
+        ours, theirs = anchors(one, ""), anchors(other, "")
+        if not set(map(_key_id, ours)).isdisjoint(map(_key_id, theirs)):
+            return True
+    except (OperatorError, ValueError):
+        return one.trust_store_location == other.trust_store_location
+    return any(_has_issued(ca, issued) for ca in ours for issued in theirs)
+
+
+def anchors(settings: StoreSettings, prefix: str) -> list[x509.Certificate]:
+    """The certificates of a trust store, if there is one. Raises OperatorError, ValueError."""
+    store = trust_store(settings, prefix)
+    return certificates(read_trusted(store)) if store else []
+
+
+def _key_id(certificate: x509.Certificate) -> bytes:
+    return x509.SubjectKeyIdentifier.from_public_key(certificate.public_key()).digest
+
+
+def _has_issued(ca: x509.Certificate, certificate: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(ca)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
+
+
+def ends(one: Set) -> dict[Path, datetime.datetime]:
+    """When the first certificate of each file of a set ends. Raises OperatorError, ValueError."""
+    found = {}
+    own, trusted = key_store(one.settings, one.prefix), trust_store(one.settings, one.prefix)
+    for store, pem in (
+        (own, own and read_identity(own)[0]),
+        (trusted, trusted and read_trusted(trusted)),
+    ):
+        if store is not None and pem:
+            found[store.path] = min(c.not_valid_after_utc for c in certificates(pem))
+    return found
+
+
+def examine(one: Set, now: datetime.datetime) -> list[Finding]:
+    """Return the findings about a set of stores, the worst first."""
+    own = key_store(one.settings, one.prefix)
+    stores = Stores(one.settings, one.prefix)
+    try:
+        _ = stores.server
+        assert own is not None
+        chain = certificates(read_identity(own)[0])
+        trusted = trust_store(one.settings, one.prefix)
+        believed = anchors(one.settings, one.prefix)
+    except OperatorError as e:
+        return [Finding(True, e.what, e.where, e.mend)]
+    except ValueError as e:
+        where = f"{one.prefix}*"
+        return [Finding(True, f"a certificate cannot be read: {e}", where, "reissue it")]
+    found = [*dates(chain, own.path, now), *_own(chain[0], own, one), *_rights(own)]
+    if trusted is not None:
+        found += [*dates(believed, trusted.path, now), *weak_anchors(believed, trusted.path)]
+    if one.mutual and not any(finding.wrong for finding in found):
+        found += _tried(stores, own)
+    return sorted(found, key=lambda finding: not finding.wrong)
+
+
+def dates(
+    chain: Iterable[x509.Certificate], path: Path, now: datetime.datetime
+) -> Iterator[Finding]:
+    """The certificates of a file that are not valid at `now`, or expire soon."""
+    for certificate in chain:
+        name = certificate.subject.rfc4514_string() or "a certificate without a subject"
+        end, begin = certificate.not_valid_after_utc, certificate.not_valid_before_utc
+        mend = "reissue it (`zkd tls renew`); running servers reload the file automatically"
+        if end <= now:
+            yield Finding(True, f"{name} expired on {end:%Y-%m-%d}", str(path), mend)
+        elif begin > now:
+            what = f"{name} is not valid until {begin:%Y-%m-%d %H:%M} UTC"
+            yield Finding(True, what, str(path), "compare the clocks of both machines")
+        elif end - now < SOON:
+            what = f"{name} expires in {(end - now).days} days, on {end:%Y-%m-%d}"
+            yield Finding(False, what, str(path), mend)
+
+
+def _own(certificate: x509.Certificate, store: Store, one: Set) -> Iterator[Finding]:
+    if _has_short_key(certificate):
+        yield Finding(True, "its key is too short", str(store.path), REISSUE)
+    has_names = bool(names_of(certificate))
+    if has_names or one.mutual:
+        yield from misnamed(certificate, store.path, one)
+    if not has_names:
+        what = "its certificate has no subject alternative name"
+        yield Finding(False, what, str(store.path), "clients that verify host names will reject it")
+
+
+def misnamed(certificate: x509.Certificate, path: Path, one: Set) -> Iterator[Finding]:
+    """The hosts of a set for which its own certificate is not valid."""
+    names = names_of(certificate)
+    if not names or (one.mutual and all(kind != "DNS" for kind, _ in names)):
+        common = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+        names += [("DNS", str(name.value)) for name in common]  # OpenSSL's fallback
+    shown = ", ".join(name for _, name in names) or "no host"
+    for host in one.hosts:
+        if stands_for({"subjectAltName": names}, host):
+            continue
+        mend = f"reissue it with {host} as a subject alternative name"
+        if one.mutual:
+            if parse_ip(host) is not None:
+                mend += ", or use its name in the server line, because zkd uses no reverse DNS"
+            mend += f"; {one.prefix}hostnameVerification=false on all members skips the check"
+        what = f"its certificate is not valid for {host}, only for {shown}"
+        yield Finding(True, what, str(path), mend)
+
+
+def weak_anchors(trusted: Sequence[x509.Certificate], path: Path) -> Iterator[Finding]:
+    """Trusted certificates whose peers Java accepts and OpenSSL may refuse."""
+    if short := list(filter(_has_short_key, trusted)):
+        what = f"zkd refuses the peers of a CA whose key is too short: {subjects(short)}"
+        yield Finding(False, what, str(path), REISSUE)
+    # An anchor's own signature is not verified, but it shows how the CA signs.
+    if old := [one for one in trusted if one.signature_algorithm_oid in _WEAK_SIGNATURES]:
+        what = f"zkd refuses peers that are signed with SHA-1 or MD5, as is {subjects(old)}"
+        yield Finding(False, what, str(path), f"for each such peer, {REISSUE}")
+
+
+def subjects(found: Sequence[x509.Certificate]) -> str:
+    """The first subject of some certificates, and the number of the others."""
+    others = f" (and {len(found) - 1} more)" if found[1:] else ""
+    return found[0].subject.rfc4514_string() + others
+
+
+def _has_short_key(certificate: x509.Certificate) -> bool:
+    try:
+        key = certificate.public_key()
+    except (ValueError, UnsupportedAlgorithm):
+        return False
+    return isinstance(key, rsa.RSAPublicKey) and key.key_size < RSA_BITS_MIN
+
+
+def names_of(certificate: x509.Certificate) -> list[tuple[str, str]]:
+    """Return a certificate's alternative names in the form of `SSLObject.getpeercert`."""
+    try:
+        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return []
+    names = [("DNS", name) for name in found.get_values_for_type(x509.DNSName)]
+    return names + [("IP Address", str(a)) for a in found.get_values_for_type(x509.IPAddress)]
+
+
+def _rights(store: Store) -> Iterator[Finding]:
+    if open_to_others(store.path):
+        what = "any user on this machine can read the key"
+        yield Finding(True, what, str(store.path), f"chmod 600 {store.path}")
+
+
+def _tried(stores: Stores, store: Store) -> Iterator[Finding]:
+    """Connect the set to itself."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    context = stores.client()
+    context.check_hostname = False
+    client = context.wrap_bio(to_client, to_server)
+    server = stores.server.wrap_bio(to_server, to_client, server_side=True)
+    waiting = [client, server]
+    while waiting:
+        for side in tuple(waiting):
+            try:
+                side.do_handshake()
+            except ssl.SSLWantReadError:
+                continue
+            except ssl.SSLError as e:
+                reason = getattr(e, "verify_message", "") or str(e)
+                mend = "the trust store must contain the CA that signed this certificate"
+                yield Finding(
+                    True,
+                    f"servers with this configuration would reject each other: {reason}",
+                    str(store.path),
+                    mend,
+                )
+                return
+            waiting.remove(side)

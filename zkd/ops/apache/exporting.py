@@ -1,0 +1,216 @@
+"""Writes the data directories that Apache ZooKeeper starts from, for `zkd export`.
+
+Each `version-2` is written under another name, read back and compared, and renamed last.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from itertools import chain
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import apsw
+
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
+from zkd.base.system.files import open_descriptor, replacing, sync_folder
+from zkd.base.system.ownership import give_to_owner, make_folder
+from zkd.ops.apache.folders import EPOCH_FILES, ID_MAX, MYID, ApacheFolders, read_number
+from zkd.ops.apache.model import ApacheModel
+from zkd.ops.apache.source import apply_log, counted, load_snapshot
+from zkd.storage.apache.apache_format import write_snapshot, write_txn_log
+from zkd.storage.apache.apache_log import FOLDER
+from zkd.storage.files import TREES, find_log
+from zkd.storage.repair.check import Progress
+from zkd.storage.treefile.generation import NodeRow
+
+UNFINISHED: Final = "zkd-export.tmp"
+MAXBUFFER: Final = 0xFFFFF
+"""The default of `jute.maxbuffer`."""
+RECORD_BYTES: Final = 1 << 16
+"""Room for the path and the ACL beside the data of a znode."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExportSource:
+    """A tree at `zxid` and what else a server has on disk.
+
+    `nodes` gives the znodes sorted by parent and name, and is called twice. `rows` are the (zxid,
+    body) that the log has above the tree. `epochs`: the accepted and the current one.
+    """
+
+    zxid: int
+    digest: int | None
+    node_count: int
+    nodes: Callable[[], Iterable[NodeRow]]
+    sessions: Mapping[int, int]
+    acls: Iterable[bytes | None]
+    rows: Iterable[tuple[int, bytes]] = ()
+    epochs: tuple[int, int] = (0, 0)
+
+
+@dataclass(frozen=True, slots=True)
+class Exported:
+    """What was written. `properties`: the Java system properties that Apache ZooKeeper needs."""
+
+    snapshot: Path
+    zxid: int
+    nodes: int
+    sessions: int
+    transactions: int
+    epochs: tuple[int, int]
+    properties: dict[str, str]
+
+
+def export_folders(
+    source: ExportSource, data_dir: Path, log_dir: Path, my_id: int | None, progress: Progress
+) -> Exported:
+    """Write `version-2` into both directories, which may be the same, and the file myid.
+
+    Raises OperatorError; nothing of the export is left then.
+    """
+    folders = list(dict.fromkeys((log_dir.resolve(), data_dir.resolve())))
+    data_dir, log_dir = folders[-1], folders[0]
+    for folder in folders:
+        _require_unused(folder)
+    old_id = read_number(data_dir / MYID, ID_MAX)
+    if my_id is not None and old_id not in (None, my_id):
+        what = f"this directory belongs to server {old_id}, not to server {my_id}"
+        raise OperatorError(
+            what, str(data_dir / MYID), f"specify --myid {old_id}, or another directory"
+        )
+    try:
+        with ExitStack() as undo:
+            for folder in folders:
+                undo.enter_context(_staging(folder))
+            staged = ApacheFolders(data_dir / UNFINISHED, log_dir / UNFINISHED)
+            exported = _write(source, staged, data_dir / FOLDER, progress)
+            failpoints.hit("export.written")
+            _publish(folders, my_id if old_id is None else None)
+    except (OSError, apsw.FullError, apsw.IOError, apsw.CantOpenError) as error:
+        raise OperatorError(
+            f"the export could not be written: {getattr(error, 'strerror', None) or error}",
+            str(getattr(error, "filename", None) or data_dir),
+            "check the free disk space, and that this user can write there",
+        ) from error
+    return exported
+
+
+def _require_unused(folder: Path) -> None:
+    if folder.exists() and not folder.is_dir():
+        raise OperatorError(
+            "this is not a directory", str(folder), "specify a new or empty directory"
+        )
+    if find_log(folder).exists() or any(folder.glob(TREES)):
+        raise OperatorError(
+            "this directory contains zkd data", str(folder), "specify another directory"
+        )
+    if any((folder / FOLDER).glob("*")):
+        raise OperatorError(
+            "this directory already contains Apache ZooKeeper data",
+            str(folder / FOLDER),
+            "stop that server and move the directory away, or specify another directory",
+        )
+
+
+@contextmanager
+def _staging(folder: Path) -> Iterator[None]:
+    """Lock a directory, and make an empty UNFINISHED in it, which is gone when the context ends."""
+    made = make_folder(folder)
+    with open_descriptor(folder, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            what = "another export is writing to this directory"
+            raise OperatorError(
+                what, str(folder), "wait for it to finish, or specify another directory"
+            ) from None
+        except OSError:
+            pass  # a network file system that cannot lock directories
+        try:
+            shutil.rmtree(folder / UNFINISHED, ignore_errors=True)  # of one that was killed
+            make_folder(folder / UNFINISHED)
+            yield
+        finally:
+            shutil.rmtree(folder / UNFINISHED, ignore_errors=True)
+            if made and not any(folder.iterdir()):
+                folder.rmdir()
+
+
+@contextmanager
+def _new_file(path: Path) -> Iterator[BinaryIO]:
+    with path.open("xb") as file:
+        yield file
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def _write(
+    source: ExportSource, staged: ApacheFolders, final: Path, progress: Progress
+) -> Exported:
+    rows = iter(source.rows)
+    first = next(rows, None)
+    if first is not None:  # before the snapshot: a running server soon purges these rows
+        with _new_file(staged.log_dir / f"log.{first[0]:x}") as file:
+            write_txn_log(file, (body for _, body in chain([first], rows)))
+    name = f"snapshot.{source.zxid:x}"
+    with _new_file(staged.snapshot_dir / name) as file:
+        write_snapshot(
+            file,
+            counted(source.nodes(), "write", source.node_count, progress),
+            sessions=source.sessions,
+            acl_lists=sorted(acl for acl in source.acls if acl is not None),
+            zxid=source.zxid,
+            digest=source.digest,
+        )
+    scratch = staged.snapshot_dir / "model.db"
+    with closing(ApacheModel(scratch)) as model:
+        state = load_snapshot(staged, model, progress)
+        differs = model.first_difference(
+            counted(source.nodes(), "compare", source.node_count, progress)
+        )
+        if differs is not None:
+            what = f"the written snapshot differs from the tree: {differs}"
+            raise OperatorError(what, str(staged.snapshot_dir / name), "see `zkd check`")
+        apply_log(staged, model, state, progress, accept_log_end=True)
+        properties = {f"zookeeper.{key}": value for key, value in model.needed_settings().items()}
+        if model.longest_data() > MAXBUFFER:
+            properties["jute.maxbuffer"] = str(model.longest_data() + RECORD_BYTES)
+        nodes, sessions = model.node_count(), len(model.sessions)
+    scratch.unlink()
+    current = max(source.epochs[1], state.zxid >> 32)
+    epochs = (max(source.epochs[0], current), current)
+    for file_name, epoch in zip(EPOCH_FILES, epochs, strict=True):
+        with _new_file(staged.snapshot_dir / file_name) as file:
+            file.write(b"%d" % epoch)
+    return Exported(
+        final / name, state.zxid, nodes, sessions, state.transactions, epochs, properties
+    )
+
+
+def _publish(folders: list[Path], my_id: int | None) -> None:
+    """Rename the directory of the log first: Apache ZooKeeper refuses a log without a snapshot."""
+    data_dir = folders[-1]
+    with ExitStack() as undo:
+        if my_id is not None:
+            draft = data_dir / UNFINISHED / MYID
+            with replacing(data_dir / MYID, sync="content", adopted=True, draft=draft) as file:
+                file.write(b"%d\n" % my_id)
+            undo.callback((data_dir / MYID).unlink)
+        for folder in folders:
+            give_to_owner(folder / UNFINISHED)
+            sync_folder(folder / UNFINISHED)
+        for folder in folders:
+            (folder / UNFINISHED).rename(folder / FOLDER)  # fails if that has files by now
+            undo.callback((folder / FOLDER).rename, folder / UNFINISHED)
+            sync_folder(folder)
+        undo.pop_all()
+    with contextlib.suppress(OSError):  # this user may be unable to open the directory above
+        sync_folder(data_dir.parent)

@@ -1,0 +1,360 @@
+"""All timelines of a server or a backup: the changes of znodes, and the restorable points."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Final
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import Malformed
+from zkd.ops.archive import lineage, times
+from zkd.ops.archive.callers import Caller, Callers, certain_callers
+from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
+from zkd.ops.archive.omitting import is_same_transaction
+from zkd.ops.archive.packing import Damaged
+from zkd.ops.archive.segment import Segment, time_of
+from zkd.ops.archive.store import Store
+from zkd.ops.archive.timeline import Span, Timeline, timelines
+from zkd.storage.snapshots.renewal import Renewal, line_of, related
+from zkd.storage.txnlog.log import MAX_ZXID
+
+SPANS_SHOWN: Final = 4
+COUNTER: Final = 0xFFFF_FFFF
+"""The bits of a zxid that count within its epoch."""
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """A place in a history: a zxid, or a time in ms since 1970. With neither it is the end."""
+
+    zxid: int | None = None
+    time_ms: float | None = None
+
+    def __str__(self) -> str:
+        if self.zxid is not None:
+            return f"0x{self.zxid:x}"
+        return "the last transaction" if self.time_ms is None else time_text(self.time_ms)
+
+
+@dataclass(frozen=True, slots=True)
+class Point:
+    """A zxid of a timeline."""
+
+    timeline: Timeline
+    zxid: int
+
+    @property
+    def ensemble(self) -> EnsembleIdentity:
+        """Whose data these are; the empty identity if that is not known."""
+        return self.timeline.ensemble
+
+    def time_ms(self) -> int | None:
+        """The time of its transaction; None if only its snapshot is known. Raises OperatorError."""
+        body = self.timeline.transaction(self.zxid)
+        return None if body is None else time_of(body)
+
+
+class History:
+    """Timelines; a server's present one comes last. All methods raise OperatorError."""
+
+    def __init__(self, timelines: Sequence[Timeline], where: str) -> None:
+        """`where` names them in messages."""
+        self.timelines = timelines
+        self.where = where
+
+    def spans(self) -> list[Span]:
+        """The ranges in which all transactions are known, by their beginnings."""
+        found = [span for timeline in self.timelines for span in timeline.spans()]
+        return sorted(found, key=lambda span: span.first_ms)
+
+    def highest_zxid(self) -> int:
+        """The highest zxid that a timeline is known to have reached, also if files are missing."""
+        return max((timeline.end() for timeline in self.timelines), default=0)
+
+    def identity_at(self, point: Point) -> EnsembleIdentity:
+        """The identity of which a restore to a point makes the next one. It is the point's, but a
+        fork that goes back to before the fork does not become the original's successor."""
+        present = self.timelines[-1]
+        if present.is_present and line_of(point.ensemble) & set(present.ensemble.copy_of):
+            return present.ensemble
+        return point.ensemble
+
+    def given_up(self, point: Point) -> list[EnsembleIdentity]:
+        """The identities that a restore to a point ends besides `identity_at`: those of all
+        timelines that restores and recoveries connect with it. For `EnsembleIdentity.renewed`."""
+        own = self.identity_at(point)
+        found = dict.fromkeys(timeline.ensemble for timeline in self.timelines)
+        return [one for one in found if one != own and related(own, one) is not False]
+
+    def passed_over(self, point: Point) -> list[Timeline]:
+        """The other timelines that end behind a point, or cannot be ordered with it."""
+        own = point.timeline
+        return [
+            one
+            for one in self.timelines
+            if one is not own
+            and one.end()
+            and not lineage.follows(own, one)
+            and (lineage.height(one) > lineage.height(own) or not lineage.comparable(own, one))
+        ]
+
+    # -- changes -------------------------------------------------------------------------------
+
+    def changes(
+        self,
+        path: str,
+        *,
+        recursive: bool = False,
+        since: Moment | None = None,
+        until: Moment | None = None,
+    ) -> Iterator[HistoryEntry]:
+        """The changes of a znode, with `recursive` also of those below it, the oldest first. Both
+        `since` and `until` are included."""
+        since, until = since or Moment(), until or Moment()
+        earliest = -math.inf if since.time_ms is None else since.time_ms
+        latest = math.inf if until.time_ms is None else until.time_ms
+        finder = ChangeFinder(path, recursive=recursive)
+        upto = MAX_ZXID if until.zxid is None else until.zxid
+        for segment in self._segments((since.zxid or 0) - 1, upto, earliest, latest):
+            try:
+                found = list(finder.changes(segment))
+            except Malformed as error:
+                what = f"a transaction after 0x{segment.after:x} cannot be read: {error}"
+                raise Damaged(what, self.where) from error
+            yield from (change for change in found if earliest <= change.time_ms <= latest)
+
+    def _segments(self, after: int, upto: int, earliest: float, latest: float) -> Iterator[Segment]:
+        """The transactions of all timelines that may lie between two zxids and two times. One that
+        several timelines have comes once, with the callers that all of them know."""
+        done: list[tuple[Timeline, Span]] = []
+        spans = [(timeline, span) for timeline in self.timelines for span in timeline.spans()]
+        if all(related(one.ensemble, spans[0][0].ensemble) for one, _ in spans):
+            spans.sort(key=lambda pair: (pair[0].ensemble.floor, pair[1].first))
+        else:
+            spans.sort(key=lambda pair: pair[1].first_ms)
+        for number, (timeline, span) in enumerate(spans):
+            begin, end = max(after, span.first), min(upto, span.last)
+            if (earliest, latest) != (-math.inf, math.inf):
+                runs = [
+                    run
+                    for run in timeline.runs()
+                    if span.first < run.last <= span.last
+                    and max(run.first_ms, run.last_ms) >= earliest
+                    and min(run.first_ms, run.last_ms) <= latest
+                ]
+                if not runs:
+                    continue
+                begin, end = max(begin, runs[0].first), min(end, max(run.last for run in runs))
+            begin = max([begin, *(_shared_end(timeline, span, *other) for other in done)])
+            others = [one for one, its in spans[number + 1 :] if its.first_ms <= span.last_ms]
+            for segment in timeline.segments(begin, end):
+                for other in others:
+                    _add_callers(segment, other)
+                yield segment
+            done.append((timeline, span))
+
+    def callers(self, zxids: Iterable[int]) -> Iterator[Caller]:
+        """The callers that may have sent the transactions with these zxids."""
+        wanted = sorted(set(zxids))
+        found = Callers()
+        for timeline in self.timelines:
+            done = -1
+            for zxid in wanted:
+                if zxid > done and (segment := next(timeline.segments(zxid - 1, wanted[-1]), None)):
+                    done = segment.last
+                    found.widen(certain_callers(segment.callers, done))
+        return iter(found)
+
+    # -- moments -------------------------------------------------------------------------------
+
+    def find(self, moment: Moment, timeline: str | None = None) -> Point:
+        """The point that a moment means. `timeline`: the name of the only one to look at."""
+        chosen = [one for one in self.timelines if timeline in (None, one.name)]
+        if timeline is not None and not chosen:
+            known = ", ".join(one.name for one in self.timelines) or "none"
+            raise OperatorError(f"there is no timeline {timeline}", self.where, f"known: {known}")
+        if moment.zxid is not None:
+            return self._at_zxid(moment.zxid, chosen)
+        if moment.time_ms is not None:
+            return self._at_time(moment.time_ms, chosen)
+        return self._last(chosen)
+
+    def _last(self, timelines: Sequence[Timeline]) -> Point:
+        """The end of the last timeline. The end of another timeline is never the answer."""
+        last, doubtful = lineage.last_of(timelines)
+        if doubtful:
+            which = "; ".join(map(timeline_text, dict.fromkeys([*last[-1:], *doubtful])))
+            raise OperatorError(
+                f"cannot determine which of these timelines has the latest state: {which}",
+                self.where,
+                "select one of them with --timeline",
+            )
+        for one in reversed(last):
+            if (one.is_present or one.described) and (point := _point(one, one.end())):
+                return point
+        why = ""
+        if last:
+            is_described = last[-1].is_present or last[-1].described
+            lost = "files of" if is_described else f"{last[-1].name}.json, which records the end of"
+            why = f"{lost} timeline {last[-1].name} cannot be read"
+        raise self._not_covered(Moment(), timelines, why)
+
+    def _at_time(self, time_ms: float, timelines: Sequence[Timeline]) -> Point:
+        moment = Moment(time_ms=time_ms)
+        refusal = self._not_covered(moment, timelines)
+        for one in reversed(timelines):
+            for state in times.states_at(one, time_ms):
+                if (point := _point(one, state.zxid)) is None:
+                    continue
+                if (mark := times.objection(state, time_ms, timelines)) is None:
+                    return point
+                refusal = self._ambiguous(moment, point, mark)
+        raise refusal
+
+    def _ambiguous(self, moment: Moment, point: Point, mark: times.Mark) -> OperatorError:
+        is_own = mark.timeline is point.timeline
+        why = (
+            "a clock was set backward" if is_own else "the timelines disagree, or files are missing"
+        )
+        return OperatorError(
+            f"the tree at {moment} is ambiguous because {why}: it may be at 0x{point.zxid:x} in "
+            f"timeline {point.timeline.name}, but timeline {mark.timeline.name} was at "
+            f"0x{mark.zxid:x} at {time_text(mark.time_ms)}",
+            self.where,
+            "specify a zxid from `zkd history`"
+            + ("" if is_own else ", or select a timeline with --timeline"),
+        )
+
+    def _at_zxid(self, zxid: int, timelines: Sequence[Timeline]) -> Point:
+        found = [point for one in timelines if (point := _point(one, _before(one, zxid)))]
+        if not found:
+            raise self._not_covered(Moment(zxid), timelines)
+        # A timeline that has the transaction comes before one that only begins with its snapshot.
+        chosen = max(reversed(found), key=lambda point: point.time_ms() is not None)
+        others = [one for one in timelines if _may_differ(chosen, one, zxid)]
+        if others:
+            used = {one.name: Point(one, zxid).time_ms() for one in (chosen.timeline, *others)}
+            which = ", ".join(
+                name if time is None else f"{name} at {time_text(time)}"
+                for name, time in used.items()
+            )
+            raise OperatorError(
+                f"0x{zxid:x} was used more than once, by restored or different servers: {which}",
+                self.where,
+                "specify a time, or select one of them with --timeline",
+            )
+        return chosen
+
+    def _not_covered(
+        self, moment: Moment, timelines: Sequence[Timeline], why: str = ""
+    ) -> OperatorError:
+        spans = sorted(
+            (span for timeline in timelines for span in timeline.restorable()),
+            key=lambda span: span.last_ms,
+        )
+        mend = "no point in time can be restored from here: use a backup"
+        if spans:
+            more = "..., " if len(spans) > SPANS_SHOWN else ""
+            mend = f"choose a point in time from {more}" + ", or from ".join(
+                map(span_text, spans[-SPANS_SHOWN:])
+            )
+        what = f"the tree at {moment} is not available" + (why and f": {why}")
+        return OperatorError(what, self.where, mend)
+
+
+def _before(timeline: Timeline, zxid: int) -> int:
+    """The zxid itself; for the beginning of an epoch, which is no transaction, the one before."""
+    if zxid and not zxid & COUNTER:
+        return next((segment.after for segment in timeline.segments(zxid, zxid + 1)), zxid)
+    return zxid
+
+
+def _point(timeline: Timeline, zxid: int) -> Point | None:
+    """A zxid of a timeline; None if its tree cannot be made."""
+    if not any(span.first <= zxid <= span.last for span in timeline.restorable()):
+        return None
+    is_base = zxid == 0 or any(zxid == base for base, _ in timeline.bases())
+    return Point(timeline, zxid) if is_base or timeline.transaction(zxid) is not None else None
+
+
+def _may_differ(point: Point, other: Timeline, zxid: int) -> bool:
+    """Whether the zxid that led to a point may mean another state in another timeline."""
+    own = point.timeline
+    if other is own or zxid == 0:
+        return False
+    if zxid != point.zxid:  # the state before the first transaction of an epoch
+        return _before(other, zxid) not in (zxid, point.zxid) or _may_differ(
+            Point(own, zxid + 1), other, zxid + 1
+        )
+    time_ms, its_ms = point.time_ms(), Point(other, zxid).time_ms()
+    if time_ms is not None and its_ms is not None:
+        return time_ms != its_ms
+    first = min((piece.first for piece in other.pieces()), default=0)
+    if not first <= zxid <= other.end() or lineage.comparable(own, other):
+        return False
+    if lineage.are_rivals(own, other) or related(own.ensemble, other.ensemble) is False:
+        return its_ms is not None or _point(other, zxid) is not None or _is_lost(other, zxid)
+    own_first = min(piece.first for piece in own.pieces())
+    return zxid not in (first, own_first) and (its_ms is not None or _is_lost(other, zxid))
+
+
+def _is_lost(timeline: Timeline, zxid: int) -> bool:
+    """Whether a timeline does not know if it had a transaction with this zxid."""
+    return not any(span.first < zxid <= span.last for span in timeline.spans())
+
+
+def _shared_end(timeline: Timeline, span: Span, earlier: Timeline, its: Span) -> int:
+    """The zxid up to which a span has the same transactions as a span that began earlier; 0 if it
+    has none of them."""
+    last = min(span.last, its.last)
+    if last <= max(span.first, its.first):
+        return 0
+    return last if is_same_transaction(timeline.transaction(last), earlier.transaction(last)) else 0
+
+
+def _add_callers(segment: Segment, other: Timeline) -> None:
+    """Add to a segment the callers that another member has recorded for its transactions."""
+    for same in other.segments(segment.after, segment.last):
+        own = segment.part(same.last - 1, same.last)
+        if own is not None and is_same_transaction(own[0], same[-1]):
+            known = Callers(segment.callers)
+            known.widen(certain_callers(same.callers, same.last))
+            segment.callers = list(known)
+
+
+def time_text(time_ms: float) -> str:
+    """A time in ms since 1970 as the commands print and read it."""
+    moment = datetime.fromtimestamp(time_ms / 1000, UTC)
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def timeline_text(timeline: Timeline) -> str:
+    """A timeline with its ensemble and its end, for messages."""
+    end = f"up to 0x{timeline.end():x}"
+    if spans := timeline.spans():
+        end += f", {time_text(spans[-1].last_ms)}"
+    manifest = timeline.described
+    if manifest is None and not timeline.is_present:
+        return f"{timeline.name} (no manifest, {end})"
+    server = "" if manifest is None else f"{manifest.origin}, "
+    return f"{timeline.name} (ensemble ID {timeline.ensemble}, {server}{end})"
+
+
+def span_text(span: Span) -> str:
+    """A span for messages."""
+    times = f"{time_text(span.first_ms)} to {time_text(span.last_ms)}"
+    return f"{times} (0x{span.first:x} to 0x{span.last:x})"
+
+
+def with_archive(renewal: Renewal, store: Store) -> Renewal:
+    """Return a renewal that also knows the zxids and identities in a store. OperatorError."""
+    history = History(timelines(store), store.where)
+    return replace(
+        renewal,
+        highest_zxid=max(renewal.highest_zxid, history.highest_zxid()),
+        archived=(*renewal.archived, *(one.ensemble for one in history.timelines)),
+    )

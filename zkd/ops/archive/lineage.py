@@ -1,0 +1,195 @@
+"""The ancestry of an archive's timelines, which determines the one with the latest state.
+
+Identities, zxids and what the writers have recorded in the manifests decide. Where an identity is
+missing, transactions are compared. No clock ever puts one timeline behind another.
+docs/development/storage-formats.md, "Archives", has the rules. All functions raise OperatorError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import islice
+from typing import Final
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.jute.codec import LONG
+from zkd.ops.archive.packing import Damaged
+from zkd.ops.archive.segment import time_of
+from zkd.ops.archive.timeline import Timeline
+from zkd.storage.snapshots.renewal import related
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.rows import Rows, subtree
+from zkd.storage.treefile.schema import join
+from zkd.storage.txnlog.log import LogReader
+from zkd.tree.paths import ROOT
+from zkd.tree.stat import CTIME, CZXID
+
+COMPARED_NODES: Final = 10_000
+"""The number of znodes that are searched for one that two trees have in common."""
+
+
+# -- identities --------------------------------------------------------------------------------
+
+
+def succeeds(later: EnsembleIdentity, earlier: EnsembleIdentity) -> bool:
+    """Whether a restore or a recovery has made `later` of `earlier`."""
+    if earlier.known:
+        return earlier.known in later.former
+    is_later = later.floor > earlier.floor
+    return is_later and bool(earlier.former) and earlier.former[-1] in later.former
+
+
+def is_same(one: EnsembleIdentity, other: EnsembleIdentity) -> bool:
+    """Whether two identities are of one ensemble. Restored data may have no ID yet."""
+    if one.known and other.known:
+        return one.known == other.known
+    return bool(one.former) and (one.former, one.floor) == (other.former, other.floor)
+
+
+# -- timelines ---------------------------------------------------------------------------------
+
+
+def floor_of(timeline: Timeline) -> int:
+    """The zxid above all that were known when the timeline's data was restored; 0 if they were
+    never restored."""
+    floor = timeline.ensemble.floor
+    return (floor + 1) << 32 if floor else 0
+
+
+def height(timeline: Timeline) -> tuple[int, int]:
+    """Orders timelines that are `comparable`. Restored data is above all that they replace."""
+    end = timeline.end()
+    return max(end, floor_of(timeline)), end
+
+
+def follows(later: Timeline, earlier: Timeline) -> bool:
+    """Whether the writer of a timeline has replaced another timeline by it."""
+    if later is earlier or earlier.is_present:
+        return False
+    manifest = later.described
+    return later.is_present or (manifest is not None and earlier.name in manifest.follows)
+
+
+def are_rivals(one: Timeline, other: Timeline) -> bool:
+    """Whether a writer has seen that two copies of the same data have gone different ways."""
+    pairs = (one.described, other.name), (other.described, one.name)
+    return any(manifest is not None and name in manifest.rivals for manifest, name in pairs)
+
+
+def has_taken_over(later: Timeline, earlier: Timeline) -> bool:
+    """Whether a timeline has replaced a rival."""
+    return follows(later, earlier) and are_rivals(later, earlier)
+
+
+def agree(one: Timeline, other: Timeline) -> bool | None:
+    """Whether one timeline has the last transaction of the other. False if it has another one in
+    its place, None if the files do not say."""
+    lower, higher = sorted((one, other), key=Timeline.end)
+    zxid = lower.end()
+    time_ms = next((run.last_ms for run in lower.runs() if run.last == zxid), None)
+    return None if time_ms is None else has_transaction(higher, zxid, time_ms)
+
+
+def has_transaction(timeline: Timeline, zxid: int, time_ms: int) -> bool | None:
+    """Whether a timeline has the transaction with this zxid and this time; None if it does not
+    cover the zxid, or if that file is damaged."""
+    if not any(piece.first < zxid <= piece.last for piece in timeline.pieces()):
+        return None
+    try:
+        body = timeline.transaction(zxid)
+    except Damaged:
+        return None
+    return body is not None and time_of(body) == time_ms
+
+
+def comparable(one: Timeline, other: Timeline) -> bool:
+    """Whether the higher zxid is the later one in two timelines."""
+    if one is other:
+        return True
+    lower, higher = sorted((one, other), key=height)
+    if are_rivals(one, other):
+        return False
+    if succeeds(higher.ensemble, lower.ensemble):
+        return True
+    pairs = (one.described, other.name), (other.described, one.name)
+    are_peers = any(manifest is not None and name in manifest.peers for manifest, name in pairs)
+    if floor_of(higher) > height(lower)[0] and (are_peers or follows(higher, lower)):
+        return related(one.ensemble, other.ensemble) is not False
+    if are_peers or is_same(one.ensemble, other.ensemble):
+        return agree(one, other) is not False
+    return agree(one, other) is True and not (one.ensemble.known and other.ensemble.known)
+
+
+def is_begun(timeline: Timeline) -> bool:
+    """Whether a timeline has had files. A manifest is written before the first of them."""
+    return bool(timeline.pieces()) or any(timeline.quiet_until())
+
+
+def open_ends(timelines: Sequence[Timeline]) -> list[Timeline]:
+    """The timelines that no other one has replaced."""
+    begun = list(filter(is_begun, timelines))
+    found = [one for one in begun if not any(follows(other, one) for other in begun)]
+    return [one for one in found if not any(_branches_off(other, one) for other in found)]
+
+
+def last_of(timelines: Sequence[Timeline]) -> tuple[list[Timeline], list[Timeline]]:
+    """The timelines that end with the last state, and those that may end later for all that is
+    known. The last state is certain only if the second list is empty."""
+    found = open_ends(timelines)
+    if not found:
+        return [], [one for one in timelines if one.pieces()]
+    top = max(map(height, found))
+    last = [one for one in found if height(one) == top]
+    doubtful = [
+        one
+        for one in found
+        if one is not last[-1]
+        and (
+            one.described is None
+            or any(are_rivals(one, other) for other in found)
+            or not comparable(last[-1], one)
+        )
+    ]
+    return last, doubtful
+
+
+def _branches_off(later: Timeline, earlier: Timeline) -> bool:
+    """For two timelines of release 0.2, whose restores used zxids again: whether one begins within
+    or behind the other, and then has transactions of its own. The times must not speak against it.
+    """
+    if not all(map(_is_of_old_release, (later, earlier))) or later is earlier:
+        return False
+    begin, its_begin = (min(piece.first for piece in one.pieces()) for one in (later, earlier))
+    began_ms = min(span.first_ms for span in later.spans())
+    if begin <= its_begin or began_ms < max(span.last_ms for span in earlier.spans()):
+        return False
+    return begin >= earlier.end() or agree(later, earlier) is False
+
+
+def _is_of_old_release(timeline: Timeline) -> bool:
+    manifest = timeline.described
+    if manifest is None or not timeline.pieces():
+        return False
+    return manifest.first is None and manifest.ensemble == EnsembleIdentity()
+
+
+# -- trees -------------------------------------------------------------------------------------
+
+
+def share_a_znode(past: TreeReader, present: Rows, log: LogReader | None = None) -> bool:
+    """Whether two trees have a znode that one transaction has created in both. A transaction in the
+    `log` of the present tree counts too: it may not be in the tree's file yet."""
+    for parent, name, _, stat, _ in islice(subtree(past, ROOT), COMPARED_NODES):
+        if (birth := _birth(stat)) == (0, 0):
+            continue
+        node = present.node(join(parent, name))
+        if node is not None and birth == _birth(node[1]):
+            return True
+        if log is not None and (body := log.body(birth[0])) and time_of(body) == birth[1]:
+            return True
+    return False
+
+
+def _birth(stat: bytes) -> tuple[int, int]:
+    """The zxid and the time of a znode's creation."""
+    return LONG.unpack_from(stat, CZXID)[0], LONG.unpack_from(stat, CTIME)[0]

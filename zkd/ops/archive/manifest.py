@@ -1,0 +1,88 @@
+"""A timeline's manifest: the server it belongs to, and how far it is complete."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field
+from typing import Final
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import BAD_JSON, OperatorError
+from zkd.ops.archive.packing import Damaged
+
+FORMAT: Final = 1
+"""The version of all files of an archive. Readers ignore keys that they do not know."""
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """A server, for messages and for release 0.2, which compares origins. `members`: the quorum
+    addresses of its ensemble as HOST:PORT, none if it is standalone. `server`: its number, or 0."""
+
+    host: str
+    data_dir: str
+    server: int = 0
+    members: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        number = f"server {self.server}, " if self.members else ""
+        return f"{number}{self.host}:{self.data_dir}"
+
+
+@dataclass(frozen=True, slots=True)
+class Manifest:
+    """The timeline has every transaction up to `zxid`, and there was no later one until `time_ms`
+    (ms since 1970). Both are 0 where that is not known.
+
+    `follows`, `peers` and `rivals` name other timelines of the archive. They record what the
+    writer knew and identities do not say (lineage.py)."""
+
+    origin: Origin
+    zxid: int = 0
+    time_ms: int = 0
+    ensemble: EnsembleIdentity = field(default_factory=EnsembleIdentity)
+    """Whose data these are."""
+    follows: tuple[str, ...] = ()
+    """The timelines that this timeline has replaced."""
+    peers: tuple[str, ...] = ()
+    """The timelines of the same ensemble by their data, where an identity is missing."""
+    rivals: tuple[str, ...] = ()
+    """The timelines of copies of this data that have gone their own way."""
+    first: int | None = None
+    """The zxid from which the timeline could be restored at its beginning (reach.py)."""
+
+    def encode(self) -> bytes:
+        """Return the manifest as a line of JSON."""
+        fields = {"format": FORMAT, **asdict(self), "ensemble": self.ensemble.fields()}
+        return json.dumps(fields).encode() + b"\n"
+
+    @classmethod
+    def decode(cls, text: bytes, where: str) -> Manifest:
+        """What `encode` was given. Raises OperatorError, Damaged if the text is no manifest."""
+        try:
+            found = json.loads(text)
+            require_format(found["format"], where)
+            given = found["origin"]
+            members = tuple(map(str, given["members"]))
+            return cls(
+                Origin(str(given["host"]), str(given["data_dir"]), int(given["server"]), members),
+                int(found["zxid"]),
+                int(found["time_ms"]),
+                EnsembleIdentity.from_fields(found.get("ensemble", {})),
+                tuple(map(str, found.get("follows", ()))),
+                tuple(map(str, found.get("peers", ()))),
+                tuple(map(str, found.get("rivals", ()))),
+                None if found.get("first") is None else int(found["first"]),
+            )
+        except BAD_JSON as error:
+            raise Damaged("this file is incomplete or damaged", where) from error
+
+
+def require_format(found: object, where: str) -> None:
+    """Raises OperatorError unless this version of zkd reads files of that format."""
+    if found != FORMAT:
+        what = (
+            f"this file uses archive format {found!r}, but this version of zkd reads format "
+            f"{FORMAT}"
+        )
+        raise OperatorError(what, where, "use the version of zkd that wrote it")

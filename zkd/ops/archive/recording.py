@@ -1,0 +1,127 @@
+"""Writes a server's history (segments of its log, and snapshots), and removes old files."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from shutil import disk_usage
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.system.ownership import make_folder
+from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
+from zkd.ops.archive.retention import Limits, snapshot_is_due, superfluous
+from zkd.ops.archive.segment import now_ms
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.archive.timeline import Timeline, put_manifest, put_segment
+from zkd.storage.files import tree_path
+
+PACKED_AT_BEST: Final = 10
+"""A tree's file is not expected to get smaller than by this factor."""
+
+
+class SnapshotTooLarge(OperatorError):
+    """The history has no room for a snapshot."""
+
+    def __init__(self, limits: Limits, where: str) -> None:
+        super().__init__(
+            f"the compressed tree exceeds its limit of {limits.snapshot_bytes} bytes in the "
+            "history",
+            where,
+            "increase the size in history.retain or free up disk space; until then, `zkd show` and "
+            "`zkd restore` start from the snapshots in dataDir/snapshots",
+        )
+
+
+def limits_of(store: FolderStore, time_ms: int, size: int) -> Limits:
+    """The limits of a history on its disk as that is now. Raises OperatorError, OSError."""
+    free = disk_usage(store.path.parent).free
+    return Limits.on_disk(time_ms, size, free, sum(store.sizes().values()))
+
+
+def recorded(timeline: ServerTimeline) -> int:
+    """The last transaction that is in a segment; 0 if there is none."""
+    return max((file.last for file in timeline.files), default=0)
+
+
+def begin(timeline: ServerTimeline, origin: Origin, first: int | None = None) -> Manifest:
+    """Make the directory and the manifest, unless they exist and name the server's present
+    identity. `first`: for a manifest that has none. Raises OperatorError, OSError."""
+    make_folder(timeline.store.path)
+    stored = timeline.described
+    manifest = stored or Manifest(origin, follows=_other_names(timeline))
+    first = first if manifest.first is None else manifest.first
+    manifest = replace(manifest, ensemble=timeline.ensemble, first=first)
+    if manifest != stored:
+        put_manifest(timeline.store, timeline.name, manifest)
+        timeline.described = manifest
+    return manifest
+
+
+def _other_names(timeline: ServerTimeline) -> tuple[str, ...]:
+    found = {file.timeline for name in timeline.store.names() if (file := parse(name))}
+    return tuple(sorted(found - {timeline.name}))
+
+
+def record(timeline: ServerTimeline, origin: Origin, upto: int) -> Iterator[SegmentFile]:
+    """Write what the log has above the last segment, up to `upto`; each new file. Raises
+    OperatorError, OSError."""
+    after = recorded(timeline)
+    while (segment := timeline.from_log(after, min(upto, timeline.committed))) is not None:
+        begin(timeline, origin)
+        timeline.files.append(put_segment(timeline.store, timeline.name, segment))
+        after = segment.last
+        yield timeline.files[-1]
+
+
+def seal(timeline: ServerTimeline, origin: Origin) -> None:
+    """Write all the rest of a stopped server's log, and that nothing has followed it until now.
+    Raises OperatorError, OSError."""
+    manifest = begin(timeline, origin)
+    for _ in record(timeline, origin, timeline.committed):
+        pass
+    zxid, time_ms = timeline.quiet_until()
+    manifest = replace(manifest, zxid=zxid, time_ms=time_ms, follows=_other_names(timeline))
+    put_manifest(timeline.store, timeline.name, manifest)
+
+
+def base_of(timeline: Timeline) -> SnapshotFile | None:
+    """Return the history's newest snapshot from which the present can be reached, or None. It may
+    be the empty snapshot of zxid 0, which has no file."""
+    span = timeline.spans()[-1]
+    if timeline.snapshots and timeline.snapshots[-1].zxid >= span.first:
+        return timeline.snapshots[-1]
+    return SnapshotFile(timeline.name, 0, span.first_ms) if span.first == 0 else None
+
+
+def needs_snapshot(timeline: ServerTimeline, base: SnapshotFile, limits: Limits) -> bool:
+    """Whether a snapshot is due, given the newest one. Raises OperatorError."""
+    above = [file for file in timeline.files if file.last > base.zxid]
+    sizes = timeline.store.sizes()
+    return snapshot_is_due(base, above, sizes, timeline.node_count, limits, now_ms())
+
+
+def add_snapshot(timeline: ServerTimeline, limits: Limits) -> SnapshotFile:
+    """Copy the server's tree into its history. Raises OperatorError, SnapshotTooLarge, OSError."""
+    with suppress(FileNotFoundError):  # `put_snapshot` reports it
+        plain = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
+        free = disk_usage(timeline.data_dir).free
+        if plain > min(limits.snapshot_bytes * PACKED_AT_BEST, free / 2):
+            raise SnapshotTooLarge(limits, timeline.store.where)
+
+    def watch(written: int) -> None:
+        if written > limits.snapshot_bytes:
+            raise SnapshotTooLarge(limits, timeline.store.where)
+
+    return timeline.put_snapshot(timeline.store, watch=watch)
+
+
+def trim(store: FolderStore, present: str, limits: Limits) -> None:
+    """Remove what is beyond the limits, and what killed processes have left. `present`: the name of
+    the server's timeline. Raises OperatorError."""
+    store.remove_partial()
+    for name in superfluous(store.sizes(), present, limits, now_ms()):
+        store.remove(name)

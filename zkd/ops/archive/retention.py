@@ -1,0 +1,122 @@
+"""History retention, and the rule for taking the next snapshot. Times are ms, sizes bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
+from zkd.storage.txnlog.log import count_between
+
+DISK_SHARE: Final = 0.1
+"""The history takes at most this share of the disk space that would be free without it."""
+SNAPSHOT_SHARE: Final = 4
+"""The history's room, divided by this number, is the limit of one compressed snapshot."""
+PERIODS: Final = 7
+"""The number of small snapshots that are taken in the retained time, and in the room."""
+REPLAY_TXNS: Final = 1_000_000
+REPLAY_TXNS_A_NODE: Final = 20
+"""A snapshot is taken after the larger of these numbers of transactions: that bounds a replay."""
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """How far back a history reaches at least, unless it would need more than its room."""
+
+    time_ms: int
+    room: int
+
+    @classmethod
+    def on_disk(cls, time_ms: int, size: int, free: int, used: int) -> Limits:
+        """The limits of a history that takes `used` bytes of a disk with `free` bytes left."""
+        return cls(time_ms, min(size, int((free + used) * DISK_SHARE)))
+
+    @property
+    def snapshot_bytes(self) -> int:
+        """The largest compressed snapshot that is kept."""
+        return self.room // SNAPSHOT_SHARE
+
+
+def snapshot_is_due(
+    base: SnapshotFile,
+    above: Sequence[SegmentFile],
+    sizes: Mapping[str, int],
+    nodes: int,
+    limits: Limits,
+    now_ms: int,
+) -> bool:
+    """Whether the segments above the newest snapshot call for another snapshot by their number,
+    size or age. `sizes` maps file names to bytes. `nodes` is the number of znodes."""
+    if not above:
+        return False
+    own = sizes.get(base.name, 0)
+    share = min(1.0, max(own / max(1, limits.snapshot_bytes), 1 / PERIODS))
+    txns = sum(count_between(one.after, one.last) for one in above)
+    return (
+        now_ms - base.time_ms >= limits.time_ms * share
+        or sum(sizes.get(one.name, 0) for one in above) >= max(limits.room // PERIODS, own)
+        or txns >= max(REPLAY_TXNS, REPLAY_TXNS_A_NODE * nodes)
+    )
+
+
+def superfluous(sizes: Mapping[str, int], present: str, limits: Limits, now_ms: int) -> list[str]:
+    """The names of the files to remove, the oldest first. `sizes`: of all files by their names.
+    The last segment of the timeline `present` always stays: it shows where to continue."""
+    found = [file for name in sizes if (file := parse(name)) is not None]
+    timelines: dict[str, list[SnapshotFile | SegmentFile]] = {one.timeline: [] for one in found}
+    for file in found:
+        if not isinstance(file, ManifestFile):
+            timelines[file.timeline].append(file)
+    gone: list[SnapshotFile | SegmentFile] = []
+    kept: list[SnapshotFile | SegmentFile] = []
+    for name in sorted(timelines, key=lambda name: (name == present, _ended_ms(timelines[name]))):
+        files = sorted(timelines[name], key=_place)
+        count = _expired(files, name == present, limits.time_ms, now_ms)
+        gone += files[:count]
+        kept += files[count:]
+    used = sum(sizes[file.name] for file in kept)
+    for file in kept:
+        if used > limits.room:
+            used -= sizes[file.name]
+            gone.append(file)
+    segments = [one for one in timelines.get(present, ()) if isinstance(one, SegmentFile)]
+    names = [file.name for file in gone if file != max(segments, key=_place, default=None)]
+    removed = set(names)
+    return names + [
+        file.name
+        for file in found
+        if isinstance(file, ManifestFile)
+        and file.timeline != present
+        and all(one.name in removed for one in timelines[file.timeline])
+    ]
+
+
+def _expired(
+    files: Sequence[SnapshotFile | SegmentFile], is_present: bool, age: int, now: int
+) -> int:
+    """How many of a timeline's first files no moment needs that is at most `age` old."""
+    if not is_present and _ended_ms(files) < now - age:
+        return len(files)
+    snapshots = [at for at, file in enumerate(files) if isinstance(file, SnapshotFile)]
+    old_snapshots = [at for at in snapshots if _time_ms(files[at]) <= now - age]
+    if old_snapshots:
+        return old_snapshots[-1]
+    begins_empty = any(isinstance(file, SegmentFile) and file.after == 0 for file in files[:1])
+    oldest = now - (2 * age if begins_empty else age)  # these need no snapshot below them
+    before_snapshots = files[: min(snapshots, default=len(files))]
+    young = (at for at, file in enumerate(before_snapshots) if _time_ms(file) >= oldest)
+    return next(young, len(before_snapshots))
+
+
+def _place(file: SnapshotFile | SegmentFile) -> tuple[int, int]:
+    """The order within a timeline: a snapshot stands behind the segments that it includes."""
+    return (file.zxid, 1) if isinstance(file, SnapshotFile) else (file.last, 0)
+
+
+def _time_ms(file: SnapshotFile | SegmentFile) -> int:
+    return file.time_ms if isinstance(file, SnapshotFile) else file.last_ms
+
+
+def _ended_ms(files: Sequence[SnapshotFile | SegmentFile]) -> int:
+    return max(map(_time_ms, files), default=0)

@@ -1,0 +1,338 @@
+"""The current timeline of a running or stopped server: its history plus the log after it.
+
+It is read beside the server, without a lock.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager
+from functools import cached_property
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import Malformed
+from zkd.base.system.ownership import make_folder
+from zkd.config.omission import Omission
+from zkd.ops.archive.callers import Callers, journal_bytes, parse_journal
+from zkd.ops.archive.names import SegmentFile, SnapshotFile
+from zkd.ops.archive.omitted_files import copy_without_values, stored_paths
+from zkd.ops.archive.omitting import without_values
+from zkd.ops.archive.packing import PIECE_BYTES, packed
+from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, now_ms, time_of
+from zkd.ops.archive.store import FolderStore, Store
+from zkd.ops.archive.timeline import Span, Timeline
+from zkd.storage import database, identity
+from zkd.storage.errors import TreeDamaged
+from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
+from zkd.storage.snapshots.snapshot import list_snapshots
+from zkd.storage.treefile.generation import remove_tree
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.treefile.schema import put_meta
+from zkd.storage.treefile.stored_settings import is_member
+from zkd.storage.txnlog.log import MAX_ZXID, LogMeta, LogReader
+
+CACHE_BYTES: Final = 1 << 20
+FEW_CALLERS: Final = 32
+"""With at most one caller per this number of transactions it is cheaper to put all into a
+segment than to look which have written."""
+
+
+class SnapshotUnavailable(OperatorError):
+    """The server's tree cannot be copied at this moment, but probably at a later one."""
+
+
+class ServerTimeline(Timeline):
+    """What a server has committed up to `committed`. Close it after use."""
+
+    store: FolderStore
+    is_present = True
+
+    def __init__(
+        self, data_dir: Path, log_dir: Path, committed: int | None = None, omit: Iterable[str] = ()
+    ) -> None:
+        """`committed`: up to where a member's log is committed; without it only what its tree holds
+        counts. The log and the tree are read without the values below the paths in `omit`, and
+        below the paths with which the server was started last. Raises OperatorError."""
+        self.data_dir, self.log_dir = data_dir, log_dir
+        path = find_log(log_dir)
+        if not path.exists():
+            mend = "specify the server's configuration file or its dataDir"
+            raise OperatorError("no zkd server data found", str(log_dir), mend)
+        self.omission = Omission([*omit, *stored_paths(data_dir)])
+        self.uses_snapshots = True
+        """Whether the files in dataDir/snapshots can be bases. They contain omitted values."""
+        with self._explained():
+            self.log = LogReader(path, cache_bytes=0)
+            try:
+                self._open(committed)
+            except BaseException:
+                self.log.close()
+                raise
+
+    def _open(self, committed: int | None) -> None:
+        self.opened_ms = now_ms()
+        self._runs: tuple[list[SegmentFile], list[Span]] | None = None
+        self.meta = self.log.meta()
+        self._ensemble = identity.read(self.data_dir)
+        with closing(open_tree(self.data_dir, self.log_dir, cache_bytes=CACHE_BYTES)) as tree:
+            self.is_complete = committed is not None or not is_member(tree.db)
+            """Whether all that the server had acknowledged at `opened_ms` is included."""
+            known = MAX_ZXID if not is_member(tree.db) else max(committed or 0, tree.zxid)
+            self.node_count, self._tree_zxid = tree.node_count, tree.zxid
+        self.committed = min(known, self.log.last())
+        store = FolderStore(self.data_dir / HISTORY_NAME)
+        self._journal = journal_bytes(store.path)  # first: segments take callers out of it
+        names = store.names()
+        for attempt in count():
+            super().__init__(store, _name(self.meta, attempt, self._ensemble), names)
+            if self._agrees_with_log():
+                return
+
+    @cached_property
+    def callers(self) -> Callers:
+        """The callers that were in no segment when the timeline was opened. The recorder has them
+        in memory, and sets this attribute."""
+        return parse_journal(self._journal)
+
+    @property
+    def ensemble(self) -> EnsembleIdentity:
+        return self._ensemble
+
+    def _agrees_with_log(self) -> bool:
+        """Whether the log continues the files. It does not if an older copy has replaced it."""
+        if max((one.zxid for one in self.snapshots), default=0) > self.log.last():
+            return False
+        if not self.files:
+            return True
+        last = max(self.files, key=lambda one: one.last)
+        body = self.log.body(last.last)
+        if body is None:
+            return last.last <= self.log.meta().purged_to
+        return time_of(body) == last.last_ms
+
+    def close(self) -> None:
+        """Close the log."""
+        self.log.close()
+
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        try:
+            yield
+        except (apsw.Error, UnicodeDecodeError, Malformed) as error:
+            mend = "run this as the server's user or as root; see `zkd check`"
+            raise OperatorError(
+                f"the server's data cannot be read: {error}", str(self.data_dir), mend
+            ) from error
+
+    # -- with the log --------------------------------------------------------------------------
+
+    def pieces(self) -> list[Span]:
+        with self._explained(), self.log.db:
+            after = min(self.log.meta().purged_to, self.committed)
+            ends = [self.log.body(zxid) for zxid in (self.log.first() or 0, self.committed)]
+        if after == self.committed or ends[0] is None or ends[1] is None:
+            logged = Span(self.committed, self.committed, self.opened_ms, self.opened_ms)
+        else:
+            logged = Span(after, self.committed, time_of(ends[0]), time_of(ends[1]))
+        if self.files and after > max(one.last for one in self.files):
+            self.list_again(self.store.names())  # the server may have moved rows into a segment
+        return [*super().pieces(), logged]
+
+    def runs(self) -> list[Span]:
+        if self._runs is None or self._runs[0] != self.files:
+            found, after = [], 0
+            for run in [*super().runs(), Span(self.committed, self.committed, 0, 0)]:
+                logged = self._logged(after, min(run.first, self.committed))
+                found += [Span(one.after, one.last, one.first_ms, one.last_ms) for one in logged]
+                found.append(run)
+                after = max(after, run.last)
+            self._runs = list(self.files), found[:-1]
+        return self._runs[1]
+
+    def quiet_until(self) -> tuple[int, int]:
+        return (self.committed, self.opened_ms) if self.is_complete else (0, 0)
+
+    def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
+        upto = min(upto, self.committed)
+        while after < upto:
+            for segment in super().segments(after, upto):
+                yield from self._logged(after, segment.after)
+                after = segment.last
+                yield segment
+            logged = self.from_log(after, upto)
+            if after < upto and (logged is None or logged.after > after):
+                known = self.files
+                self.list_again(self.store.names())  # the server may have moved rows into a segment
+                if self.files != known:
+                    continue
+            if logged is None:
+                return
+            after = logged.last
+            yield logged
+
+    def _logged(self, after: int, upto: int) -> Iterator[Segment]:
+        """What the log has above `after` up to `upto`. It may reach back further than the files."""
+        while after < upto and (segment := self.from_log(after, upto)) is not None:
+            after = segment.last
+            yield segment
+
+    def from_log(self, after: int, upto: int) -> Segment | None:
+        """The next transactions in the log above `after` up to `upto`, with their callers; None if
+        there are none. They begin later than `after` if rows have been purged."""
+        with self._explained():
+            begin, content, lengths = self.log.joined(after, upto, SEGMENT_BYTES)
+        if not lengths:
+            return None
+        segment = Segment(begin, content, lengths).in_order_of_time()
+        sessions = self.callers.sessions()
+        if len(sessions) * FEW_CALLERS > len(segment):
+            sessions = segment.sessions()
+        segment.callers = self.callers.within(sessions, begin, segment.last)
+        with self._explained():
+            return without_values(segment, self.omission) if self.omission else segment
+
+    # -- snapshots -----------------------------------------------------------------------------
+
+    def bases(self) -> list[tuple[int, int]]:
+        """Return the history's snapshots, and older ones in dataDir/snapshots, because a large
+        snapshot does not fit into the history. Without any, the server's own tree is the base."""
+        oldest = min((one.zxid for one in self.snapshots), default=MAX_ZXID)
+        older = [
+            (one.zxid, int(one.taken_s * 1000))
+            for one in list_snapshots(self.data_dir / SNAPSHOTS_NAME)
+            if one.zxid < oldest and not one.packed and self.uses_snapshots
+        ]
+        found = sorted(older) + super().bases()
+        begins = self.spans()[-1].first
+        if begins > 0 and all(zxid < begins for zxid, _ in found):
+            found.append((self._tree_zxid, self.opened_ms))
+        return found
+
+    def unpack_snapshot(self, zxid: int, path: Path) -> bool:
+        if any(one.zxid == zxid for one in self.snapshots):
+            return super().unpack_snapshot(zxid, path)
+        snapshot = self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd"
+        if self.uses_snapshots and snapshot.exists():
+            shutil.copyfile(snapshot, path)
+            return False
+        if self._copy_tree(path, self.name).zxid != zxid:
+            raise SnapshotUnavailable(
+                "the history has no snapshot yet, and the server's tree has changed in the "
+                "meantime",
+                self.store.where,
+                "try again, or take a snapshot first",
+            )
+        return True
+
+    def put_snapshot(
+        self,
+        store: Store,
+        scratch: Path | None = None,
+        watch: Callable[[int], None] | None = None,
+        *,
+        timeline: str | None = None,
+    ) -> SnapshotFile:
+        """Copy the server's tree into a store, at the zxid that its file has. `timeline`: the name
+        of the timeline there, if it is not the server's.
+
+        It needs room for a decompressed copy at the path `scratch`, by default in the history
+        directory. `watch` gets the number of compressed bytes so far, and may raise to end the
+        copy. Raises OperatorError, SnapshotUnavailable if the server is being synchronised."""
+        if scratch is None:
+            make_folder(self.store.path)
+            with self.store.partial("tree") as partial:
+                return self.put_snapshot(store, partial, watch, timeline=timeline)
+        try:
+            file = self._copy_tree(scratch, timeline or self.name)
+            with scratch.open("rb") as plain:
+                pieces = packed(iter(lambda: plain.read(PIECE_BYTES), b""))
+                store.put(file.name, _watched(pieces, watch))
+        finally:
+            remove_tree(scratch)
+        return file
+
+    def _copy_tree(self, copy: Path, timeline: str) -> SnapshotFile:
+        """Copy the tree and verify the copy: a damaged snapshot would displace intact ones."""
+        source = tree_path(self.data_dir, self.meta.generation)
+        try:
+            copy.parent.mkdir(mode=0o700, exist_ok=True)
+            remove_tree(copy)
+            os.close(os.open(copy, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
+            with closing(database.open_reader(source, CACHE_BYTES)) as db:
+                if self.omission:
+                    copy_without_values(db, copy, self.omission)
+                else:
+                    db.pragma("query_only", False)
+                    db.pragma("synchronous", "off")
+                    db.execute("VACUUM INTO ?", (str(copy),))
+            time_ms = now_ms()
+            with closing(apsw.Connection(str(copy))) as db:
+                db.pragma("synchronous", "off")
+                put_meta(db, {"taken_ms": time_ms, identity.META_KEY: self._ensemble.text()})
+            with closing(TreeReader(copy, cache_bytes=CACHE_BYTES, may_lack_values=True)) as tree:
+                tree.verify()
+        except TreeDamaged as error:
+            raise TreeDamaged(error.what, str(source), error.mend) from error
+        except (apsw.Error, OSError) as error:
+            if not source.exists():
+                raise SnapshotUnavailable("the server's tree was replaced", str(source)) from error
+            mend = (
+                "this requires as much free space there as the tree"
+                if database.is_full(error)
+                else ""
+            )
+            raise OperatorError(f"the tree cannot be copied: {error}", str(copy), mend) from error
+        if tree.id != self.meta.id or tree.fuzzy_upto > tree.zxid:
+            raise SnapshotUnavailable(
+                "the server is synchronising with its leader", str(source), "try again"
+            )
+        # A slow clock must not date the snapshot before a transaction that it already lacked.
+        following = self.from_log(tree.zxid, self.committed)
+        if following is not None:
+            time_ms = max(time_ms, following.first_ms)
+        return SnapshotFile(timeline, tree.zxid, time_ms)
+
+
+class BackupSource(ServerTimeline):
+    """A server's timeline with all values that the server still has. A segment lacks values only
+    if the history has omitted them and the log has been purged."""
+
+    def __init__(self, data_dir: Path, log_dir: Path, committed: int | None = None) -> None:
+        super().__init__(data_dir, log_dir, committed)
+        self.omission = Omission()
+
+    def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
+        for segment in super().segments(after, upto):
+            done = segment.after
+            for logged in self._logged(done, segment.last) if segment.is_filtered else ():
+                if (purged := segment.part(done, logged.after)) is not None:
+                    yield purged
+                logged.callers, done = segment.callers, logged.last
+                yield logged
+            if (rest := segment.part(done, segment.last)) is not None:
+                yield rest
+
+
+def _name(meta: LogMeta, attempt: int, ensemble: EnsembleIdentity) -> str:
+    """The name of a log's timeline. A recovery or a fork changes it, the first ID does not."""
+    left = (*ensemble.former, *ensemble.copy_of)
+    text = " ".join((f"{meta.id.hex()} {meta.generation} {meta.losses} {attempt}", *left))
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
+
+
+def _watched(pieces: Iterator[bytes], watch: Callable[[int], None] | None) -> Iterator[bytes]:
+    written = 0
+    for piece in pieces:
+        written += len(piece)
+        if watch is not None:
+            watch(written)
+        yield piece

@@ -1,0 +1,214 @@
+"""A timeline: the snapshots and segments of an archive that come from one continuous log.
+
+Within a timeline a zxid always means the same transaction. Segments may overlap, and may have gaps
+between them. A moment can be restored if a snapshot lies at or below it, with no gap in between.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.ops.archive.manifest import Manifest
+from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
+from zkd.ops.archive.packing import Damaged, packed, unpacked
+from zkd.ops.archive.segment import Segment
+from zkd.ops.archive.store import Missing, Store
+from zkd.storage.txnlog.log import MAX_ZXID
+
+MANIFEST_BYTES_MAX: Final = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """States of the tree without a gap, from the zxid `first` up to `last`, with their times in ms
+    since 1970. The transactions above `first` are known."""
+
+    first: int
+    last: int
+    first_ms: int
+    last_ms: int
+
+
+class Timeline:
+    """The files of one timeline, as they were listed. All methods raise OperatorError."""
+
+    is_present = False
+    """Whether it is the timeline that a server continues."""
+
+    def __init__(self, store: Store, name: str, names: Iterable[str]) -> None:
+        """`names`: of the files in the store; those of other timelines are left out."""
+        self.store = store
+        self.name = name
+        self.snapshots: list[SnapshotFile] = []
+        self.files: list[SegmentFile] = []
+        """The segments, by their beginnings."""
+        self.has_manifest = False
+        self.list_again(names)
+
+    def list_again(self, names: Iterable[str]) -> None:
+        """Take the present names of the files in the store."""
+        found = [parse(name) for name in sorted(names) if name.startswith(self.name)]  # by zxids
+        self.snapshots = [one for one in found if isinstance(one, SnapshotFile)]
+        self.files = [one for one in found if isinstance(one, SegmentFile)]
+        self.has_manifest = any(isinstance(one, ManifestFile) for one in found)
+
+    @cached_property
+    def manifest(self) -> Manifest | None:
+        """Its description; None if the store has none."""
+        if not self.has_manifest:
+            return None
+        name = ManifestFile(self.name).name
+        with self.store.open(name) as stream:
+            text = stream.read(MANIFEST_BYTES_MAX)
+        return Manifest.decode(text, self.store.place(name))
+
+    @cached_property
+    def described(self) -> Manifest | None:
+        """Its manifest; None if that is missing or damaged."""
+        try:
+            return self.manifest
+        except (Damaged, Missing):
+            return None
+
+    @property
+    def ensemble(self) -> EnsembleIdentity:
+        """Whose data these are; the empty identity if that is not known."""
+        return EnsembleIdentity() if self.described is None else self.described.ensemble
+
+    # -- what it covers ------------------------------------------------------------------------
+
+    def pieces(self) -> list[Span]:
+        """Return the span that each file covers."""
+        snapshots = [Span(one.zxid, one.zxid, one.time_ms, one.time_ms) for one in self.snapshots]
+        return Timeline.runs(self) + snapshots
+
+    def runs(self) -> list[Span]:
+        """The ranges of transactions within which the times do not go back, by their beginnings."""
+        return [Span(one.after, one.last, one.first_ms, one.last_ms) for one in self.files]
+
+    def quiet_until(self) -> tuple[int, int]:
+        """A zxid, and the time in ms until which no transaction followed it; zeros if unknown."""
+        manifest = self.described
+        return (0, 0) if manifest is None else (manifest.zxid, manifest.time_ms)
+
+    def end(self) -> int:
+        """The highest zxid that it is known to have reached, also if files are missing."""
+        return max(self.quiet_until()[0], *(piece.last for piece in self.pieces()), 0)
+
+    def last_ms(self) -> int:
+        """Return the latest time in the names of the timeline's files; 0 without files."""
+        return max((piece.last_ms for piece in self.pieces()), default=0)
+
+    def spans(self) -> list[Span]:
+        """The ranges in which all transactions are known, the oldest first. A snapshot's time does
+        not extend a range: the server may have been stopped, or its tree behind its log."""
+        found: list[Span] = []
+        for piece in sorted(self.pieces(), key=lambda one: (one.first, one.first_ms)):
+            if not found or piece.first > found[-1].last:
+                found.append(piece)
+            elif piece.last > found[-1].last:
+                found[-1] = replace(found[-1], last=piece.last, last_ms=piece.last_ms)
+        zxid, time_ms = self.quiet_until()
+        return [
+            replace(span, last_ms=max(span.last_ms, time_ms)) if span.last == zxid else span
+            for span in found
+        ]
+
+    def bases(self) -> list[tuple[int, int]]:
+        """The zxid and the time of each snapshot that a replay can begin with, the oldest first."""
+        return [(one.zxid, one.time_ms) for one in self.snapshots]
+
+    def restorable(self) -> list[Span]:
+        """The ranges in which the tree of every zxid can be made, the oldest first."""
+        found = []
+        bases = self.bases()
+        for span in self.spans():
+            if span.first == 0:
+                found.append(span)
+            elif within := [base for base in bases if span.first <= base[0] <= span.last]:
+                zxid, time_ms = within[0]
+                first_ms = span.first_ms if zxid == span.first else min(time_ms, span.last_ms)
+                found.append(Span(zxid, span.last, first_ms, span.last_ms))
+        return found
+
+    # -- reading -------------------------------------------------------------------------------
+
+    def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
+        """The known transactions above `after` up to `upto`, each once. There is a gap where a
+        segment's `after` is above the last zxid of the one before."""
+        for file in sorted(self.files, key=lambda one: (one.after, -one.last)):
+            if file.after >= upto or after >= upto:
+                return
+            try:
+                segment = self.read(file).part(after, upto) if file.last > after else None
+            except Missing:  # it was old, and has been removed since it was listed
+                continue
+            if segment is not None:
+                after = segment.last
+                yield segment
+
+    def unbroken(self, after: int, upto: int) -> Iterator[Segment]:
+        """All transactions above `after` up to `upto`. Raises Damaged at a gap."""
+        for segment in self.segments(after, upto):
+            if segment.after != after:
+                upto = segment.after
+                break
+            after = segment.last
+            yield segment
+        if after < upto:
+            raise self.gap(after, upto)
+
+    def gap(self, after: int, upto: int) -> Damaged:
+        """Return the error for the missing transactions above `after` up to `upto`."""
+        return Damaged(
+            f"the transactions after 0x{after:x} up to 0x{upto:x} are missing",
+            self.store.place(f"{self.name}-txns-{after:016x}-*"),
+        )
+
+    def transaction(self, zxid: int) -> bytes | None:
+        """The transaction with this zxid; None if the timeline does not have it."""
+        return next((segment[0] for segment in self.segments(zxid - 1, zxid)), None)
+
+    def read(self, file: SegmentFile) -> Segment:
+        """The segment in a file."""
+        where = self.store.place(file.name)
+        with self.store.open(file.name) as stream:
+            data = b"".join(unpacked(stream, where))
+        segment = Segment.decode(data, where)
+        if segment.file(self.name) != file:
+            raise Damaged("the transactions in this file do not match its name", where)
+        return segment
+
+    def unpack_snapshot(self, zxid: int, path: Path) -> bool:
+        """Write the snapshot of one of `bases` to a new file. False if it is not certain that it
+        belongs to this timeline. Raises OSError, too."""
+        name = next(one.name for one in reversed(self.snapshots) if one.zxid == zxid)
+        with self.store.open(name) as stream, path.open("xb") as file:
+            file.writelines(unpacked(stream, self.store.place(name)))
+        return True
+
+
+def timelines(store: Store) -> list[Timeline]:
+    """All timelines that have a file in a store, in the order in which they are shown: by the times
+    in their names. lineage.py says which one is the last."""
+    names = store.names()
+    known = {file.timeline for name in names if (file := parse(name)) is not None}
+    found = [Timeline(store, name, names) for name in sorted(known)]
+    return sorted(found, key=lambda one: one.last_ms())
+
+
+def put_segment(store: Store, timeline: str, segment: Segment) -> SegmentFile:
+    """Write a segment into a store. Raises OperatorError."""
+    file = segment.file(timeline)
+    store.put(file.name, packed(segment.encode()))
+    return file
+
+
+def put_manifest(store: Store, timeline: str, manifest: Manifest) -> None:
+    """Write the description of a timeline into a store. Raises OperatorError."""
+    store.put(ManifestFile(timeline).name, [manifest.encode()])

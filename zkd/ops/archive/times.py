@@ -1,0 +1,141 @@
+"""Maps a point in time to a state of the tree.
+
+Times come from clocks, which can be set. A time has an answer only if all that the archive knows
+agrees with it: no earlier transaction has a later time, no later transaction has an earlier time,
+and no other server had another state then. Times are ms since 1970.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from zkd.base.ensemble_identity import EPOCH_JUMP
+from zkd.ops.archive.lineage import comparable, floor_of
+from zkd.ops.archive.omitting import is_same_transaction
+from zkd.ops.archive.segment import time_of, zxid_of
+from zkd.ops.archive.timeline import Span, Timeline
+
+SKEW_MS: Final = 1000
+"""The largest difference between the clocks of two machines that does not count as a clock step."""
+
+
+@dataclass(frozen=True, slots=True)
+class Mark:
+    """A timeline was at `zxid` when a clock showed `time_ms`."""
+
+    timeline: Timeline
+    zxid: int
+    time_ms: float
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """By its own timeline the tree of `zxid` lasted from `since_ms` until `until_ms`, which is the
+    time of the next transaction if that is known. `place` is `zxid`, or the floor of restored data
+    that have no transaction of their own yet."""
+
+    timeline: Timeline
+    zxid: int
+    place: int
+    since_ms: float
+    until_ms: float
+
+
+def states_at(timeline: Timeline, time_ms: float) -> Iterator[State]:
+    """For each span that covers a time, the state before its first later transaction. A snapshot
+    without transactions covers only the time at which it was taken. Raises OperatorError."""
+    runs = timeline.runs()
+    for span in timeline.spans():
+        within = [run for run in runs if span.first < run.last <= span.last]
+        covers = span.first_ms <= time_ms <= max([span.last_ms, *(run.last_ms for run in within)])
+        if covers and (state := _state_in(timeline, span, within, time_ms)):
+            yield state
+
+
+def _state_in(timeline: Timeline, span: Span, runs: Sequence[Span], time_ms: float) -> State | None:
+    zxid, since_ms, following = span.first, span.first_ms, None
+    for run in runs:
+        if max(run.first_ms, run.last_ms) > time_ms:
+            break
+        if run.last > zxid:
+            zxid, since_ms = run.last, run.last_ms
+    for body in (body for segment in timeline.unbroken(zxid, span.last) for body in segment):
+        if time_of(body) > time_ms:
+            following = body
+            break
+        zxid, since_ms = zxid_of(body), time_of(body)
+    until_ms = time_ms if following is None else time_of(following)
+    floor = floor_of(timeline)
+    upto = max(zxid, floor) if following is None else zxid_of(following)
+    if (upto >> 32) - (zxid >> 32) < EPOCH_JUMP:
+        return State(timeline, zxid, zxid, since_ms, until_ms)
+    # A restore or a recovery has come between. Before it, the ensemble may have been ahead.
+    restored_ms = min(
+        (one.time_ms for one in timeline.snapshots if one.zxid == zxid), default=math.inf
+    )
+    if zxid == span.first:
+        restored_ms = span.first_ms
+    if zxid < floor <= upto and restored_ms <= time_ms:
+        return State(timeline, zxid, floor, restored_ms, until_ms)
+    return State(timeline, zxid, zxid, since_ms, since_ms) if since_ms == time_ms else None
+
+
+def objection(state: State, time_ms: float, timelines: Sequence[Timeline]) -> Mark | None:
+    """Something in the timelines by which a time may mean another state. Raises OperatorError."""
+    earliest = min(time_ms, state.since_ms + SKEW_MS)
+    latest = max(time_ms + 1, state.until_ms - SKEW_MS)
+    for timeline in timelines:
+        if timeline is not state.timeline and _has_never_served(timeline):
+            continue
+        if comparable(state.timeline, timeline):
+            for place, mark, is_exact in _marks(timeline, state):
+                if place > state.place and mark.time_ms < latest:
+                    return mark
+                if place <= state.place and is_exact and mark.time_ms > earliest:
+                    return mark
+            continue
+        marks = sorted((mark for _, mark, _ in _marks(timeline, state)), key=lambda m: m.time_ms)
+        if marks and marks[0].time_ms < latest and marks[-1].time_ms > earliest - 1:
+            other = next(states_at(timeline, time_ms), None)
+            if other is None:
+                return min(marks, key=lambda mark: abs(mark.time_ms - time_ms))
+            if not _is_same(state, other):
+                return Mark(timeline, other.zxid, time_ms)
+    return None
+
+
+def _marks(timeline: Timeline, state: State) -> Iterator[tuple[int, Mark, bool]]:
+    """What a timeline knows of times, each with its place among the zxids, and whether it is exact.
+    The others say only that the zxid had been reached: a member may have been behind or stopped.
+
+    Only the segments around the state are read. In the others the times do not go back, or an
+    earlier release has written them."""
+    for run in timeline.runs():
+        if run.first <= state.place < run.last or run.first < state.zxid <= run.last:
+            for segment in timeline.segments(run.first, run.last):
+                for body in segment:
+                    yield zxid_of(body), Mark(timeline, zxid_of(body), time_of(body)), True
+        else:
+            yield run.first + 1, Mark(timeline, run.first + 1, run.first_ms), True
+            yield run.last, Mark(timeline, run.last, run.last_ms), True
+    floor = floor_of(timeline)
+    for snapshot in timeline.snapshots:
+        yield max(snapshot.zxid, floor), Mark(timeline, snapshot.zxid, snapshot.time_ms), False
+    zxid, time_ms = timeline.quiet_until()
+    if time_ms:
+        was_replaced = max(zxid, floor) < floor_of(state.timeline) <= state.place
+        yield max(zxid, floor), Mark(timeline, zxid, time_ms), was_replaced
+
+
+def _has_never_served(timeline: Timeline) -> bool:
+    """Whether these are restored data that no client has seen."""
+    return not timeline.ensemble.id and timeline.end() < floor_of(timeline)
+
+
+def _is_same(one: State, other: State) -> bool:
+    if one.zxid != other.zxid:
+        return False
+    return is_same_transaction(*(state.timeline.transaction(one.zxid) for state in (one, other)))

@@ -1,0 +1,230 @@
+"""Decides whether a server may write to a destination, which timeline it writes, and how that
+timeline relates to the others there. All functions raise OperatorError."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from zkd.base.errors import OperatorError
+from zkd.ops.archive import lineage
+from zkd.ops.archive.history import timeline_text
+from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.segment import time_of
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.archive.timeline import Timeline
+from zkd.ops.backup.catalog import Catalog
+from zkd.storage.snapshots.renewal import related
+
+SameData = Callable[[Timeline], bool]
+"""Whether the last tree of a timeline has a znode in common with the server's tree, or is empty."""
+
+
+class Relation(Enum):
+    """What another timeline at the destination is to the server."""
+
+    REPLACED = auto()
+    """An earlier timeline of this server."""
+    KIN = auto()
+    """By its identity, another member's or a predecessor's."""
+    PEER = auto()
+    """The same by its data."""
+    UNDECIDED = auto()
+    """It has the server's data, but is ahead, so the transactions cannot be compared yet."""
+    SUCCESSOR = auto()
+    """That of a server that was restored from this data."""
+    RIVAL = auto()
+    """That of a copy of this data that has gone another way."""
+    STRANGER = auto()
+    """Another ensemble's."""
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """The server's timeline at a destination, with the manifest to write.
+
+    `successors`: the timelines of servers that were restored from this server's data. `contenders`:
+    a description of each timeline because of which a restore would not take this server's state."""
+
+    name: str
+    manifest: Manifest
+    successors: tuple[str, ...] = ()
+    contenders: tuple[str, ...] = ()
+
+
+def admit(
+    server: ServerTimeline, catalog: Catalog, origin: Origin, same_data: SameData, take_over: bool
+) -> Place:
+    """The place of a server. Without `take_over`, it gets no new timeline beside another
+    ensemble's, and none at all after another server has taken the destination over."""
+    stored = {name: catalog.described(name) for name in sorted(catalog.timeline_names())}
+    left, name = _names(server, catalog, list(stored.values()), take_over)
+    old = catalog.manifests.get(name, Manifest(origin))
+    manifest = replace(old, origin=origin, ensemble=server.ensemble)
+    if not catalog.can_read:
+        for taken in stored if take_over else ():
+            catalog.claim(taken)
+        earlier = set() if server.ensemble.copy_of else catalog.own - {name, *left}
+        return Place(name, replace(manifest, follows=tuple(sorted(earlier))))
+    is_new = name not in stored or not stored[name].pieces()
+    ends = lineage.open_ends(list(stored.values()))
+    found: dict[Relation, list[Timeline]] = {relation: [] for relation in Relation}
+    for other in ends:
+        if other.name != name:
+            is_suspect = other.name in (*left, *old.rivals)
+            kind = _relation(server, other, catalog, old, same_data, is_new, is_suspect)
+            found[kind].append(other)
+    contenders = [*found[Relation.STRANGER], *found[Relation.RIVAL], *found[Relation.SUCCESSOR]]
+    rivals = {one.name for one in contenders if take_over or one not in found[Relation.SUCCESSOR]}
+    if take_over:
+        found[Relation.REPLACED] += contenders
+        contenders = found[Relation.SUCCESSOR] = []
+    elif is_new and found[Relation.STRANGER]:
+        raise _another_ensemble(server, found[Relation.STRANGER][0], catalog)
+    ahead = (one for one in ends if lineage.height(one) > lineage.height(server))
+    catalog.protected = {one.name for one in (*contenders, *ahead)}
+    # What others have replaced is repeated here, because their manifests may be removed first.
+    replaced = stored.keys() - {one.name for one in ends if one not in found[Relation.REPLACED]}
+    replaced = {other for other in replaced if lineage.is_begun(stored[other])} - {name}
+    peers = {one.name for one in found[Relation.PEER]}
+    successors = tuple(one.name for one in found[Relation.SUCCESSOR])
+    manifest = replace(
+        manifest,
+        follows=tuple(sorted(replaced)),
+        peers=tuple(sorted(peers | (set(old.peers) & replaced))),
+        rivals=tuple(sorted(rivals | (set(old.rivals) & {*successors, *replaced}))),
+    )
+    return Place(name, manifest, successors, tuple(map(timeline_text, contenders)))
+
+
+def _relation(
+    server: ServerTimeline,
+    other: Timeline,
+    catalog: Catalog,
+    old: Manifest,
+    same_data: SameData,
+    is_new: bool,
+    is_suspect: bool,
+) -> Relation:
+    """`old`: the server's manifest so far. `is_new`: its timeline has no files yet. `is_suspect`:
+    the server has left the other timeline, or has seen it differ."""
+    own, its = server.ensemble, other.ensemble
+    is_related = related(own, its)
+    if is_related is False:
+        return Relation.STRANGER
+    is_ahead = lineage.height(other) > lineage.height(server)
+    is_restored = lineage.floor_of(server) > lineage.height(other)[0]
+    last = max(other.files, key=lambda one: one.last, default=None)
+    agrees = None if last is None else lineage.has_transaction(server, last.last, last.last_ms)
+    if its.known in own.former[-1:]:  # it may live on, even if this directory has written it
+        return Relation.KIN
+    if other.name in catalog.own and not is_suspect:
+        # Undoing a restore leaves a successor behind; release 0.2 let zxids go back.
+        if not is_ahead or lineage.succeeds(its, own) or (not is_new and old.first is None):
+            return Relation.REPLACED
+        is_suspect = True
+    if lineage.succeeds(own, its):
+        return Relation.KIN
+    if lineage.succeeds(its, own):
+        return Relation.SUCCESSOR
+    differs = not is_restored and (agrees is False or (is_suspect and not agrees))
+    if is_related:
+        return Relation.KIN if lineage.is_same(own, its) and not differs else Relation.RIVAL
+    is_known = other.name in (*old.peers, *old.rivals)
+    if not (agrees or is_known or (is_ahead and not is_new and not differs) or same_data(other)):
+        return Relation.STRANGER
+    if differs:
+        return Relation.RIVAL
+    return Relation.UNDECIDED if is_ahead and other.name not in old.peers else Relation.PEER
+
+
+def _another_ensemble(server: ServerTimeline, other: Timeline, catalog: Catalog) -> OperatorError:
+    return OperatorError(
+        f"the destination contains backups of another ensemble: timeline {timeline_text(other)}; "
+        f"this server's ensemble ID is {server.ensemble}",
+        catalog.where,
+        "give each ensemble its own destination; if this server has lost its data, run zkd restore "
+        "--from-backup; if it replaces that ensemble, run zkd backup once with --take-over",
+    )
+
+
+def _names(
+    server: ServerTimeline, catalog: Catalog, stored: Sequence[Timeline], take_over: bool
+) -> tuple[tuple[str, ...], str]:
+    """The timelines of the server's log that it cannot continue, and the name of the one to write.
+
+    That is the server's own name, unless its directories are a copy or were put back to an earlier
+    state, for example with a virtual machine. Then zxids are used again, and a name is derived."""
+    known = catalog.timeline_names() | catalog.own
+    used, unused = [], server.name
+    while unused in known:
+        used.append(unused)
+        unused = hashlib.sha256(f"{server.name} {len(used)}".encode()).hexdigest()[:8]
+    if not used:
+        return (), unused
+    name = ([one for one in used if one in catalog.own] or used)[-1]
+    timeline = catalog.described(name)
+    later = [one for one in stored if lineage.is_begun(one) and lineage.follows(one, timeline)]
+    taker = None if take_over else _taker(server, timeline, later, catalog)
+    if taker is not None:
+        raise OperatorError(
+            f"another server has taken over the destination: timeline {timeline_text(taker)}",
+            catalog.where,
+            "give each ensemble its own destination; if that server is only a copy, stop its "
+            "backups and run zkd backup here once with --take-over",
+        )
+    if later or not continues(server, timeline, catalog):
+        return tuple(used), unused
+    return tuple(one for one in used if one != name), name
+
+
+def _taker(
+    server: ServerTimeline, timeline: Timeline, later: Sequence[Timeline], catalog: Catalog
+) -> Timeline | None:
+    """The timeline whose take-over locks the server out. `later`: all that follow its `timeline`.
+
+    A take-over rejects a timeline, and a copy may have written that timeline under the name of a
+    member. So a server is let in if it has the history of the present writers, unless it has the
+    rejected transactions too. A take-over that was taken over in turn rejects nothing."""
+    takers = [one for one in later if lineage.has_taken_over(one, timeline)]
+    if not takers:
+        return None
+    standing = [one for one in takers if not any(lineage.has_taken_over(by, one) for by in later)]
+    if standing and continues(server, timeline, catalog):
+        return standing[0]
+    return next((one for one in lineage.open_ends(later) if not _is_fellow(server, one)), None)
+
+
+def _is_fellow(server: ServerTimeline, other: Timeline) -> bool:
+    """Whether a timeline has the server's history. The ID decides if the files do not."""
+    agrees = lineage.agree(server, other)
+    return lineage.is_same(server.ensemble, other.ensemble) if agrees is None else agrees
+
+
+def continues(server: ServerTimeline, stored: Timeline, catalog: Catalog) -> bool:
+    """Whether all that a timeline at the destination has can come from this server."""
+    ids = server.ensemble.known, stored.ensemble.known
+    if all(ids) and ids[0] != ids[1]:
+        return False
+    if max((piece.last for piece in stored.pieces()), default=0) > server.log.last():
+        return False
+    for file in stored.files:  # a copy of the server may have written some of them
+        if file.name not in catalog.compared:
+            body = server.log.body(file.last)
+            if body is not None and time_of(body) != file.last_ms:
+                return False
+            catalog.compared.add(file.name)
+    return not contradicts(server, stored)
+
+
+def contradicts(source: Timeline, stored: Timeline) -> bool:
+    """Whether `source` has another transaction at the zxid at which `stored` ends."""
+    if not stored.files:
+        return False
+    file = max(stored.files, key=lambda one: one.last)
+    body = source.log.body(file.last) if isinstance(source, ServerTimeline) else None
+    if body is not None:
+        return time_of(body) != file.last_ms
+    return lineage.has_transaction(source, file.last, file.last_ms) is False

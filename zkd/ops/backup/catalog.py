@@ -1,0 +1,117 @@
+"""A running backup's view of a destination: its files, and this server's timelines."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from contextlib import AbstractContextManager
+from typing import BinaryIO
+
+from zkd.base.errors import OperatorError
+from zkd.ops.archive.manifest import Manifest
+from zkd.ops.archive.names import parse
+from zkd.ops.archive.store import FolderStore, Store
+from zkd.ops.archive.timeline import Timeline, put_manifest
+from zkd.ops.backup.destination import Destination
+
+
+class Catalog(Store):
+    """A store that was listed once, and follows its own changes. All raises OperatorError."""
+
+    def __init__(self, destination: Destination) -> None:
+        """List the destination, and finish what an interrupted backup has left there.
+
+        It is refused if it has lost all files. admission.py decides whether the server may write.
+        The caller holds the lock of the destination's state."""
+        self.can_read = destination.can_read
+        self._store, self._state = destination.store, destination.state
+        self.where = self._store.where
+        self.listed_at = time.monotonic()
+        self.bytes_put = 0
+        listed = destination.names()
+        self._names = {name for name in listed if parse(name) is not None}
+        self.own = self._state.timelines()
+        """The names of this server's timelines."""
+        if self.own and not self._names:
+            raise OperatorError(
+                "this server's earlier backups are missing from the destination",
+                self.where,
+                "mount its volume; if it was emptied on purpose, run zkd backup with --start-over",
+            )
+        if isinstance(self._store, FolderStore):
+            for name in listed:
+                if name.endswith((".part", ".part.lock")) and name[1:9] in self.own:
+                    self._store.remove(name)
+        else:
+            self._state.compact()
+            self._names.update(self._store.resend())
+        self.manifests: dict[str, Manifest] = {}
+        """The manifests that can be read, by the names of their timelines."""
+        for name in sorted(self.timeline_names()) if self.can_read else ():
+            if (manifest := Timeline(self._store, name, self._names).described) is not None:
+                self.manifests[name] = manifest
+        self.protected: set[str] = set()
+        """The names of other servers' timelines that may have a later state than this server."""
+        self.compared: set[str] = set()
+        """The names of the segments that are known not to contradict the server's log."""
+
+    @property
+    def others(self) -> dict[str, Manifest]:
+        """The manifests of the other servers' timelines that this server may purge, by name."""
+        kept = self.own | self.protected
+        return {name: one for name, one in self.manifests.items() if name not in kept}
+
+    def put_manifest(self, timeline: str, manifest: Manifest) -> None:
+        """Write the manifest of a timeline."""
+        put_manifest(self, timeline, manifest)
+        self.manifests[timeline] = manifest
+
+    def claim(self, timeline: str) -> None:
+        """Record that a timeline is this server's."""
+        if timeline not in self.own:
+            self._state.record_timeline(timeline)
+            self.own.add(timeline)
+
+    def timeline_names(self) -> set[str]:
+        """The names of the timelines that have a file."""
+        return {name[:8] for name in self._names}
+
+    def timeline(self, name: str) -> Timeline:
+        """A timeline without its manifest, so that its spans need no file to be read."""
+        return Timeline(self, name, (one for one in self._names if not one.endswith(".json")))
+
+    def described(self, name: str) -> Timeline:
+        """A timeline with its manifest as it was read or written last."""
+        timeline = self.timeline(name)
+        timeline.described = self.manifests.get(name)
+        return timeline
+
+    def is_stale(self) -> bool:
+        """Whether a directory has changed under this server since it was listed: a file of its
+        timelines is lost or was written by another server, or another timeline has begun."""
+        if not isinstance(self._store, FolderStore):
+            return False
+        known = self.timeline_names()
+        changed = self._names.symmetric_difference(filter(parse, self._store.names()))
+        return any(name[:8] in self.own or name[:8] not in known for name in changed)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._names
+
+    def names(self) -> list[str]:
+        return list(self._names)
+
+    def open(self, name: str) -> AbstractContextManager[BinaryIO]:
+        return self._store.open(name)
+
+    def put(self, name: str, chunks: Iterable[bytes]) -> None:
+        self._store.put(name, map(self._counted, chunks))
+        self._names.add(name)
+
+    def remove(self, name: str) -> None:
+        self._store.remove(name)
+        self._names.discard(name)
+
+    def _counted(self, chunk: bytes) -> bytes:
+        self.bytes_put += len(chunk)
+        return chunk

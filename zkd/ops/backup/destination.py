@@ -1,0 +1,119 @@
+"""The configured backup destination: a directory, or shell commands."""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.config import Config
+from zkd.ops.archive.store import FolderStore, Store
+from zkd.ops.backup.command_store import Commands, CommandStore
+from zkd.ops.backup.shell_command import NAME, ShellCommand
+from zkd.ops.backup.state import State, name_for
+
+_STATE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    """A store, and what the server remembers of it."""
+
+    store: FolderStore | CommandStore
+    state: State
+
+    @property
+    def can_read(self) -> bool:
+        return isinstance(self.store, FolderStore) or self.store.commands.get is not None
+
+    @property
+    def can_remove(self) -> bool:
+        return isinstance(self.store, FolderStore) or self.store.commands.delete is not None
+
+    @property
+    def spools(self) -> bool:
+        """Whether each file is written to dataDir before it is sent."""
+        return isinstance(self.store, CommandStore)
+
+    def names(self) -> list[str]:
+        """The names of its files. Raises OperatorError, also if its directory is missing."""
+        if isinstance(self.store, FolderStore) and not self.store.path.is_dir():
+            raise OperatorError(
+                "the backup directory does not exist",
+                self.store.where,
+                "mount its volume; if it is new, create it and make the server's user its owner",
+            )
+        return self.store.names()
+
+    def sizes(self) -> dict[str, int]:
+        """The bytes of each file by its name; with commands only of those that this server sent."""
+        return self.store.sizes() if isinstance(self.store, FolderStore) else self.state.sent()
+
+
+def is_configured(config: Config) -> bool:
+    """Whether the configuration names a destination."""
+    return config.backup_to is not None or bool(config.backup_put or config.backup_get)
+
+
+def state_of(config: Config) -> State:
+    """What the server remembers of the destination of the keys backup.*, which are not checked."""
+    if config.backup_to is not None:
+        return State(config.data_dir, name_for(os.path.normpath(config.backup_to)))
+    return State(config.data_dir, config.backup_name or name_for(config.backup_put))
+
+
+def destination_of(config: Config) -> Destination:
+    """The destination of the keys backup.*. OperatorError if there is none, or a key is wrong."""
+    where = str(config.source or "")
+    if not is_configured(config):
+        raise OperatorError(
+            "no backup destination is configured",
+            where,
+            "set backup.to to a directory, or backup.put to a command (docs/backup.md)",
+        )
+    commands = Commands(
+        _command("backup.put", config.backup_put, config.backup_timeout),
+        _command("backup.get", config.backup_get, config.backup_timeout),
+        _command("backup.list", config.backup_list, config.backup_timeout),
+        _command("backup.delete", config.backup_delete, config.backup_timeout),
+    )
+    state = state_of(config)
+    if config.backup_to is None:
+        if not _STATE_NAME.fullmatch(state.name):
+            mend = "use up to 64 letters, digits, - and _, starting with a letter or a digit"
+            raise OperatorError("backup.name is not a valid name", where, mend)
+        return Destination(CommandStore("the destination of backup.put", commands, state), state)
+    if given := commands.put or commands.get or commands.list or commands.delete:
+        raise OperatorError(f"backup.to and {given.key} are both set", where, "remove one of them")
+    if config.backup_name:
+        raise OperatorError("backup.to and backup.name are both set", where, "remove backup.name")
+    require_absolute(config.backup_to)
+    return Destination(FolderStore(Path(os.path.normpath(config.backup_to))), state)
+
+
+def configured_store(config: Config) -> Store:
+    """The store of the keys backup.*, for reading. OperatorError if none is configured."""
+    store = destination_of(config).store
+    if isinstance(store, CommandStore):
+        store.require_get()
+    return store
+
+
+def require_absolute(folder: Path) -> None:
+    """OperatorError unless the value of backup.to is an absolute path."""
+    if not folder.is_absolute():
+        mend = (
+            "specify the absolute path of a directory; for S3, ssh and other remote storage, use "
+            "backup.put"
+        )
+        raise OperatorError("backup.to is not an absolute path", str(folder), mend)
+
+
+def _command(key: str, text: str, timeout_ms: int) -> ShellCommand | None:
+    if text and key != "backup.list" and NAME not in text:
+        mend = f"put {NAME} where the file name belongs: a backup consists of many files"
+        raise OperatorError(f"the command does not contain {NAME}", key, mend)
+    return ShellCommand(key, text, timeout_ms) if text else None

@@ -1,0 +1,74 @@
+"""Backup retention: pure functions that select the files to remove by their names."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from zkd.ops.archive.names import SegmentFile, SnapshotFile
+from zkd.ops.archive.timeline import Timeline
+from zkd.storage.snapshots import retention
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """Every moment from `horizon_ms` (since 1970) on stays. The other fields count the hours, days
+    and weeks whose last snapshot stays."""
+
+    horizon_ms: float
+    hourly: int
+    daily: int
+    weekly: int
+
+
+def base_of(timeline: Timeline, horizon_ms: float) -> SnapshotFile | None:
+    """The snapshot that restores the moment `horizon_ms`: the last one that is not younger."""
+    return next((one for one in reversed(timeline.snapshots) if one.time_ms <= horizon_ms), None)
+
+
+def expired(
+    present: Iterable[Timeline], ended: Iterable[Timeline], rule: Rule
+) -> list[SegmentFile | SnapshotFile]:
+    """The files that no kept moment needs. The `ended` timelines have no moment after the horizon.
+
+    Segments come first, the newest first. So a removal that is interrupted leaves no transactions
+    without their snapshot."""
+    segments: list[SegmentFile] = []
+    old: list[SnapshotFile] = []
+    needed: list[SnapshotFile] = []
+    for timeline in present:
+        base = base_of(timeline, rule.horizon_ms)
+        segments += [file for file in timeline.files if base and file.last <= base.zxid]
+        for snapshot in timeline.snapshots:
+            (old if base and snapshot < base else needed).append(snapshot)
+    for timeline in ended:
+        segments += timeline.files
+        old += timeline.snapshots
+    periodic = _periodic([*old, *needed], rule)
+    return [*sorted(segments, reverse=True), *(one for one in old if one not in periodic)]
+
+
+def _periodic(snapshots: Sequence[SnapshotFile], rule: Rule) -> set[SnapshotFile]:
+    """The newest snapshot, and the last one of each period. They are ordered by time, because the
+    zxids of different timelines cannot be compared."""
+    ordered = sorted(snapshots, key=lambda snapshot: (snapshot.time_ms, snapshot))
+    found = [
+        retention.KeptSnapshot(Path(snapshot.name), number, snapshot.time_ms / 1000, 0)
+        for number, snapshot in enumerate(ordered)
+    ]
+    counts = retention.RetentionRule(1, rule.hourly, rule.daily, rule.weekly, 0, math.inf)
+    return set(ordered) - {ordered[one.zxid] for one in retention.superfluous(found, counts)}
+
+
+def covered(files: Iterable[SegmentFile], before_ms: float = math.inf) -> list[SegmentFile]:
+    """The segments of one timeline that lie within a larger one which ends before `before_ms`."""
+    found = []
+    reach = -1
+    for file in sorted(files, key=lambda one: (one.after, -one.last)):
+        if file.last <= reach:
+            found.append(file)
+        elif file.last_ms < before_ms:
+            reach = file.last
+    return found

@@ -1,0 +1,230 @@
+"""Runs the rounds of a backup, once or continuously, and records their status for the metrics."""
+
+from __future__ import annotations
+
+import errno
+import signal
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+from zkd.base.errors import OperatorError
+from zkd.config import Config
+from zkd.config.kinds import MINUTE
+from zkd.ops.backup import status
+from zkd.ops.backup.destination import Destination
+from zkd.ops.backup.job import BackupJob
+from zkd.ops.backup.sending import Round, Sender
+from zkd.ops.backup.state import Locked, State, name_for
+
+RETRY_MAX_S: Final = 30.0
+"""The longest pause of --follow after a round that failed."""
+_LOOK_S: Final = 0.1
+
+
+@dataclass
+class Rounds:
+    """The rounds of one command. `warn` gets lines for the operator. The options `snapshot`,
+    `start_over` and `take_over` of `zkd backup` apply until one round is good."""
+
+    job: BackupJob
+    sender: Sender
+    warn: Callable[[str], None]
+    snapshot: bool
+    start_over: bool
+    take_over: bool
+
+    def __post_init__(self) -> None:
+        self._edited = EditedCommands(self.job.config, self.job.destination)
+        self._has_warned = False
+
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Hold the lock of the destination. Errors leave as OperatorError, and are recorded."""
+        job = self.job
+        try:
+            try:
+                with job.destination.state.locked(job.destination.store.where):
+                    self._edited.adopt_unnamed()
+                    if not self._has_warned:
+                        for warning in self._edited.warnings():
+                            self.warn(warning)
+                        self._has_warned = True
+                    yield
+            except (OSError, apsw.Error) as error:
+                raise _explained(error, job.config.data_dir) from error
+        except OperatorError as error:
+            shown = _with_remedy_for_units(error, job.config.source)
+            if job.is_monitored and not isinstance(error, Locked):
+                status.record_failure(job.config.data_dir, status.BACKUP, str(shown))
+            raise shown from error.__cause__
+
+    def round(self, *, last: bool) -> Round:
+        """Do one round, within `locked`."""
+        if self.start_over:
+            self.job.destination.state.forget()
+            self.start_over = False
+        snapshot = self.snapshot or self._edited.needs_snapshot()
+        done = self.sender.send(last=last, snapshot=snapshot, take_over=self.take_over)
+        self._edited.record_good_round()
+        self.snapshot = self.take_over = False
+        if self.job.is_monitored and done.complete_ms is not None:
+            data_dir = self.job.config.data_dir
+            times = done.complete_ms / 1000, done.seconds, done.shortfall_ms / 1000
+            status.record_success(data_dir, status.BACKUP, *times, bool(done.contenders))
+        return done
+
+
+def _explained(error: OSError | apsw.Error, data_dir: Path) -> OperatorError:
+    where = str(getattr(error, "filename", None) or data_dir)
+    mend = "run this as the server's user, or as root"
+    what = getattr(error, "strerror", None) or error
+    return OperatorError(
+        f"the backup failed: {what}", where, mend if isinstance(error, PermissionError) else ""
+    )
+
+
+def _with_remedy_for_units(error: OperatorError, file: Path | None) -> OperatorError:
+    """The units of systemd see a directory as read-only unless a drop-in names it."""
+    if getattr(error.__cause__, "errno", None) != errno.EROFS:
+        return error
+    return OperatorError(
+        error.what,
+        error.where,
+        f"under systemd, run `zkd install-service {file or 'CONFIG'}` and `systemctl "
+        "daemon-reload` as root, which lets the units write there; otherwise mount the volume "
+        "read-write",
+    )
+
+
+class Follower:
+    """Repeats rounds until SIGTERM, and then does a last one.
+
+    `report` gets each round, and whether it is notable: the first or last one, the first after an
+    error, or one with a snapshot or new warnings. `failed` gets each new error before the retry."""
+
+    def __init__(
+        self,
+        rounds: Rounds,
+        report: Callable[[Round, bool], None],
+        failed: Callable[[OperatorError], None],
+    ) -> None:
+        self._rounds, self._report, self._failed = rounds, report, failed
+        config = rounds.job.config
+        is_chosen = rounds.job.destination.can_remove or "backup.follow.interval" in config.raw
+        self._interval_s = (config.backup_follow_interval if is_chosen else MINUTE) / 1000
+        self._pause_s = self._interval_s
+        self._stopping = False
+        self._error: str | None = None
+        """The last error; empty after a good round, and None before the first round."""
+
+    def run(self) -> None:
+        """Raises OperatorError if another backup runs at the start, or the last round fails."""
+        signal.signal(signal.SIGTERM, self._stop)
+        while True:
+            try:
+                with self._rounds.locked():
+                    if self._repeat():
+                        return
+            except OperatorError as error:
+                if self._stopping or (self._error is None and isinstance(error, Locked)):
+                    raise
+                if error.what != self._error:
+                    self._failed(error)
+                self._error = error.what
+                self._pause_s = min(2 * self._pause_s, RETRY_MAX_S)
+                self._sleep(self._pause_s)
+
+    def _repeat(self) -> bool:
+        """Return True after the last round, False if the lock's file has gone with the dataDir."""
+        warned = 0
+        while self._rounds.job.destination.state.scratch.is_dir():
+            last = self._stopping
+            done = self._rounds.round(last=last)
+            before, warned = warned, len(warnings_of(done))
+            is_new = self._error != "" or done.snapshot is not None or warned != before
+            self._report(done, is_new or last)
+            if last:
+                return True
+            self._error, self._pause_s = "", self._interval_s
+            self._sleep(self._interval_s - done.seconds)
+        return False
+
+    def _stop(self, *_: object) -> None:
+        self._stopping = True
+
+    def _sleep(self, seconds: float) -> None:
+        end = time.monotonic() + seconds
+        while not self._stopping and (left := end - time.monotonic()) > 0:
+            time.sleep(min(left, _LOOK_S))
+
+
+def warnings_of(done: Round) -> list[str]:
+    """The texts that say what a round has found wrong with the destination."""
+    found = [
+        f"timeline {one} comes from another copy of this data or from another ensemble, so a "
+        "restore would not use this server's latest state; if this server is the right one, run "
+        "zkd backup once with --take-over"
+        for one in done.contenders
+    ]
+    if done.shortfall_ms:
+        found.append(
+            "the backup has a gap within backup.keep.transactions; `zkd backup list` shows it"
+        )
+    if done.omitted:
+        found.append(
+            "some transactions cannot be backed up, because they have left the log and the history "
+            "omits their values (history.omit); back up more often or raise log.retain"
+        )
+    return found
+
+
+@dataclass(frozen=True, slots=True)
+class EditedCommands:
+    """What a backup does after the command backup.put was edited.
+
+    The text of a command does not show whether it reaches the same place as an earlier command.
+    Only backup.name says so. Without that key, an edited command is a new destination. The methods
+    raise OperatorError and OSError. The caller holds the destination's lock."""
+
+    config: Config
+    destination: Destination
+
+    def adopt_unnamed(self) -> None:
+        """Give a named destination the files that its command has sent without the name."""
+        state = self.destination.state
+        unnamed = State(self.config.data_dir, name_for(self.config.backup_put))
+        if self.config.backup_name and unnamed.name != state.name and unnamed.folder.is_dir():
+            with unnamed.locked(self.destination.store.where):
+                state.absorb(unnamed)
+
+    def needs_snapshot(self) -> bool:
+        """Whether nothing shows that a snapshot is where the present command writes."""
+        config = self.config
+        if not config.backup_name or config.backup_list:
+            return False
+        return self.destination.state.command() != name_for(self.config.backup_put)
+
+    def record_good_round(self) -> None:
+        """Record that the present command has a snapshot."""
+        if self.needs_snapshot():
+            self.destination.state.record_command(name_for(self.config.backup_put))
+
+    def warnings(self) -> list[str]:
+        """Before the first file of a command: a text for each earlier command whose files would be
+        forgotten if both reach the same place."""
+        state = self.destination.state
+        if not self.destination.spools or state.sent():
+            return []
+        return [
+            f"warning: this server has not used this backup.put before; the {len(sent)} files sent "
+            "by another command will not be extended or removed\n  if both commands reach the same "
+            f"destination, set backup.name={other.name}"
+            for other in state.others()
+            if (sent := other.sent()) and (not self.config.backup_list or other.unsent())
+        ]

@@ -1,0 +1,432 @@
+"""Backs up a server in rounds. Each round sends the missing files and removes expired files."""
+
+from __future__ import annotations
+
+import math
+import shutil
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.config import Config
+from zkd.config.derived import tree_settings
+from zkd.ops.archive.callers import Caller
+from zkd.ops.archive.lineage import share_a_znode
+from zkd.ops.archive.manifest import Manifest
+from zkd.ops.archive.names import ManifestFile, SnapshotFile
+from zkd.ops.archive.packing import Damaged
+from zkd.ops.archive.reach import shortfall_ms
+from zkd.ops.archive.replay import write_tree_at
+from zkd.ops.archive.segment import Segment, now_ms
+from zkd.ops.archive.server import CACHE_BYTES, BackupSource, ServerTimeline
+from zkd.ops.archive.timeline import Timeline, put_segment, timelines
+from zkd.ops.backup.admission import Place, admit, continues, contradicts
+from zkd.ops.backup.beginnings import (
+    begins_late,
+    first_base,
+    is_continuation,
+    send_base,
+    was_skipped,
+)
+from zkd.ops.backup.catalog import Catalog
+from zkd.ops.backup.destination import Destination
+from zkd.ops.backup.merging import Merger
+from zkd.ops.backup.purging import purge
+from zkd.ops.backup.retention import Rule, base_of
+from zkd.ops.snapshots.origin import origin_of
+from zkd.storage import identity
+from zkd.storage.files import tree_path
+from zkd.storage.repair.check import Progress
+from zkd.storage.snapshots.renewal import line_of, related
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.treefile.schema import EMPTY_NODES
+from zkd.storage.txnlog.log import MAX_ZXID, count_between
+
+LIST_EVERY_S: Final = 600
+MANIFEST_EVERY_S: Final = 10
+IDLE_MANIFEST_EVERY_S: Final = 60
+"""How often a continuous backup writes the manifest: with new transactions, and without."""
+PURGE_WITHIN_S: Final = 0.5
+"""A round of a continuous backup stops removing files after this time, and at least two files."""
+SPARE_BYTES: Final = 16 << 20
+"""The disk space that the copy of a tree must leave free for the server."""
+
+
+@dataclass(slots=True)
+class Round:
+    """What one round has done. The destination has the timeline up to `zxid`.
+
+    `complete_ms`: it has all that the server had acknowledged at this time (ms since 1970); None if
+    the server is a member that does not serve, or if the round did not write to the destination.
+    `gap`: this round has left out transactions. `size`: bytes sent. `shortfall_ms`: see
+    zkd/ops/archive/reach.py. `contenders`: see `Place`. `omitted`: transactions were not sent,
+    because the server has them only without their values.
+    """
+
+    timeline: str = ""
+    zxid: int = 0
+    complete_ms: int | None = None
+    snapshot: SnapshotFile | None = None
+    gap: bool = False
+    omitted: bool = False
+    transactions: int = 0
+    size: int = 0
+    removed: int = 0
+    seconds: float = 0.0
+    shortfall_ms: float = 0.0
+    contenders: tuple[str, ...] = ()
+
+
+class Sender:
+    """The backups of one server to one destination. The caller holds the lock of its state."""
+
+    def __init__(
+        self,
+        config: Config,
+        destination: Destination,
+        committed: Callable[[], int | None],
+        recent_callers: Callable[[], list[Caller]],
+        progress: Progress,
+    ) -> None:
+        """`committed` returns up to where a member's log is committed, None if that is unknown.
+        `recent_callers` returns those that the server's history may not have stored yet."""
+        self._recent_callers = recent_callers
+        self._config, self._destination = config, destination
+        self._committed, self._progress = committed, progress
+        self._origin = origin_of(config)
+        self._catalog: Catalog | None = None
+        self._place: Place | None = None
+        self._data = ("", EnsembleIdentity())
+        """The name of the server's timeline and its identity when it got the place."""
+        self._merger = Merger()
+        self._timeline = ""
+        self._lost_ms = 0
+        """The end of the last earlier timeline of which the destination lacks a part."""
+        self._manifest = (0, -math.inf)
+        """The zxid in the last manifest, and the monotonic time at which that was written."""
+
+    def send(self, *, last: bool = True, snapshot: bool = False, take_over: bool = False) -> Round:
+        """Do one round. Raises OperatorError and OSError; a later round continues.
+
+        `last`: no round follows soon, so nothing is left for later. `snapshot`: send one in any
+        case. `take_over`: replace the timelines of other ensembles and of copies."""
+        begun = time.monotonic()
+        catalog, self._catalog = self._catalog, None  # after an error it is listed again
+        if catalog is None or begun - catalog.listed_at > LIST_EVERY_S or catalog.is_stale():
+            catalog = Catalog(self._destination)
+            self._place = None
+        catalog.bytes_put = 0
+        done = Round()
+        try:
+            if self._send_from_server(catalog, done, last, snapshot, take_over):
+                # what lies above the new snapshot
+                self._send_from_server(catalog, done, last, False, take_over)
+        except OperatorError:
+            # A destination that is full gets room for the next round in this way only.
+            if self._destination.can_remove and done.timeline:
+                with suppress(OperatorError):
+                    if catalog.timeline(done.timeline).snapshots:
+                        self._purge(catalog, done, math.inf)
+            raise
+        if self._destination.can_remove:
+            self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
+        own = map(catalog.described, catalog.own & catalog.timeline_names())
+        horizon_ms = self._rule().horizon_ms
+        done.shortfall_ms = max(shortfall_ms(own, horizon_ms), self._lost_ms - horizon_ms)
+        done.size, done.seconds = catalog.bytes_put, time.monotonic() - begun
+        self._catalog = catalog
+        return done
+
+    def _send_from_server(
+        self, catalog: Catalog, done: Round, last: bool, snapshot: bool, take_over: bool
+    ) -> bool:
+        """Send transactions, and then a snapshot or the manifest; True if it was a snapshot."""
+        config = self._config
+        begun_ms = now_ms()
+        with closing(
+            BackupSource(config.data_dir, config.data_log_dir, self._committed())
+        ) as server:
+            server.callers.update(self._recent_callers())
+            place = self._admitted(server, catalog, take_over)
+            done.timeline = name = place.name
+            done.contenders = place.contenders
+            continuing = is_continuation(server, name, catalog)
+            if name != self._timeline:
+                self._finish_earlier(server, place, catalog, done)
+                self._timeline, self._merger, self._manifest = name, Merger(), (0, -math.inf)
+            is_new = continuing and not catalog.timeline(name).pieces()
+            base = self._send_base(server, server, catalog.timeline(name)) if is_new else None
+            for segment in self._send_missing(server, catalog.timeline(name), done):
+                if self._destination.can_remove and (merged := self._merger.add(segment)):
+                    put_segment(catalog, name, merged)
+            stored = catalog.timeline(name)
+            done.zxid = max((piece.last for piece in stored.pieces()), default=0)
+            is_reached = _reaches(stored, server.committed)
+            if not done.snapshot and (snapshot or not is_reached or self._is_snapshot_due(stored)):
+                done.gap |= bool(stored.snapshots) and not is_reached
+                done.snapshot = self._put_snapshot(server, catalog, name)
+                done.gap |= is_new and begins_late(server, base or done.snapshot, catalog)
+                return True
+            if base is not None:
+                done.snapshot = base
+                done.gap |= begins_late(server, base, catalog)
+            if not is_reached:
+                what = "the server's data changed during the backup"
+                raise OperatorError(what, str(config.data_dir), "try again")
+            complete_ms = begun_ms if server.is_complete else None
+            recorded = server.described if continuing and name == server.name else None
+            first = None if recorded is None else recorded.first
+            self._put_manifest(place, catalog, done, complete_ms, last, first)
+        return False
+
+    # -- the timeline --------------------------------------------------------------------------
+
+    def _admitted(self, server: ServerTimeline, catalog: Catalog, take_over: bool) -> Place:
+        """The server's place, with its manifest written. It is decided again after each listing,
+        and when the server has other data."""
+        place, data = self._place, (server.name, server.ensemble)
+        if (
+            place
+            and data == self._data
+            and continues(server, catalog.timeline(place.name), catalog)
+        ):
+            return place
+        if not catalog.can_read:
+            self._require_ensemble_of_sent_files(server.ensemble, catalog, take_over)
+        same_data = partial(self._has_same_data, server)
+        place = admit(server, catalog, self._origin, same_data, take_over)
+        is_missing = ManifestFile(place.name).name not in catalog
+        if is_missing or (catalog.can_read and place.manifest != catalog.manifests.get(place.name)):
+            catalog.put_manifest(place.name, place.manifest)
+        catalog.claim(place.name)
+        self._place, self._data = place, data
+        return place
+
+    def _require_ensemble_of_sent_files(
+        self, ensemble: EnsembleIdentity, catalog: Catalog, take_over: bool
+    ) -> None:
+        """Without manifests to read, the server's own record shows that it has other data now."""
+        folder = self._destination.state.folder
+        sent = identity.if_sound(folder)
+        if line_of(sent) and not related(sent, ensemble) and not take_over:
+            raise OperatorError(
+                "this data directory has sent backups of another ensemble to the destination: "
+                f"their ensemble ID is {sent}; this server's ensemble ID is {ensemble}",
+                catalog.where,
+                "if this server has lost its data, restore the data or let it join its ensemble; "
+                "if it replaces that ensemble, run zkd backup once with --take-over",
+            )
+        if ensemble != sent:
+            identity.write(folder, ensemble)
+
+    def _has_same_data(self, server: ServerTimeline, other: Timeline) -> bool:
+        """Compare the last tree that another timeline can restore with the server's tree."""
+        config, spans = self._config, other.restorable()
+        if not spans:
+            return False
+        with (
+            tempfile.TemporaryDirectory(dir=self._destination.state.scratch) as folder,
+            self._tree() as own,
+        ):
+            try:
+                path = write_tree_at(other, spans[-1].last, Path(folder), tree_settings(config))
+            except Damaged:
+                return False
+            with closing(TreeReader(path)) as its:
+                return its.node_count <= EMPTY_NODES or share_a_znode(its, own, server.log)
+
+    # -- transactions --------------------------------------------------------------------------
+
+    def _send_missing(self, source: Timeline, stored: Timeline, done: Round) -> Iterator[Segment]:
+        """Continue each span of `stored` as far as `source` can, and yield what was sent. That also
+        replaces files that were lost. Gaps that purging has made stay."""
+        base = base_of(stored, self._rule().horizon_ms)
+        end = max((piece.last for piece in source.pieces()), default=0)
+        spans = stored.spans()
+        gaps = [(one.last, other.first) for one, other in pairwise(spans)]
+        for after, upto in [*gaps, *((span.last, MAX_ZXID) for span in spans[-1:])]:
+            if base is not None and after < base.zxid:
+                continue
+            reached = after
+            for segment in source.segments(after, upto):
+                if segment.after != reached:
+                    break
+                if segment.lacks_values:
+                    done.omitted = True
+                    break
+                put_segment(stored.store, stored.name, segment)
+                reached = segment.last
+                done.transactions += len(segment)
+                total = done.transactions + count_between(reached, end)
+                self._progress("transactions", done.transactions, total)
+                yield segment
+
+    def _finish_earlier(
+        self, server: ServerTimeline, place: Place, catalog: Catalog, done: Round
+    ) -> None:
+        """Send what the history has of the timelines that the server has left since its first
+        backup. What cannot be sent is a gap."""
+        horizon_ms, is_new = self._rule().horizon_ms, not catalog.timeline(place.name).pieces()
+        for source in timelines(server.store):
+            if source.name == server.name or not source.pieces():
+                continue
+            is_recent = source.last_ms() >= horizon_ms
+            if is_recent and was_skipped(source, server, catalog):
+                base = self._begin_skipped(source, server, place, catalog)
+                done.gap |= base is not None and begins_late(source, base, catalog)
+            elif source.name not in catalog.own:
+                continue
+            if not self._finish(source, catalog, done) and is_recent:
+                self._lost_ms = max(self._lost_ms, source.last_ms())
+                done.gap |= is_new
+
+    def _finish(self, source: Timeline, catalog: Catalog, done: Round) -> bool:
+        """Send the end of an ended timeline, and how long its last state lasted. Returns False if
+        transactions are missing at its end."""
+        name = source.name
+        if contradicts(source, catalog.timeline(name)):
+            return True
+        for _ in self._send_missing(source, catalog.timeline(name), done):
+            continue
+        end = max((piece.last for piece in catalog.timeline(name).pieces()), default=0)
+        zxid, time_ms = source.quiet_until()
+        manifest = catalog.manifests.get(name)
+        if manifest and end == zxid and (zxid, time_ms) > (manifest.zxid, manifest.time_ms):
+            catalog.put_manifest(name, replace(manifest, zxid=zxid, time_ms=time_ms))
+        return all(file.last <= end for file in source.files)
+
+    def _begin_skipped(
+        self, source: Timeline, server: ServerTimeline, place: Place, catalog: Catalog
+    ) -> SnapshotFile | None:
+        """Send the manifest and the first snapshot of a timeline that has ended. The server's
+        manifest names it first, so that it is never taken for the latest timeline."""
+        recorded, present = source.described, catalog.manifests.get(place.name, place.manifest)
+        assert recorded is not None
+        if first_base(source, self._rule().horizon_ms) is None:
+            return None
+        follows = tuple(sorted({*present.follows, source.name}))
+        catalog.put_manifest(place.name, replace(present, follows=follows))
+        earlier = tuple(sorted(catalog.own.intersection(recorded.follows) - {place.name}))
+        catalog.claim(source.name)
+        manifest = Manifest(self._origin, 0, 0, source.ensemble, earlier, first=recorded.first)
+        catalog.put_manifest(source.name, manifest)
+        return self._send_base(source, server, catalog.timeline(source.name))
+
+    # -- snapshots -----------------------------------------------------------------------------
+
+    def _send_base(
+        self, source: Timeline, server: ServerTimeline, stored: Timeline
+    ) -> SnapshotFile | None:
+        """Begin a timeline with a snapshot from the history, if that has a usable one and the disk
+        has room for a copy. The size of the server's tree serves as an estimate."""
+        try:
+            self._require_room(server)
+        except OperatorError:
+            return None  # `_put_snapshot` reports it, and a later run tries again
+        base = first_base(source, self._rule().horizon_ms)
+        scratch, settings = self._destination.state.scratch, tree_settings(self._config)
+        return base and send_base(source, base, stored, scratch, settings)
+
+    def _is_snapshot_due(self, stored: Timeline) -> bool:
+        """Whether the newest snapshot is old or far behind, and the server's tree is newer."""
+        config, newest = self._config, stored.snapshots[-1]
+        replayed, reached = 0, newest.zxid
+        for file in stored.files:
+            if file.last > reached:
+                replayed += count_between(reached, file.last)
+                reached = file.last
+        is_old = now_ms() - newest.time_ms >= config.backup_snapshot_interval
+        if not replayed or not (is_old or replayed >= config.backup_snapshot_transactions):
+            return False
+        with self._tree() as tree:
+            return tree.zxid > newest.zxid
+
+    def _require_room(self, server: ServerTimeline) -> int:
+        """Return the size of the server's tree. Raises OperatorError if a copy would leave the
+        server too little disk space."""
+        scratch = self._destination.state.scratch
+        size = tree_path(server.data_dir, server.meta.generation).stat().st_size
+        needed = size * (2 if self._destination.spools else 1) + SPARE_BYTES
+        if (free := shutil.disk_usage(scratch).free) < needed:
+            raise OperatorError(
+                f"a copy of the tree needs {needed >> 20} MB, but only {free >> 20} MB are free",
+                str(server.data_dir),
+                "free up disk space; the copy is removed after it has been sent",
+            )
+        return size
+
+    def _put_snapshot(self, server: ServerTimeline, catalog: Catalog, name: str) -> SnapshotFile:
+        scratch, size = self._destination.state.scratch, self._require_room(server)
+
+        def watch(sent: int) -> None:
+            self._progress("snapshot", sent, max(sent, size))
+
+        self._progress("snapshot", 0, size)
+        file = server.put_snapshot(catalog, scratch / "tree", watch, timeline=name)
+        self._progress("snapshot", size, size)
+        return file
+
+    # -- the end of a round --------------------------------------------------------------------
+
+    def _put_manifest(
+        self,
+        place: Place,
+        catalog: Catalog,
+        done: Round,
+        complete_ms: int | None,
+        last: bool,
+        first: int | None,
+    ) -> None:
+        """`first`: the zxid from which the timeline ought to be restorable, if that is not simply
+        its first snapshot."""
+        zxid, written = self._manifest
+        every_s = IDLE_MANIFEST_EVERY_S if zxid == done.zxid else MANIFEST_EVERY_S
+        if last or time.monotonic() - written >= every_s:
+            old = catalog.manifests.get(place.name, place.manifest)
+            pieces = catalog.timeline(place.name).pieces()
+            sent = min(one.first for one in pieces)
+            first = min(sent, sent if first is None else first) if old.first is None else old.first
+            manifest = replace(old, zxid=done.zxid, time_ms=complete_ms or 0, first=first)
+            if done.zxid == old.zxid and (complete_ms is None or place.successors):
+                manifest = replace(manifest, time_ms=old.time_ms)
+            elif complete_ms is not None:  # it still serves, although others were restored from it
+                manifest = replace(manifest, rivals=tuple(sorted({*old.rivals, *place.successors})))
+            catalog.put_manifest(place.name, manifest)
+            self._manifest = (done.zxid, time.monotonic())
+        if catalog.bytes_put:
+            done.complete_ms = complete_ms
+
+    def _purge(self, catalog: Catalog, done: Round, until: float) -> None:
+        for _ in purge(catalog, done.timeline, self._origin, self._rule(), now_ms()):
+            done.removed += 1
+            if done.removed > 1 and time.monotonic() > until:
+                return
+
+    def _tree(self) -> closing[TreeReader]:
+        config = self._config
+        return closing(open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES))
+
+    def _rule(self) -> Rule:
+        config = self._config
+        return Rule(
+            now_ms() - config.backup_keep_transactions,
+            config.backup_keep_hourly,
+            config.backup_keep_daily,
+            config.backup_keep_weekly,
+        )
+
+
+def _reaches(stored: Timeline, zxid: int) -> bool:
+    """Whether the last span of a timeline has a snapshot, and ends at `zxid` or later."""
+    if not stored.snapshots:
+        return False
+    span = stored.spans()[-1]
+    return span.first <= stored.snapshots[-1].zxid and span.last >= zxid

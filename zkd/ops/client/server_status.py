@@ -1,0 +1,390 @@
+"""Collects a server's responses to four-letter commands in a `ServerStatus`.
+
+`srvr` is allowed everywhere. `mntr` and `conf` add details where the server allows them; otherwise
+zkd's `info` is used. This also works with Apache ZooKeeper.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import shlex
+import ssl
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+from zkd.base.system import network
+from zkd.ops.client.addresses import address_of, split
+from zkd.ops.client.own_answers import knows_info, parse_feed
+from zkd.ops.client.tls import Tls, WrongHost
+from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, values_in
+from zkd.telemetry.status.problems import Problem, Symptoms, problems
+
+if TYPE_CHECKING:
+    from zkd.ops.client.session import Client
+
+WRITES_WAIT = "Writes wait: "
+REASON = "Reason: "
+HOLDS = "Last transaction: "
+PROBLEM = "Problem: "
+"""How the lines begin that zkd adds to `srvr` (zkd/telemetry/status/four_letter_words.py)."""
+
+PATIENCE_S = 1.0
+"""How long a client tries before the servers are asked why it gets no connection."""
+DIAGNOSIS_S = 1.0
+_SILENT = "did not answer in time"
+_CLOSED = "the server closed the connection without a response"
+_OWN_CERTIFICATE = {
+    "CERTIFICATE_EXPIRED": "it has expired according to the server's clock; see `zkd tls renew`",
+    "BAD_CERTIFICATE": "it is damaged, or not yet valid according to the server's clock",
+    "UNKNOWN_CA": "the server does not trust its CA",
+}
+"""The meaning of the server's TLS alerts."""
+_NO_TLS = "WRONG_VERSION_NUMBER"
+_HELD = re.compile(rf"^{HOLDS}(0x[0-9a-f]+) in epoch (\d+)$", re.MULTILINE)
+_PROCESS_METRIC = re.compile(r"zk_(.+)_zkd_process_(resident_bytes|cpu_seconds_total)")
+WITHIN_S = 1.0
+TLS, HTTP = "TLS", "HTTP"
+
+
+@dataclass(slots=True)
+class ServerStatus:
+    """What one server answered. `facts`: values by name, without the unknown ones.
+
+    `facts["writable"]`: False while writes wait or are refused. `error` says why, as it does for a
+    server that does not serve. `facts["problems"]` lists what else needs an operator.
+    """
+
+    server: str
+    serving: bool = False
+    error: str | None = None
+    facts: dict[str, Any] = field(default_factory=dict)
+    processes: dict[str, dict[str, float]] = field(default_factory=dict)
+    certain: bool = True
+    """Whether `error` is known, and not only what the server's silence may mean."""
+    final: bool = False
+    """Whether waiting cannot help, because the client's own settings do not fit this port."""
+    symptoms: Symptoms = field(default_factory=Symptoms)
+    """What `facts["problems"]` was made from."""
+    waits: bool = False
+    """Whether the server has answered that it does not serve."""
+    hindrance: str = ""
+    """The reason that a waiting zkd server gives."""
+    other_id: int | None = None
+    """The member that has answered at the address of the member that was asked."""
+    member: int | None = None
+    reported: list[Problem] = field(default_factory=list)
+    """The server's ID, and the further problems that it has reported through another member."""
+
+    @property
+    def usable(self) -> bool:
+        """Whether every client can read and write here."""
+        return self.serving and bool(self.facts.get("writable", True))
+
+    def as_object(self) -> dict[str, Any]:
+        head = {"server": self.server, "serving": self.serving, "error": self.error}
+        return head | self.facts | {"processes": self.processes}
+
+
+def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStatus:
+    """Ask one server, "host:port"; whatever goes wrong is in the result."""
+    status = ServerStatus(server)
+    host, port = address_of(server)
+    try:
+        srvr = ask(host, port, "srvr", timeout_s, tls)
+        if REFUSED in srvr:
+            srvr = ""
+            _by_isro(status, ask(host, port, "isro", timeout_s, tls))
+        elif "Mode:" not in srvr:
+            _not_serving(status, srvr)
+            status.facts |= _held(srvr) | parse_feed(srvr)
+            if not status.error:
+                _guess(status, tls, _CLOSED)
+        if status.error:
+            return status
+        mntr = ask(host, port, "mntr", timeout_s, tls)
+        conf = ask(host, port, "conf", timeout_s, tls)
+        is_enough = REFUSED not in mntr and REFUSED not in conf
+        info = "" if is_enough or not knows_info(srvr) else ask(host, port, "info", timeout_s, tls)
+    except TimeoutError:
+        _guess(status, tls, "no response in time")
+        return status
+    except (ConnectionResetError, BrokenPipeError):
+        _guess(status, tls, _CLOSED)
+        return status
+    except OSError as error:
+        status.error, status.final = _failure(error), _is_final(error)
+        return status
+    status.serving = True
+    if srvr:
+        status.facts |= parse_srvr(srvr)
+    if info and REFUSED not in info:
+        status.facts |= parse_mntr(info)[0]
+    if REFUSED not in mntr:
+        facts, status.processes = parse_mntr(mntr)
+        status.facts |= facts
+    if REFUSED not in conf:
+        values = values_in(conf, "=")
+        status.facts["data_dir"] = values.get("dataDir", "")
+        status.facts["data_log_dir"] = values.get("dataLogDir", "")
+        status.facts |= {name: int(values[key]) for name, key in _CONF.items() if key in values}
+    if "zkd_exposed_files" in mntr:
+        status.facts["exposed_files"] = _mend_exposed(status.facts)
+    status.error = _hindrance(srvr, status.facts) or None
+    status.symptoms = _symptoms(srvr, mntr, status.facts)
+    found = list(map(str, problems(status.symptoms)))
+    status.facts |= {"writable": not status.error, "problems": found}
+    return status
+
+
+def reason(hosts: str, timeout_s: float, tls: Tls | None = None) -> str:
+    """What keeps the servers of a connect string from serving every client, as they say it
+    themselves; empty if they say nothing."""
+    return _reasons(_inquire_all(hosts, timeout_s, tls))
+
+
+def wait_for(
+    client: Client,
+    within_s: float,
+    tls: Tls | None,
+    tell: Callable[[str], None] = lambda why: None,
+) -> str:
+    """Wait until a client is connected. Returns the reason if it is not, else an empty text.
+
+    The wait ends early if no server can ever accept the client; otherwise `tell` gets the reason.
+    """
+    end = time.monotonic() + within_s
+    if client.wait_connected(min(PATIENCE_S, within_s)):
+        return ""
+    statuses = _inquire_all(client.hosts, min(within_s, DIAGNOSIS_S), tls)
+    if client.wait_connected(0):
+        return ""
+    why = _reasons(statuses) or client.trouble or "no response"
+    if all(one.final for one in statuses) or time.monotonic() >= end:
+        return why
+    tell(why)
+    if client.wait_connected(end - time.monotonic()):
+        return ""
+    return reason(client.hosts, min(within_s, DIAGNOSIS_S), tls) or client.trouble or "no response"
+
+
+def _inquire_all(hosts: str, timeout_s: float, tls: Tls | None) -> list[ServerStatus]:
+    servers = split(hosts)[0]
+    with ThreadPoolExecutor(len(servers)) as threads:
+        return list(threads.map(lambda one: inquire(one, timeout_s, tls), servers))
+
+
+def _reasons(statuses: list[ServerStatus]) -> str:
+    found = {one.server: one.error for one in statuses if one.error and one.certain}
+    reasons = sorted(set(found.values()))
+    if len(reasons) < 2:
+        return "".join(reasons)
+    return "; ".join(f"{server}: {error}" for server, error in found.items())
+
+
+def _not_serving(status: ServerStatus, srvr: str) -> None:
+    """Record the first line of an answer without statistics, and the reason if zkd gives one."""
+    first, _, rest = srvr.strip().partition("\n")
+    reasons = [line.removeprefix(REASON) for line in rest.splitlines() if line.startswith(REASON)]
+    status.error, status.hindrance = ": ".join([first, *reasons]), ": ".join(reasons)
+    status.waits = NOT_SERVING in first
+
+
+def _held(srvr: str) -> dict[str, Any]:
+    """The last transaction on the disk of a member of zkd that does not serve."""
+    found = _HELD.search(srvr)
+    return {"logged_zxid": found[1], "logged_epoch": int(found[2])} if found else {}
+
+
+def _by_isro(status: ServerStatus, isro: str) -> None:
+    """`srvr` is not allowed: what `isro` says of the server, if that word is."""
+    if isro == "null":
+        status.error = "the server is not currently serving clients"
+    elif isro == "ro":
+        status.facts["mode"] = "read-only"
+    elif isro != "rw":
+        status.error = "unknown: neither srvr nor isro is in its 4lw.commands.whitelist"
+
+
+def _guess(status: ServerStatus, tls: Tls | None, what: str) -> None:
+    """Record why a port has not answered, as far as another look at it can say."""
+    speaks = spoken_at(*address_of(status.server)) if tls is None and what != _CLOSED else ""
+    status.final = speaks in (TLS, HTTP)
+    if speaks == TLS:
+        status.error = (
+            "this port uses TLS: specify --profile, or --ca (and --cert if the server requires a "
+            "client certificate)"
+        )
+    elif speaks == HTTP:
+        status.error = "this port uses HTTP: specify the client port (clientPort)"
+    else:
+        full = "the server has too many connections (maxClientCnxns, maxCnxns)"
+        cause = full if what == _CLOSED else "the server is hung"
+        status.error = f"{what}: {cause}, or this is not a client port"
+        status.certain = False
+
+
+def _is_final(error: OSError) -> bool:
+    if isinstance(error, (WrongHost, ssl.SSLCertVerificationError)):
+        return True
+    return any(text in (getattr(error, "reason", "") or "") for text in (_NO_TLS, "ALERT"))
+
+
+def _failure(error: OSError) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        dated = any(text in error.verify_message for text in ("expired", "not yet valid"))
+        clock = time.strftime(
+            " at %Y-%m-%d %H:%M UTC, according to this host's clock", time.gmtime()
+        )
+        return f"the server's certificate was rejected: {error.verify_message}{clock * dated}"
+    if why := _OWN_CERTIFICATE.get((getattr(error, "reason", "") or "").partition("_ALERT_")[2]):
+        return f"the server rejected this client's certificate: {why}"
+    if isinstance(error, ssl.SSLEOFError) or getattr(error, "reason", "") == _NO_TLS:
+        return "this port does not use TLS, or the server closed the connection: try without --ca"
+    return str(error.strerror or error)
+
+
+def _hindrance(srvr: str, facts: Mapping[str, Any]) -> str:
+    """Why a server that serves does not take writes; empty if it does."""
+    if facts.get("mode") == "read-only":
+        return "read-only mode: the server has no connection to a quorum"
+    waits = [line for line in srvr.splitlines() if line.startswith(WRITES_WAIT)]
+    return waits[0].removeprefix(WRITES_WAIT) if waits else ""
+
+
+def _mend_exposed(facts: Mapping[str, Any]) -> str:
+    """Return the command that closes the server's files to the other users of its machine."""
+    folders = dict.fromkeys((facts.get("data_dir", ""), facts.get("data_log_dir", "")))
+    command = " ".join(["chmod -R o=", *(shlex.quote(folder) for folder in folders if folder)])
+    doctor = "zkd doctor files CONFIG"
+    return f"{command}; then run {doctor}" if any(folders) else f"see {doctor}"
+
+
+def _symptoms(srvr: str, mntr: str, facts: Mapping[str, Any]) -> Symptoms:
+    """Return the symptoms in a serving server's answers, apart from why writes wait."""
+    metrics = {}
+    for name, value in values_in(mntr).items():
+        with suppress(ValueError):
+            if math.isfinite(number := float(value)):
+                metrics[name.removeprefix("zk_")] = number
+    return Symptoms(
+        silent=re.findall(rf"^(.*) {_SILENT}$", srvr, re.MULTILINE),
+        complaints=re.findall(rf"^{PROBLEM}(.*)", srvr, re.MULTILINE),
+        metrics=metrics,
+        exposed_remedy=_mend_exposed(facts),
+    )
+
+
+def parse_srvr(text: str) -> dict[str, Any]:
+    """The facts in an answer to `srvr`."""
+    values = values_in(text, ":")
+    least, average, greatest = values["Latency min/avg/max"].split("/")
+    return {
+        "version": values["Zookeeper version"],
+        "mode": values["Mode"],
+        "zxid": values["Zxid"],
+        "latency_min_ms": float(least),
+        "latency_avg_ms": float(average),
+        "latency_max_ms": float(greatest),
+        "connections": int(values["Connections"]),
+        "outstanding": int(values["Outstanding"]),
+        "packets_received": int(values["Received"]),
+        "packets_sent": int(values["Sent"]),
+        "node_count": int(values["Node count"]),
+    }
+
+
+def parse_mntr(text: str) -> tuple[dict[str, Any], dict[str, dict[str, float]]]:
+    """The facts in an answer to `mntr` or `info`, and the processes that it names."""
+    values = values_in(text)
+    facts: dict[str, Any] = {
+        name: int(float(values[key])) for name, key in _MNTR.items() if key in values
+    }
+    if "zk_zkd_ensemble_id" in values:
+        facts["ensemble_id"] = values["zk_zkd_ensemble_id"]
+    facts |= parse_feed(text)
+    processes: dict[str, dict[str, float]] = {}
+    for key, value in values.items():
+        if match := _PROCESS_METRIC.fullmatch(key):
+            name = match[1].replace("_", " ")
+            processes.setdefault(name, {})[match[2].removesuffix("_total")] = float(value)
+    return facts, processes
+
+
+_MNTR = {
+    "uptime_ms": "zk_uptime",
+    "sessions": "zk_global_sessions",
+    "watch_count": "zk_watch_count",
+    "ephemerals": "zk_ephemerals_count",
+    "data_bytes": "zk_approximate_data_size",
+    "open_files": "zk_open_file_descriptor_count",
+    "open_files_max": "zk_max_file_descriptor_count",
+    "missing_processes": "zk_missing_processes",
+    "connections_refused": "zk_connection_rejected",
+    "requests_throttled": "zk_throttled_ops",
+    "compiled": "zk_zkd_compiled",
+    "tree_damage": "zk_zkd_tree_damage_total",
+    "rescued_trees": "zk_zkd_rescued_trees",
+    "disk_free_bytes": "zk_zkd_disk_free_bytes",
+    "server_id": "zk_zkd_server_id",
+    "tree_bytes": "zk_zkd_data_dir_bytes",
+    "log_bytes": "zk_zkd_log_dir_bytes",
+}
+_CONF = {
+    "server_id": "serverId",
+    "client_port": "clientPort",
+    "tree_bytes": "dataDirSize",
+    "log_bytes": "dataLogSize",
+}
+
+
+def spoken_at(host: str, port: int, within_s: float = WITHIN_S) -> str:
+    """Return what a port speaks that has not answered a four-letter command: TLS, HTTP, or empty if
+    it is neither or does not answer in time.
+
+    A client port logs a warning for a greeting in TLS or HTTP, so it must not get one.
+    """
+    if _may_be_a_client_port(host, port, within_s):
+        return ""
+    with suppress(OSError):
+        if _speaks_tls(host, port, within_s):
+            return TLS
+    with suppress(OSError):
+        if _speaks_http(host, port, within_s):
+            return HTTP
+    return ""
+
+
+def _may_be_a_client_port(host: str, port: int, within_s: float) -> bool:
+    """Return whether a port may be a client port. TLS and HTTP refuse a whole line at once."""
+    try:
+        with network.connect(host, port, within_s) as connection:
+            connection.sendall(b"ruok\r\n\r\n")
+            return connection.recv(4) in (b"imok", b"ruok")
+    except ConnectionError:
+        return False
+    except OSError:
+        return True
+
+
+def _speaks_tls(host: str, port: int, within_s: float) -> bool:
+    """Return whether a port speaks TLS. Any certificate will do: nothing secret is sent."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    with network.connect(host, port, within_s) as connection:
+        try:
+            context.wrap_socket(connection, server_hostname=host).close()
+        except ssl.SSLError as error:
+            return "ALERT" in (error.reason or "")  # it answers in TLS that it refuses
+    return True
+
+
+def _speaks_http(host: str, port: int, within_s: float) -> bool:
+    with network.connect(host, port, within_s) as connection:
+        connection.sendall(f"HEAD / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        return connection.recv(5) == b"HTTP/"

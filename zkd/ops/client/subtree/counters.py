@@ -1,0 +1,152 @@
+"""The sequence counters of a copied subtree.
+
+A sequential name ends in the number of creates below its parent so far. A copy repeats only the
+creates of the children that still exist, so its names would be used a second time. No client
+request sets a counter. A counter is advanced by creating and deleting a child, once for each step.
+
+Source: `PrepRequestProcessor.pRequest2TxnCreate` and `DataNode.copyStat` of Apache ZooKeeper.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Final
+
+from zkd.base.jute.protocol import CreateMode, Err, Op
+from zkd.base.jute.records import WORLD_ALL
+from zkd.ops.client import requests as rq
+from zkd.ops.client.session import Client, Sent, ZkError, ahead
+from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, Znode, joined
+from zkd.ops.client.subtree.reading import LOST, Progress, counter_of, patient
+from zkd.ops.client.subtree.writing import BATCH, BATCH_BYTES, OPERATION_BYTES
+
+STEPS_MAX: Final = 1_000_000
+"""The most steps that a copy takes without being asked to."""
+_READS_IN_FLIGHT: Final = 100
+_MULTIS_IN_FLIGHT: Final = 4
+_NUMBERED: Final = re.compile(r"[0-9]{10}\Z").search
+_SEQUENTIAL: Final = re.compile(r"(?:(?<![0-9])0[0-9]{9}|0000[0-9]{6})\Z").search
+"""Unlike _NUMBERED, it does not match a Unix time."""
+
+
+class Tally:
+    """The counters of a subtree whose znodes pass through `note`, by relative path."""
+
+    def __init__(self) -> None:
+        self.counters: dict[str, int] = {}
+        self.by_names: dict[str, int] = {}
+        """The lower bounds that sequential names reveal."""
+        self.outrun: set[str] = set()
+        """The parents that may have got a sequential child after their counters were read."""
+        self.children: Counter[str] = Counter()
+        """The children that every copy creates."""
+        self._containers: set[str] = set()
+
+    def note(self, znode: Znode) -> Znode:
+        """Count a znode, after its parent, and return it."""
+        if znode.counter:
+            self.counters[znode.path] = znode.counter
+        if znode.kind == CONTAINER:
+            self._containers.add(znode.path)
+        if znode.path:
+            parent, _, name = znode.path.rpartition("/")
+            self.children[parent] += znode.kind != EPHEMERAL
+            if _NUMBERED(name) and (number := int(name[-10:])) >= self.counters.get(parent, 0):
+                self.outrun.add(parent)
+                if _SEQUENTIAL(name):
+                    self.by_names[parent] = max(self.by_names.get(parent, 0), number + 1)
+        return znode
+
+    def read_again(self, client: Client, top: str) -> None:
+        """Update the counters in `outrun` from the source at `top`. Raises ZkError."""
+        self.counters |= counters_at(client, top, list(self.outrun))
+
+    def needed(self, counters: Mapping[str, int] | None = None) -> dict[str, int]:
+        """Those of `counters`, by default the noted ones, that creating the children does not
+        reach. An empty container is left out, because a server removes it once it was used."""
+        return {
+            path: counter
+            for path, counter in (self.counters if counters is None else counters).items()
+            if counter > self.children[path]
+            and (self.children[path] or path not in self._containers)
+        }
+
+
+def counters_at(client: Client, top: str, paths: list[str]) -> dict[str, int]:
+    """The counters at relative paths, except for missing and unreadable znodes. Raises ZkError."""
+
+    def read() -> dict[str, int]:
+        found = {}
+        requests = ((one, rq.read(Op.EXISTS, client.full(joined(top, one)))) for one in paths)
+        sending = ((path, client.send(request)) for path, request in requests)
+        for path, sent in ahead(sending, _READS_IN_FLIGHT):
+            try:
+                found[path] = counter_of(client.receive(sent, joined(top, path)).stat)
+            except ZkError as error:
+                if error.code not in (Err.NO_NODE, Err.NO_AUTH):
+                    raise
+        return found
+
+    return patient(client, read)
+
+
+def lacking(
+    client: Client, top: str, wanted: Mapping[str, int], children: Mapping[str, int]
+) -> dict[str, int]:
+    """The steps that each counter below `top` lacks, once its znode has at least this number of
+    children. Raises ZkError."""
+    present = counters_at(client, top, list(wanted))
+    steps = {
+        path: counter - max(present.get(path, 0), children.get(path, 0))
+        for path, counter in wanted.items()
+    }
+    return {path: count for path, count in steps.items() if count > 0}
+
+
+def advance(
+    client: Client, top: str, wanted: Mapping[str, int], max_request: int, progress: Progress
+) -> list[ZkError]:
+    """Bring the counters below `top` to at least these values. Return the refusal for each counter
+    that stays behind. Raises ZkError for a lost connection."""
+    return patient(client, partial(_advance, client, top, wanted, max_request, progress))
+
+
+def _advance(
+    client: Client, top: str, wanted: Mapping[str, int], max_request: int, progress: Progress
+) -> list[ZkError]:
+    steps = lacking(client, top, wanted, {})
+    name, total, done = f"zkd-{secrets.token_hex(4)}", sum(steps.values()), 0
+    refusals: dict[str, ZkError] = {}
+
+    def sending() -> Iterator[tuple[str, int, Sent]]:
+        for relative, left in steps.items():
+            child = client.full(joined(path := joined(top, relative), name))
+            step = [
+                rq.create(child, None, WORLD_ALL, CreateMode.PERSISTENT, 0),
+                rq.delete(child, -1),
+            ]
+            size = sum(OPERATION_BYTES + len(one.record) for one in step)
+            # The transaction is longer than its request, and has the same limit.
+            most = max(1, min(BATCH // 2, min(BATCH_BYTES, max_request // 2) // size))
+            for begun in range(0, left, most):
+                if path in refusals:
+                    break
+                count = min(most, left - begun)
+                yield path, count, client.send(rq.multi(step * count))
+
+    for path, count, sent in ahead(sending(), _MULTIS_IN_FLIGHT):
+        try:
+            for code in client.receive(sent, path):
+                if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
+                    raise ZkError(code, path)
+        except ZkError as error:
+            if error.code in LOST:
+                raise
+            refusals[path] = error
+        done += count
+        progress("sequence numbers", done, total)
+    return list(refusals.values())

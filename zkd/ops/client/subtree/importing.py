@@ -1,0 +1,223 @@
+"""Creates a subtree from a file or from another subtree, after checking that it can be done."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Container, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from typing import IO, Any, Final, NamedTuple
+
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
+from zkd.ops.client.session import Client
+from zkd.ops.client.subtree import counters, key_values, lines
+from zkd.ops.client.subtree.counters import Tally
+from zkd.ops.client.subtree.lines import Znode, joined
+from zkd.ops.client.subtree.reading import Progress, subtree
+from zkd.ops.client.subtree.writing import Writer, request_bytes
+from zkd.ops.client.text import checked
+
+AUTO: Final = "auto"
+KEEP: Final = "keep"
+RESET: Final = "reset"
+"""What happens to sequence counters. AUTO is KEEP, but refuses more than `counters.STEPS_MAX`."""
+
+
+class Contents(NamedTuple):
+    """A file that can be imported whole. Its paths are relative to `top`."""
+
+    top: str
+    znodes: Iterable[Znode]
+    paths: set[str]
+    has_acls: bool = True
+    implied: Container[str] = ()
+    """The paths that are only the parents of keys, and have no data in the file."""
+    counters: Mapping[str, int] = {}
+    """The sequence counters that the creation of `children` does not reach."""
+    children: Mapping[str, int] = {}
+    lacks_counters: bool = False
+    """Whether the file is an export without counters, so that `counters` are lower bounds."""
+
+
+@contextmanager
+def examined(
+    file: IO[bytes], name: str, form: str, top: str | None, limit: int, *, deletes: bool
+) -> Iterator[Contents]:
+    """Read a file to its end, and check it. Raises OperatorError.
+
+    `form` is zkd, etcd or consul. `top` replaces the path that the file names. `limit` is the
+    servers' jute.maxbuffer. `deletes`: the import will delete the znodes that the file lacks.
+    """
+    if form != "zkd":
+        keys, top = key_values.parse(file.read(), form, name), top or "/"
+        paths = _examined_keys(keys.znodes, name, top, limit)
+        yield Contents(top, keys.znodes, paths, False, keys.implied)
+        return
+    with ExitStack() as stack:
+        if not file.seekable() or file.tell():
+            pipe, file = file, stack.enter_context(tempfile.TemporaryFile())
+            shutil.copyfileobj(pipe, file)
+            file.seek(0)
+        contents = _examined(file, name, top, limit, deletes)
+        file.seek(0)
+        yield contents._replace(znodes=(znode for _, znode in lines.read(file, name)))
+
+
+def write(
+    client: Client,
+    contents: Contents,
+    progress: Progress,
+    *,
+    deletes: bool,
+    mode: str = AUTO,
+    **options: Any,
+) -> Writer:
+    """Import an examined file. `mode` is for the counters. `options` are further arguments of the
+    Writer that is returned."""
+    top, znodes, paths, has_acls, implied, wanted, children, _ = contents
+    _require_parent(client, top)
+    steps = {} if mode == RESET else counters.lacking(client, top, wanted, children)
+    if mode == AUTO:
+        _require_few(steps, top)
+    writer = Writer(client, top, keep_acls=not has_acls, keep_data=implied, **options)
+    writer.write(znodes, lambda done: progress("znodes", done, len(paths)))
+    if deletes:
+        writer.delete_others(paths.__contains__)
+    _advance(writer, {path: wanted[path] for path in steps}, progress)
+    return writer
+
+
+def copy(
+    client: Client,
+    source: str,
+    top: str,
+    progress: Progress,
+    *,
+    recursive: bool,
+    ephemerals: bool,
+    mode: str = AUTO,
+) -> tuple[Writer, list[str]]:
+    """Copy `source` to the new path `top`. `mode` is for the counters. Return the Writer, and the
+    paths that an ACL hides."""
+    if f"{top}/".startswith("/" if source == "/" else f"{source}/"):
+        what = "the destination is inside the source subtree"
+        raise OperatorError(what, top, "choose another path")
+    if client.exists(top) is not None:
+        mend = f"choose another path, or delete it: zkd shell deleteall {top}"
+        raise OperatorError("the destination already exists", top, mend)
+    stat = client.get(source)[1]
+    if stat.numChildren and not recursive:
+        raise OperatorError("the znode has children", source, "use -R to copy the whole subtree")
+    _require_parent(client, top)
+    if mode == AUTO:
+        first = Tally()
+        for found in subtree(client, source, [], acl=False):
+            first.note(found.relative_to(source))
+        _require_few({path: n - first.children[path] for path, n in first.needed().items()}, source)
+    total = client.descendants_count(source) + 1 if stat.numChildren else 1
+    writer = Writer(client, top, ephemerals=ephemerals)
+    refused: list[str] = []
+    znodes = (found.relative_to(source) for found in subtree(client, source, refused))
+    tally = Tally()
+    writer.write(map(tally.note, znodes), lambda done: progress("znodes", done, total))
+    if mode != RESET:
+        tally.read_again(client, source)
+        _advance(writer, tally.needed(), progress)
+    return writer, refused
+
+
+def _require_few(steps: Mapping[str, int], top: str) -> None:
+    """Raises OperatorError if advancing the counters by these steps would take too long."""
+    if (total := sum(steps.values())) > counters.STEPS_MAX:
+        path = max(steps, key=steps.__getitem__)
+        raise OperatorError(
+            f"keeping the sequence counters requires {total:,} creates and deletes, "
+            f"{steps[path]:,} of them for this znode; the limit is {counters.STEPS_MAX:,}",
+            printable(joined(top, path)),
+            "nothing was written; add --counters keep to wait for them, or --counters reset if no "
+            "application relies on sequential names in this subtree; `zkd restore --path` sets "
+            "counters at once",
+        )
+
+
+def _advance(writer: Writer, wanted: Mapping[str, int], progress: Progress) -> None:
+    """Advance the counters below the writer's top, or only name them in a plan."""
+    for path in wanted:
+        writer.tell("advance the sequence counter of", joined(writer.top, path))
+    if not writer.plan:
+        place = writer.client, writer.top
+        writer.counters_behind = counters.advance(*place, wanted, writer.max_request, progress)
+    writer.counts.counters_advanced = len(wanted) - len(writer.counters_behind)
+
+
+def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: bool) -> Contents:
+    """Return the contents of a file, without its znodes. Raises OperatorError if the file cannot
+    be written whole, and if `delete` would remove what the export could not read."""
+    top = to or checked(lines.top_of(source, name))
+    source.seek(0)
+    known: set[str] = set()
+    childless: set[str] = set()
+    last: dict[str, Any] = {}
+    tally = Tally()
+    for number, znode in lines.read(source, name, last):
+        parent = znode.path.rpartition("/")[0]
+        fault = ""
+        if znode.path in known:
+            fault = f"{printable(znode.path) or 'the root'} appears twice"
+        elif znode.path and parent not in known:
+            fault = f"the parent of {printable(znode.path)} does not appear on an earlier line"
+        elif znode.path and parent in childless:
+            fault = f"the parent of {printable(znode.path)} is ephemeral and cannot have children"
+        if fault:
+            raise OperatorError(fault, f"{name}, line {number}", "correct the line")
+        _require_size(znode, top, limit, f"{name}, line {number}")
+        known.add(tally.note(znode).path)
+        if znode.kind == lines.EPHEMERAL:
+            childless.add(znode.path)
+    if delete and last.get("left_out"):
+        raise OperatorError(
+            "--delete-others would delete znodes that the export could not read: at least "
+            f"{last['left_out']} znodes are missing from the file",
+            name,
+            "export the subtree as a user who can read all of it, or omit --delete-others",
+        )
+    stated = last.get("counters", tally.by_names)
+    wanted = tally.needed(
+        {path: stated[path] for path in stated if path in known and path not in childless}
+    )
+    is_old = "counters" not in last and last["zxid"] is not None
+    return Contents(top, (), known, counters=wanted, children=tally.children, lacks_counters=is_old)
+
+
+def _examined_keys(znodes: Iterable[Znode], name: str, top: str, limit: int) -> set[str]:
+    """Return the paths of znodes that were keys. Raises OperatorError if one cannot be written."""
+    known = set()
+    for znode in znodes:
+        where = f"{name}, key {znode.path!r}"
+        if top == "/" and znode.path == "zookeeper":
+            mend = "use --into to import the keys under another path"
+            raise OperatorError("/zookeeper is reserved for the servers", where, mend)
+        _require_size(znode, top, limit, where)
+        known.add(znode.path)
+    return known
+
+
+def _require_size(znode: Znode, top: str, limit: int, where: str) -> None:
+    """Raises OperatorError if a request that writes a znode has more than `limit` bytes."""
+    size = request_bytes(znode.below(top), znode)
+    if size > limit:
+        raise OperatorError(
+            f"this znode requires a request of {size} bytes, but the servers' limit is {limit}",
+            where,
+            "raise jute.maxbuffer on all servers, and pass the new value with --max-request",
+        )
+
+
+def _require_parent(client: Client, path: str) -> None:
+    """Raise OperatorError if the parent of a path does not exist."""
+    parent = path.rpartition("/")[0] or "/"
+    if client.exists(parent) is None:
+        where = client.full(parent)
+        mend = f"create it first: zkd shell create {printable(where)}"
+        raise OperatorError("the parent does not exist", where, mend)

@@ -1,0 +1,87 @@
+"""Counts the znodes and the bytes of data below each child of a path."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from itertools import accumulate, groupby
+
+from zkd.ops.client.session import Client
+from zkd.ops.client.subtree.lines import joined
+from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, subtree
+from zkd.plugins.api import SnapshotNode
+
+LISTING_BYTES = 16 + 4 + 68
+"""The answer to getChildren2 without names: a header, their number and the stat."""
+NAME_BYTES = 4
+"""The length before each name."""
+
+
+@dataclass(slots=True)
+class Usage:
+    """The totals at and below a path. `listing`: the bytes of its longest answer to getChildren."""
+
+    path: str
+    znodes: int = 0
+    bytes: int = 0
+    listing: int = 0
+
+
+class Usages:
+    """Adds up the znodes below `top` for all paths down to a depth."""
+
+    def __init__(self, top: str, depth: int) -> None:
+        self.depth = depth
+        self.rows: dict[str, Usage] = {}
+        self._top = top
+
+    def count_served(self, client: Client, progress: Progress) -> list[str]:
+        """Count the subtree on a server. Return the paths that an ACL hides. Raises ZkError."""
+        refused: list[str] = []
+        total = client.get(self._top)[1].numChildren and client.descendants_count(self._top) + 1
+        found = subtree(client, self._top, refused, acl=False, listed=self.listed)
+        for done, znode in enumerate(found, 1):
+            self.add(znode.path, len(znode.data or b""))
+            if not done % TOLD_EVERY:
+                progress("znodes", done, total)
+        return refused
+
+    def count_stored(self, nodes: Iterable[SnapshotNode], progress: Progress) -> None:
+        """Count the znodes of `stored_subtree`."""
+
+        def children() -> Iterator[tuple[str, str]]:
+            """Count each znode, and yield the parent and the name of each below the top."""
+            for done, node in enumerate(nodes, 1):
+                self.add(node.path, len(node.data or b""))
+                if not done % TOLD_EVERY:
+                    progress("znodes", done, 0)
+                if node.path != self._top:
+                    parent, _, name = node.path.rpartition("/")
+                    yield parent or "/", name
+
+        for parent, siblings in groupby(children(), key=lambda child: child[0]):
+            self.listed(parent, (name for _, name in siblings))
+
+    def add(self, path: str, size: int) -> None:
+        """Count a znode that has `size` bytes of data."""
+        for row in self._rows_of(path):
+            row.znodes += 1
+            row.bytes += size
+
+    def listed(self, path: str, names: Iterable[str]) -> None:
+        """Note how long the answer is that lists these children."""
+        size = LISTING_BYTES + sum(NAME_BYTES + len(name.encode()) for name in names)
+        for row in self._rows_of(path):
+            row.listing = max(row.listing, size)
+
+    def _rows_of(self, path: str) -> Iterator[Usage]:
+        """Yield the rows that count a path: the top, and its ancestors and itself to the depth."""
+        names = path[len(self._top) :].lstrip("/").split("/", self.depth)[: self.depth]
+        for one in accumulate(filter(None, names), joined, initial=self._top):
+            if one not in self.rows:
+                self.rows[one] = Usage(one)
+            yield self.rows[one]
+
+    def sorted(self) -> list[Usage]:
+        """Return the rows, the largest first. Rows of equal size are sorted by path."""
+        return sorted(self.rows.values(), key=lambda row: (-row.bytes, -row.znodes, row.path))

@@ -1,0 +1,345 @@
+"""Resolves the server of a command, and the ways to reach it: client port, sockets and files.
+
+A server is identified by its addresses, its CONFIG or its data directory. If the server runs on
+this host, each of these leads to the others.
+
+The default server is the first of: the server in the profile, the server with data in ./zkd-data,
+the installed service, and the defaults of `zkd serve`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import product
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from zkd import config as configuration
+from zkd.base.errors import OperatorError
+from zkd.config import Config, holder
+from zkd.ops.client.access import Access
+from zkd.ops.client.addresses import (
+    ANY_HOST,
+    DEFAULT_PORT,
+    DEFAULT_TLS_PORT,
+    address_of,
+    config_in,
+    is_host,
+    joined,
+    names_no_file,
+    split,
+)
+from zkd.ops.client.profile import Profile
+from zkd.ops.local import listeners
+from zkd.ops.local.server_files import folders_of, has_tree, is_binary
+from zkd.storage.database import leaving_no_trace
+
+if TYPE_CHECKING:
+    from zkd.ops.archive.history import History
+    from zkd.ops.snapshots.current import CurrentTree
+
+SERVICE_CONFIG: Final = Path("/etc/zkd/zoo.cfg")
+_ALTERS: Final = "this command removes or replaces files, so it does not"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Target(Access):
+    """The server of a command. `given` is SERVER; `data` and `log_dir` are --data and --log-dir.
+
+    Nothing is resolved before it is needed, so every property and method may raise OperatorError.
+    """
+
+    data: Path | None = None
+    log_dir: Path | None = None
+
+    @property
+    def is_named(self) -> bool:
+        """Whether the command line names the server; otherwise it is the default server."""
+        return (self.given, self.data, self.log_dir) != (None, None, None)
+
+    @property
+    def path(self) -> Path | None:
+        """The existing file or directory that SERVER names, or --data."""
+        if self.given is None:
+            return self.data
+        try:
+            os.lstat(self.given)
+        except PermissionError:  # whoever opens the file reports it
+            if names_no_file(self.given):
+                return None
+        except OSError:
+            return None
+        return Path(self.given)
+
+    @property
+    def stored(self) -> Path | None:
+        """SERVER if it names neither a CONFIG nor a data directory, but for example a backup, a
+        snapshot or a log."""
+        path = self.path if self.given is not None else None
+        if path is None or not os.access(path, os.R_OK):
+            return None
+        return path if (not has_tree(path) if path.is_dir() else is_binary(path)) else None
+
+    # -- the client port -----------------------------------------------------------------------
+
+    @cached_property
+    def server(self) -> str:
+        """The connect string or CONFIG that leads to the client port."""
+        if self.names_data:
+            return self._address_of(self.files)
+        if self.given is not None or self._profile.servers or self._profile.config:
+            return super().server
+        with suppress(OperatorError, PermissionError):  # stopped, unreadable, or its port is taken
+            if _has_data_here() and not _is_default_port_taken():
+                return self._address_of(configuration.load(None, {}))
+            if (service := _service_config()) is not None:
+                of_service = replace(self, given=str(service))
+                if of_service.hosts and not _hides_default_port(of_service.files):
+                    return str(service)
+        return "localhost"
+
+    @property
+    def names_data(self) -> bool:
+        """Whether the command line names a data directory. A name that is also a host's means the
+        host, unless the command reads files."""
+        if self.given is None:
+            return self.is_named
+        return self.path is not None and has_tree(self.path) and not is_host(self.given)
+
+    def _address_of(self, config: Config) -> str:
+        """The client port of the server that runs on the data directory of `config`."""
+        from zkd.ops.local.own_port import require_own
+
+        stated = holder.whereabouts(_sockets_of(config))
+        host, port = stated.tls if self._wants_tls(self._profile) else stated.plain
+        if port == -1:
+            mend = (
+                "specify --ca, or the server's CONFIG"
+                if stated.plain[1] == -1
+                else "omit --ca and --cert"
+            )
+            raise OperatorError("the server has no such client port", str(config.data_dir), mend)
+        host = "localhost" if host in ANY_HOST else host
+        require_own(config, host, port)  # a server in a container states the port that it has there
+        return joined(host, port)
+
+    # -- the sockets of its processes ----------------------------------------------------------
+
+    @cached_property
+    def sockets(self) -> Path:
+        """The directory of the sockets of the server, which has to run on this machine."""
+        if self.given is not None and not self.names_data and config_in(self.given) is None:
+            return listeners.folder_of(*address_of(self.hosts))
+        if self.is_named or self._profile.config is not None or self._profile.servers is None:
+            return _sockets_of(self.files)
+        found = self._sockets_in_profile()
+        if len(found) == 1:
+            return found.pop()
+        if found:
+            what = "several servers of the profile are running on this host"
+            raise OperatorError(
+                what, str(self._profile.path), "specify HOST:PORT or the CONFIG of one server"
+            )
+        raise OperatorError(
+            "no server of the profile is running on this host, or this user cannot access it",
+            str(self._profile.path),
+            "run the command on a server's host, as the server's user or as root",
+        )
+
+    def _sockets_in_profile(self) -> set[Path]:
+        found = set()
+        for server in self.addresses:
+            with suppress(OperatorError):
+                found.add(listeners.folder_of(*address_of(server)))
+        return found
+
+    # -- its files -----------------------------------------------------------------------------
+
+    @cached_property
+    def files(self) -> Config:
+        """The configuration of the server, which says where its files are. It has only the default
+        settings if the server is named by an address or a data directory."""
+        return self.files_with({})
+
+    def files_with(self, settings: Mapping[str, str]) -> Config:
+        """`files`, with settings that override the configuration, as in --set."""
+        file, directories = (
+            self.source if self.is_named or "dataDir" not in settings else (None, {})
+        )
+        return configuration.load(file, {**directories, **settings})
+
+    @property
+    def source(self) -> tuple[Path | None, Mapping[str, str]]:
+        """The CONFIG of `files`, if it has one, and the directories that override it. For a command
+        that also has to work if the configuration cannot be loaded."""
+        file, directories = self.source_if_any
+        if self._profile.servers and not (file or directories or _has_data_here()):
+            if self._sockets_in_profile():
+                _directories_at(self.sockets)  # raises why the servers here lead to no files
+            raise OperatorError(
+                "this command needs a server's files, but the profile contains only addresses",
+                str(self._profile.path),
+                "run it on a server's host, or specify that server's CONFIG",
+            )
+        return file, directories
+
+    @cached_property
+    def source_if_any(self) -> tuple[Path | None, Mapping[str, str]]:
+        """`source` for a command that also works on a machine without a server."""
+        if not self.is_named:
+            return self._default_source()
+        path, directories = self.path, {}
+        if self.given is not None and path is None:
+            if ":" not in self.given and not is_host(self.given):
+                mend = "specify the server's CONFIG, its data directory, or HOST:PORT"
+                raise OperatorError("there is no such file or directory", self.given, mend)
+            directories = _directories_at(self.sockets)
+        elif path is not None and (self.given is None or os.path.isdir(path)):  # noqa: PTH112
+            with leaving_no_trace():
+                directories = folders_of(path)
+            path = None
+        if self.log_dir is not None:
+            directories["dataLogDir"] = str(self.log_dir)
+        return path, directories
+
+    @property
+    def config_file(self) -> Path:
+        """The CONFIG, for a command that needs more of it than the directories. It is not read."""
+        is_address = self.path is None and ":" in (self.given or "")
+        file = self.source[0] if self.given is None else Path(self.given)
+        if file is None or is_address or file.is_dir():
+            what = "this command requires the server's configuration file"
+            raise OperatorError(what, self.given or "", "specify the server's CONFIG")
+        return file
+
+    def _default_source(self) -> tuple[Path | None, Mapping[str, str]]:
+        profile, service = self._profile, _service_config()
+        if profile.config is not None or profile.servers is None:
+            return profile.config or service, {}
+        if service is not None and _is_among(service, profile.servers):
+            return service, {}
+        if len(found := self._sockets_in_profile()) == 1:
+            sockets = found.pop()
+            is_here = _has_data_here() and holder.holds(
+                sockets, configuration.load(None, {}).data_dir
+            )
+            with suppress(OperatorError):  # `source` reports it, if the command needs a server
+                return None, {} if is_here else _directories_at(sockets)
+        if service is not None:
+            raise OperatorError(
+                f"the profile does not list the server of {service}",
+                str(profile.path),
+                "this command must run on a server's host: run it there, or specify a CONFIG",
+            )
+        return None, {}
+
+    @property
+    def files_to_alter(self) -> Config:
+        """`files` for a command that removes or replaces files. The service has to be named by an
+        argument or by the profile's `config`, and an address does not name a server."""
+        self.refuse_address()
+        file = self.source[0]
+        if file is not None and not self.is_named and self._profile.config is None:
+            raise OperatorError(
+                f"{_ALTERS} default to the service", "", f"specify {file} as CONFIG"
+            )
+        return self.files
+
+    def refuse_address(self) -> None:
+        """Raise OperatorError if the files were found by an address. For a command that removes
+        files: an address does not tell which files the server's CONFIG keeps."""
+        directories = self.source_if_any[1]
+        if self.path is None and "dataDir" in directories:
+            mend = f"specify the server's CONFIG, or --data {directories['dataDir']}"
+            raise OperatorError(f"{_ALTERS} find a server by its address", self.given or "", mend)
+
+    @property
+    def files_to_fill(self) -> Config:
+        """`files` for a command that creates a server's files. Its default is the server that `zkd
+        serve` starts in the current directory, and never the service."""
+        return self.files_to_alter if self.is_named else configuration.load(None, {})
+
+    def current_tree(self, warn: Callable[[str], None]) -> CurrentTree:
+        """The tree with every change that the server has acknowledged; see `acknowledged_tree`."""
+        from zkd.ops.local.acknowledged import acknowledged_tree
+
+        return acknowledged_tree(self.files, warn)
+
+    @contextmanager
+    def history(self, *, from_backup: bool = False) -> Iterator[History]:
+        """The history of the server, or with `from_backup` its backup. SERVER may also be the
+        directory of a backup."""
+        from zkd.ops.archive.store import FolderStore
+        from zkd.ops.backup.destination import configured_store
+        from zkd.ops.local.histories import backup_history, server_history
+
+        if self.stored is not None and self.stored.is_dir():
+            yield backup_history(FolderStore(self.stored))
+        elif from_backup:
+            yield backup_history(configured_store(self.files))
+        else:
+            with server_history(self.files) as history:
+                yield history
+
+    @property
+    def _profile(self) -> Profile:
+        """The profile that was named. Unlike `profile`, it does not depend on the server."""
+        return self.named or Profile()
+
+
+def _sockets_of(config: Config) -> Path:
+    from zkd.ops.local.processes import folder_of_server
+
+    return folder_of_server(config)
+
+
+def _directories_at(sockets: Path) -> dict[str, str]:
+    """dataDir and dataLogDir of the server that has these sockets. Any user can start a server, so
+    the data directory has to confirm what the server states."""
+    stated = holder.whereabouts(sockets)
+    directories = {"dataDir": stated.data_dir, "dataLogDir": stated.log_dir}
+    if not _sockets_of(configuration.load(None, directories)).samefile(sockets):
+        what = "another server is running on this server's data directory"
+        raise OperatorError(what, stated.data_dir, "specify the server's CONFIG")
+    return directories
+
+
+def _service_config() -> Path | None:
+    """The CONFIG of the installed service, unless the current directory has a server's data."""
+    return SERVICE_CONFIG if os.access(SERVICE_CONFIG, os.F_OK) and not _has_data_here() else None
+
+
+def _has_data_here() -> bool:
+    try:
+        return any(configuration.load(None, {}).data_dir.iterdir())
+    except OSError:  # also sudo -u zkd, in the home directory of another user
+        return False
+
+
+def _is_among(path: Path, servers: str) -> bool:
+    """Whether one of the addresses is a client port of this CONFIG on this machine."""
+    try:
+        config = configuration.load(path, {})
+    except OperatorError:  # the command reports it
+        return True
+    ports = (config.listen_port, config.secure_listen_port)
+    for server, default in product(split(servers)[0], (DEFAULT_PORT, DEFAULT_TLS_PORT)):
+        host, port = address_of(server, default)
+        with suppress(OperatorError):
+            if port in ports and listeners.local_addresses(host):
+                return True
+    return False
+
+
+def _hides_default_port(config: Config) -> bool:
+    """Whether another server listens at localhost:2181, which was the default until 0.3.0."""
+    is_own = DEFAULT_PORT in (config.listen_port, config.secure_listen_port)
+    return not is_own and _is_default_port_taken()
+
+
+def _is_default_port_taken() -> bool:
+    return bool(listeners.users_at(listeners.local_addresses("localhost"), DEFAULT_PORT))

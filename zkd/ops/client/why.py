@@ -1,0 +1,116 @@
+"""Gathers the evidence for the shell's `why`, which explanation.py judges.
+
+The evidence is only what the caller can get: the ACL as getACL shows it, whoAmI, and the server's
+CONFIG if the caller has named it. No write is sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing
+from importlib.metadata import entry_points
+from typing import TYPE_CHECKING
+
+from zkd.base.jute.protocol import Err, Op, Perm
+from zkd.config.roles import DIGEST_ID
+from zkd.ops.client import requests
+from zkd.ops.client.explanation import (
+    BUILT_IN,
+    EXISTS,
+    OPERATIONS,
+    Entry,
+    Evidence,
+    Explanation,
+    Verdict,
+    deciding_path,
+    explanation,
+    operation_named,
+)
+from zkd.ops.client.session import Client, ZkError
+from zkd.ops.client.text import Refused
+from zkd.plugins import loader
+from zkd.plugins.api import ENTRY_POINT_GROUP, Origin
+from zkd.plugins.auth import AuthRegistry
+from zkd.tree.acl import SUPER, Identity
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+
+
+def identity_of(text: str) -> Identity:
+    """The identity in `scheme:id`. Raises Refused, which does not quote it."""
+    scheme, colon, id_ = text.partition(":")
+    if not scheme or not colon or not (id_ or scheme == SUPER):
+        raise Refused("--as needs SCHEME:ID, such as sasl:ann or ip:10.0.0.7")
+    if scheme == "digest" and ":" in id_ and not DIGEST_ID.fullmatch(id_):
+        raise Refused("--as takes digest:USER or digest:USER:HASH, not a password")
+    return scheme, id_
+
+
+def explain(
+    client: Client, operation: str, path: str, others: Sequence[Identity], config: Config | None
+) -> Explanation:
+    """Explain a request of `others`, or else of the session. Raises Refused and ZkError."""
+    name, path = operation_named(operation), client.full(path)
+    if name is None:
+        raise Refused(f"why knows these operations: {', '.join(OPERATIONS)}")
+    points = entry_points(group=ENTRY_POINT_GROUP)
+    usable = [one for one in points if config or loader.source_of(one).shipped]
+    raw = config.raw if config else {}
+    with closing(loader.gather(raw, ("auth",), usable, permissions=False)) as plugins:
+        registry = AuthRegistry(plugins, raw)
+        renamed = {
+            one.item.scheme for one in plugins.auth if loader.overrides(one.item, "user_name")
+        }
+        evidence = Evidence(
+            others or _own_identities(client, registry),
+            not others,
+            _entries(client, deciding_path(name, path)),
+            registry,
+            config,
+            None if others else _try_read(client, name, path),
+            renamed.difference(BUILT_IN),
+        )
+        return explanation(name, path, evidence)
+
+
+def _own_identities(client: Client, registry: AuthRegistry) -> list[Identity]:
+    """whoAmI, with the hashes of the session's own digest logins."""
+    found = client.who_am_i()
+    if not registry.knows("digest"):
+        return found
+    found = [one for one in found if one[0] != "digest"]
+    for scheme, credential in client.logins:
+        if scheme == "digest":
+            login = registry.login(scheme, credential.encode(), Origin("127.0.0.1", 0))
+            found += [one for one in login.identities if one[0] == scheme]
+    return list(dict.fromkeys(found))
+
+
+def _entries(client: Client, path: str) -> list[Entry] | None:
+    """The ACL of a znode, or None if the session may not read it."""
+    try:
+        acl = client.call(requests.about(Op.GET_ACL, path), path).acl
+    except ZkError as error:
+        if error.code != Err.NO_AUTH:
+            raise
+        return None
+    return [(one.perms, one.id.scheme or "", one.id.id or "") for one in acl or ()]
+
+
+def _try_read(client: Client, operation: str, path: str) -> tuple[Verdict, str] | None:
+    """Let the server decide a read of this session, which changes nothing. None for a write."""
+    if not OPERATIONS[operation] & Perm.READ:
+        return None
+    if OPERATIONS[operation] & Perm.ADMIN:
+        request = requests.about(Op.GET_ACL, path)
+    else:
+        request = requests.read(Op.EXISTS if operation in EXISTS else Op.GET_DATA, path)
+    verdict: Verdict = "allowed"
+    try:
+        client.call(request, path)
+    except ZkError as error:
+        if error.code != Err.NO_AUTH:
+            raise
+        verdict = "refused"
+    return verdict, f"the server has just {verdict} such a read"

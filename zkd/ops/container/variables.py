@@ -1,0 +1,241 @@
+"""Translates the variables of the official and Bitnami ZooKeeper images into zoo.cfg keys.
+
+This module reads no files. An empty variable is treated as unset.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+from zkd.base.errors import OperatorError
+from zkd.base.sasl.java_properties import JAAS_FILE, PROPERTY
+from zkd.config import keys
+from zkd.config.reader import GivenKey, is_dynamic
+from zkd.storage.files import LOG_NAME, OLD_LOG_NAME
+
+DEFAULT = "the container's defaults"
+"""The origin of a setting that no variable gives."""
+CLIENT_PORT = "2181"
+LOG_VOLUME = Path("/datalog")
+
+DEFAULTS = {
+    "dataDir": "/data",
+    "tickTime": "2000",
+    "initLimit": "5",
+    "syncLimit": "2",
+}
+"""The values of the official image, where zkd has another default or none."""
+
+BITNAMI_DEFAULTS = {"electionPortBindRetry": "0"}
+"""What Bitnami's image always sets: a member waits until its own name resolves. `ZOO_SERVER_ID`,
+which only that image has, selects these values."""
+
+KEYS = {
+    # Bitnami's names are first, so the official name of the same key wins.
+    "ZOO_PORT_NUMBER": "clientPort",
+    "ZOO_ENABLE_ADMIN_SERVER": "admin.enableServer",
+    "ZOO_ADMIN_SERVER_PORT_NUMBER": "admin.serverPort",
+    "ZOO_AUTOPURGE_INTERVAL": "autopurge.purgeInterval",
+    "ZOO_AUTOPURGE_RETAIN_COUNT": "autopurge.snapRetainCount",
+    "ZOO_MAX_CNXNS": "maxCnxns",
+    "ZOO_MAX_SESSION_TIMEOUT": "maxSessionTimeout",
+    "ZOO_SNAPCOUNT": "snapCount",
+    "ZOO_PEER_TYPE": "peerType",
+    "ZOO_RECONFIG_ENABLED": "reconfigEnabled",
+    "ZOO_LISTEN_ALLIPS_ENABLED": "quorumListenOnAllIPs",
+    "ZOO_DATA_DIR": "dataDir",
+    "ZOO_DATA_LOG_DIR": "dataLogDir",
+    "ZOO_TICK_TIME": "tickTime",
+    "ZOO_INIT_LIMIT": "initLimit",
+    "ZOO_SYNC_LIMIT": "syncLimit",
+    "ZOO_MAX_CLIENT_CNXNS": "maxClientCnxns",
+    "ZOO_STANDALONE_ENABLED": "standaloneEnabled",
+    "ZOO_ADMINSERVER_ENABLED": "admin.enableServer",
+    "ZOO_AUTOPURGE_PURGEINTERVAL": "autopurge.purgeInterval",
+    "ZOO_AUTOPURGE_SNAPRETAINCOUNT": "autopurge.snapRetainCount",
+    "ZOO_4LW_COMMANDS_WHITELIST": "4lw.commands.whitelist",
+}
+"""The variables that are one key each."""
+
+PROTECTIONS = (
+    "ZOO_ENABLE_AUTH",
+    "ZOO_ENABLE_QUORUM_AUTH",
+    "ZOO_TLS_CLIENT_ENABLE",
+    "ZOO_TLS_QUORUM_ENABLE",
+)
+"""Bitnami's switches that are accepted only while they are off."""
+
+PROMETHEUS = "ZOO_ENABLE_PROMETHEUS_METRICS"
+PROMETHEUS_PORT = "ZOO_PROMETHEUS_METRICS_PORT_NUMBER"
+IDS = ("ZOO_MY_ID", "ZOO_SERVER_ID")
+FLAGS = ("JVMFLAGS", "SERVER_JVMFLAGS")
+ALWAYS = frozenset((*IDS, *PROTECTIONS, "ZOO_CONF_DIR"))
+"""The variables with `ZOO_` that are also read if zoo.cfg is mounted."""
+KNOWN = ALWAYS | {*KEYS, PROMETHEUS, PROMETHEUS_PORT, "ZOO_SERVERS", "ZOO_CFG_EXTRA"}
+
+_SWITCHES = ("admin.enableServer", "reconfigEnabled", "quorumListenOnAllIPs", "standaloneEnabled")
+_TRUTH = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
+_UNNUMBERED = re.compile(r"(?P<line>[^=]+?:[0-9]+:[0-9]+(?::[a-z]+)?)(?:::(?P<id>[0-9]+))?")
+_PAIR = re.compile(r"([\w.-]+)[=:](.*)")
+_FLAG = re.compile(r"-D([\w.-]+)=(.*)")
+
+
+def value_of(environ: Mapping[str, str], name: str) -> str:
+    """The value of a variable without blanks around it, and without the quotes that Docker's
+    env-files keep. Empty if the variable is not set."""
+    text = environ.get(name, "").strip()
+    quoted = len(text) > 1 and text[0] == text[-1] and text[0] in "\"'"
+    return text[1:-1].strip() if quoted else text
+
+
+def server_id(environ: Mapping[str, str], hostname: str | None = None) -> GivenKey | None:
+    """The id that the variables give, or None. With a `hostname` it is the number at the end of
+    that name plus one. Raises OperatorError."""
+    name = next((name for name in IDS if value_of(environ, name)), None)
+    if hostname is not None:
+        if name is not None:
+            raise OperatorError(
+                "this variable and --id-from-hostname both set the server ID",
+                name,
+                "remove one of them",
+            )
+        ordinal = re.fullmatch(r".*-([0-9]+)", hostname.partition(".")[0])
+        if ordinal is None:
+            mend = "use a StatefulSet, or set ZOO_MY_ID instead of --id-from-hostname"
+            raise OperatorError("the host name does not end in a number like zkd-0", hostname, mend)
+        return GivenKey("myid", str(int(ordinal[1]) + 1), f"the host name {hostname}")
+    if name is None:
+        return None
+    text = value_of(environ, name)
+    if not re.fullmatch(r"[0-9]{1,18}", text):
+        mend = "specify the N of this server's server.N entry"
+        raise OperatorError(f"{text!r} is not a valid server ID", name, mend)
+    return GivenKey("myid", str(int(text)), name)
+
+
+def keys_by_name(environ: Mapping[str, str]) -> Iterator[GivenKey]:
+    """Bitnami's ZOO_CFG_KEY, in which an underscore stands for a dot; only known keys."""
+    for name in sorted(environ):
+        key = name.removeprefix("ZOO_CFG_").replace("_", ".")
+        text = " ".join(value_of(environ, name).splitlines())
+        if name.startswith("ZOO_CFG_") and text and (keys.find(key) or is_dynamic(key)):
+            yield GivenKey(key, text, name)
+
+
+def flags(environ: Mapping[str, str], names: Iterable[str] = FLAGS) -> Iterator[GivenKey]:
+    """The -D options of the Java flags that begin with `zookeeper.` or are keys of zkd. With a JAAS
+    file, the others are its properties."""
+    return flags_in((word, name) for name in names for word in value_of(environ, name).split())
+
+
+def flags_in(words: Iterable[tuple[str, str]]) -> Iterator[GivenKey]:
+    """See `flags`. Each word comes with the name of its variable."""
+    found = [GivenKey(m[1], m[2], where) for word, where in words if (m := _FLAG.fullmatch(word))]
+    has_jaas = any(flag.name == JAAS_FILE for flag in found)
+    for flag in found:
+        if flag.name.startswith(keys.PREFIX) or keys.find(flag.name):
+            yield GivenKey(flag.name.removeprefix(keys.PREFIX), flag.text, flag.where)
+        elif has_jaas:
+            yield GivenKey(PROPERTY + flag.name, flag.text, flag.where)
+
+
+def settings(environ: Mapping[str, str], my_id: str = "1") -> list[GivenKey]:
+    """All settings for a generated zoo.cfg, each with the variable that gives it.
+
+    Of two values for a key, ZOO_CFG_EXTRA wins over a variable, and that over a Java flag. Raises
+    OperatorError for a variable that cannot be split; values are checked when the file is read.
+    """
+    usual = DEFAULTS | (BITNAMI_DEFAULTS if value_of(environ, "ZOO_SERVER_ID") else {})
+    defaults = (GivenKey(key, text, DEFAULT) for key, text in usual.items())
+    extra = [*keys_by_name(environ), *_pairs(environ, "ZOO_CFG_EXTRA", "KEY=VALUE")]
+    found = merged([*defaults, *flags(environ), *_single(environ), *_servers(environ), *extra])
+    if "dataLogDir" not in found and _has_log(LOG_VOLUME):
+        found["dataLogDir"] = GivenKey("dataLogDir", str(LOG_VOLUME), DEFAULT)
+    lines = [one.text for name, one in found.items() if re.fullmatch(r"server\.[0-9]+", name)]
+    alone = not lines and "dynamicConfigFile" not in found
+    standalone = found.get("standaloneEnabled")
+    if alone and standalone is not None and standalone.text.lower() == "false":
+        name = f"server.{my_id}"
+        found[name] = GivenKey(name, "localhost:2888:3888", DEFAULT)
+    # As in the official image, members with only a secureClientPort get no port without TLS.
+    has_port = any(";" in line for line in lines) or "secureClientPort" in found
+    if alone or (lines and not has_port):
+        found.setdefault("clientPort", GivenKey("clientPort", CLIENT_PORT, DEFAULT))
+    return list(found.values())
+
+
+def _has_log(volume: Path) -> bool:
+    """Whether an earlier container has its log there. A new log goes into dataDir, because many
+    compose files keep only that volume."""
+    return any(os.path.lexists(volume / name) for name in (LOG_NAME, OLD_LOG_NAME, "version-2"))
+
+
+def merged(given: Iterable[GivenKey]) -> dict[str, GivenKey]:
+    """The last setting of each key, by the name that the table of keys has for it."""
+    found = {}
+    for one in given:
+        key = keys.find(one.name)
+        found[one.name if key is None or key.is_pattern else key.name] = one
+    return found
+
+
+def is_on(environ: Mapping[str, str], name: str) -> bool:
+    """Whether a switch is on. Raises OperatorError for a value that is not a truth value."""
+    text = value_of(environ, name) or "false"
+    if text.lower() not in _TRUTH:
+        raise OperatorError(f"{text!r} is neither true nor false", name, "write true or false")
+    return _TRUTH[text.lower()]
+
+
+def _single(environ: Mapping[str, str]) -> Iterator[GivenKey]:
+    for name, key in KEYS.items():
+        if text := " ".join(value_of(environ, name).splitlines()):
+            if key in _SWITCHES:
+                text = str(is_on(environ, name)).lower()
+            yield GivenKey(key, text, name)
+    if is_on(environ, PROMETHEUS):
+        yield GivenKey("metricsProvider.className", "prometheus", PROMETHEUS)
+        if port := " ".join(value_of(environ, PROMETHEUS_PORT).split()):
+            yield GivenKey("metricsProvider.httpPort", port, PROMETHEUS_PORT)
+
+
+def _pairs(environ: Mapping[str, str], variable: str, form: str) -> Iterator[GivenKey]:
+    for number, word in enumerate(value_of(environ, variable).split(), 1):
+        pair = _PAIR.fullmatch(word)
+        if pair is None:  # the word is not shown: it may be a part of a password
+            mend = (
+                "separate entries with spaces; a value that contains spaces requires a mounted "
+                "zoo.cfg"
+            )
+            raise OperatorError(f"entry {number} is not {form}", variable, mend)
+        yield GivenKey(pair[1], pair[2], variable)
+
+
+def _servers(environ: Mapping[str, str]) -> Iterator[GivenKey]:
+    """The members in the official form, or in Bitnami's, which numbers them by their order."""
+    variable = "ZOO_SERVERS"
+    text = value_of(environ, variable)
+    if "=" in text:
+        given = list(_pairs(environ, variable, "server.N=HOST:2888:3888;2181"))
+    else:
+        words = re.findall(r"[^\s,;]+", text)
+        given = [_numbered(word, number) for number, word in enumerate(words, 1)]
+    seen = set()
+    for one in given:
+        if one.name in seen:
+            raise OperatorError(
+                f"{one.name} appears twice", variable, "give each server its own ID"
+            )
+        seen.add(one.name)
+        yield one
+
+
+def _numbered(word: str, number: int) -> GivenKey:
+    server = _UNNUMBERED.fullmatch(word)
+    if server is None:
+        mend = "write server.1=zk1:2888:3888;2181 server.2=..., or zk1:2888:3888,zk2:2888:3888,..."
+        raise OperatorError(f"{word!r} is not a valid server address", "ZOO_SERVERS", mend)
+    return GivenKey(f"server.{server['id'] or number}", server["line"], "ZOO_SERVERS")

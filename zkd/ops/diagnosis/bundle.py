@@ -1,0 +1,288 @@
+"""Writes a support bundle: a compressed archive that only its owner can read. A part that cannot be
+collected is listed as missing."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import shutil
+import socket
+import stat
+import tarfile
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, replace
+from importlib import metadata
+from itertools import chain, islice
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+from zmq import ZMQError
+
+from zkd import config as configuration
+from zkd.base import installation
+from zkd.base.bus.queries import Part, Statistics
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
+from zkd.base.system import textfiles
+from zkd.base.system.rights import user_name
+from zkd.config import Config, exposures
+from zkd.config.loader import examine
+from zkd.config.redaction import Redactor
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis import log_ends
+from zkd.ops.diagnosis.checkup import file_object, wrong_permissions
+from zkd.ops.diagnosis.requests import rows_of
+from zkd.ops.local.processes import answers_at, folder_of_server
+from zkd.telemetry.logs.event_file import FILE_NAME
+from zkd.telemetry.logs.format import stamp
+from zkd.telemetry.metrics.registry import merge
+from zkd.telemetry.metrics.render import mntr_lines
+from zkd.telemetry.status import four_letter_words
+from zkd.telemetry.status.answers import Gathered
+from zkd.telemetry.status.environment import environment
+from zkd.telemetry.status.events import parse_events
+from zkd.telemetry.status.top import top_lists
+
+WORDS: Final = ("srvr", "conf", "cons", "dirs", "dump", "hash", "isro", "lead", "mntr", "wchs")
+LINES_MAX: Final = 10_000
+"""The most lines in the answer to one word, and in the list of files."""
+KEY_FILE_BYTES: Final = 1 << 20
+LIBRARIES: Final = ("apsw", "pyzmq", "uvloop", "tornado", "cryptography", "kazoo", "zlib-ng")
+_FAULTS: Final = (OSError, OperatorError, ZMQError, LookupError, ValueError)
+"""The last two are for answers of a server that runs another release."""
+README: Final = """\
+A zkd support bundle, written by `zkd doctor bundle`.
+
+It contains no znode data, session passwords or key files. Secret values are shown as ***.
+It does contain znode paths, session IDs, and the addresses and user names of clients.
+`zkd timeline FILE...` merges the events from the bundles of several members.
+"""
+
+
+class Contents:
+    """The texts of a bundle by file name, without secrets, and the parts that are missing."""
+
+    def __init__(self) -> None:
+        self.files: dict[str, str] = {}
+        self.missing: list[str] = []
+        self.redactor = Redactor(thorough=True)
+
+    @contextmanager
+    def part(self, name: str) -> Iterator[None]:
+        """Turn an error in the context into a line of `missing`."""
+        try:
+            yield
+        except _FAULTS as error:
+            self.lacks(name, error.what if isinstance(error, OperatorError) else str(error))
+
+    def lacks(self, name: str, reason: str) -> None:
+        """Note that a part is missing."""
+        self.missing.append(printable(self.redactor.text(f"{name}: {reason}")))
+
+    def add(self, name: str, text: str) -> None:
+        """Add a text file."""
+        self.files[name] = self.redactor.text(text)
+
+    def add_json(self, name: str, value: Any) -> None:
+        """Add a JSON file."""
+        self.files[name] = json.dumps(self.redactor.value(value), indent=1) + "\n"
+
+
+def collect(target: Target, logs: Sequence[Path], wait_s: float) -> Contents:
+    """Collect all that can be read of a server, whether it runs or not. `logs` are more log files.
+
+    Raises OperatorError only if the server is not found, or its CONFIG cannot be read at all.
+    """
+    contents = Contents()
+    config = _add_configuration(contents, *target.source)
+    with contents.part("environment.json"):
+        contents.add_json("environment.json", _environment())
+    if config is None:
+        contents.lacks("all server information", "the configuration has no usable dataDir")
+        _add_log_files(contents, logs)
+        return contents
+    pid = None
+    with contents.part("metrics, four-letter commands, recent requests"):
+        answers = _ask(contents, config, wait_s)
+        pid = next((one["pid"] for one in answers.values() if "pid" in one), None)
+        _add_answers(contents, config, answers)
+    with contents.part(FILE_NAME):
+        _add_timeline(contents, config.data_dir / FILE_NAME)
+    _add_logs(contents, config, pid, logs)
+    with contents.part("files.txt"):
+        contents.add("files.txt", "".join(f"{line}\n" for line in _listing(config)))
+    with contents.part("doctor-files.json"):
+        rows = list(map(file_object, wrong_permissions(config)))
+        contents.add_json("doctor-files.json", {"files": rows})
+    return contents
+
+
+def _add_configuration(
+    contents: Contents, file: Path | None, directories: Mapping[str, str]
+) -> Config | None:
+    """Add the configuration and learn its secrets. With errors, the result has only its
+    directories."""
+    examined = examine(file, directories)
+    raw, redactor = examined.raw, contents.redactor
+    shown = {}
+    if file is None:
+        contents.lacks(
+            "configuration",
+            "no CONFIG was specified, so its secrets cannot be redacted from the other files",
+        )
+    else:
+        dynamic = [Path(raw["dynamicConfigFile"])] if raw.get("dynamicConfigFile") else []
+        dynamic += sorted(file.parent.glob(f"{file.name}.dynamic*"))[-3:]
+        for path in dict.fromkeys([file, *dynamic]):
+            with contents.part(f"config/{path.name}"):
+                shown[f"config/{path.name}"] = redactor.configuration(path.read_bytes())
+    config = examined.config
+    if config is None and raw.get("dataDir"):
+        usable = {key: raw[key] for key in _STILL_USABLE if raw.get(key)}
+        with suppress(OperatorError):
+            config = configuration.load(None, usable)
+            config = replace(config, source=file)
+    if config is not None:
+        _learn_key_files(redactor, config)
+    for name, text in shown.items():
+        contents.add(name, text)
+    contents.add_json("config/findings.json", [asdict(one) for one in examined.findings])
+    return config
+
+
+_STILL_USABLE: Final = ("dataDir", "dataLogDir", "log.config", "runtime.dir", "name")
+
+
+def _learn_key_files(redactor: Redactor, config: Config) -> None:
+    """Read the files with secrets, which are never part of a bundle themselves."""
+    for path in (*exposures.key_files(config), config.data_dir / "session.key"):
+        with suppress(OSError):
+            if path.is_file() and path.stat().st_size <= KEY_FILE_BYTES:
+                is_jaas = path == config.login_config
+                learn = redactor.learn_jaas if is_jaas else redactor.learn_file
+                learn(textfiles.decode(path.read_bytes()))
+
+
+def _environment() -> dict[str, Any]:
+    """Versions and machine. The variables of the environment are left out: they hold secrets."""
+    found: dict[str, Any] = {"time": stamp(time.time()), **dict(environment(wait_s=2))}
+    found |= {"compiled": installation.plain() is None, "cpus": os.cpu_count()}
+    found["load"] = os.getloadavg()
+    for name in LIBRARIES:
+        with suppress(metadata.PackageNotFoundError):
+            found[f"library.{name}"] = metadata.version(name)
+    for name in ("cpu", "io", "memory"):
+        with suppress(OSError):
+            found[f"pressure.{name}"] = Path("/proc/pressure", name).read_text().splitlines()
+    return found
+
+
+def _ask(contents: Contents, config: Config, wait_s: float) -> dict[str, dict[str, Any]]:
+    parts = set[Part](["requests"]).union(*map(four_letter_words.parts, WORDS))
+    answers, silent = answers_at(folder_of_server(config), Statistics(parts), wait_s)
+    for name in silent:
+        contents.lacks(f"the statistics of the {name} process", f"no response within {wait_s:g} s")
+    return answers
+
+
+def _add_answers(contents: Contents, config: Config, answers: dict[str, dict[str, Any]]) -> None:
+    if not answers:
+        return
+    dumps = [one["metrics"] for one in answers.values() if "metrics" in one]
+    contents.add("metrics.txt", mntr_lines(merge(dumps)))
+    contents.add_json("top.json", asdict(top_lists(dumps)))
+    frontends = {name: one for name, one in answers.items() if name.startswith("frontend")}
+    with contents.part("requests.json"):
+        rows = rows_of(frontends, lambda reason: contents.lacks("requests.json", reason))
+        contents.add_json("requests.json", {"requests": list(map(asdict, rows))})
+    gathered = Gathered.of(answers, max((int(name.split()[1]) for name in frontends), default=1))
+    for word in WORDS:
+        with contents.part(f"words/{word}.txt"):
+            answer = four_letter_words.render(word, gathered, config, lines_max=LINES_MAX)
+            contents.add(f"words/{word}.txt", answer.decode())
+
+
+def _add_timeline(contents: Contents, path: Path) -> None:
+    lines = []
+    for line in path.read_bytes().splitlines():
+        with suppress(ValueError, KeyError, TypeError):
+            entry = json.loads(line)
+            entry["fields"] = contents.redactor.value(entry["fields"])
+            lines.append(json.dumps(entry, separators=(",", ":")) + "\n")
+    contents.files[FILE_NAME] = "".join(lines)
+    events = parse_events(contents.files[FILE_NAME].encode())
+    contents.files["timeline.txt"] = "".join(
+        f"{stamp(one.time_ms / 1000)} {one.severity:<7} {one.kind:<8} {one.text}\n"
+        for one in events
+    )
+
+
+def _add_logs(contents: Contents, config: Config, pid: int | None, more: Sequence[Path]) -> None:
+    paths = [*log_ends.log_files(config, pid), *more]
+    _add_log_files(contents, paths)
+    if unit := log_ends.unit_of(config, pid):
+        with contents.part("logs/journal.txt"):
+            contents.add("logs/journal.txt", log_ends.end_of_journal(unit))
+    elif not paths:
+        contents.lacks(
+            "logs", "the server has no log file and no service; specify a file with --log"
+        )
+
+
+def _add_log_files(contents: Contents, paths: Sequence[Path]) -> None:
+    for number, path in enumerate(dict.fromkeys(path.resolve() for path in paths), 1):
+        with contents.part(f"logs/{number}-{path.name}"):
+            contents.add(f"logs/{number}-{path.name}", log_ends.end_of_file(path))
+
+
+def _listing(config: Config) -> Iterator[str]:
+    """Mode, owner, size and time of the server's files, and the room on their disks."""
+    for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
+        disk = shutil.disk_usage(folder)
+        yield f"{printable(str(folder))}: {disk.free} of {disk.total} bytes are free"
+        for path in sorted(islice(chain(folder.iterdir(), folder.glob("*/**/*")), LINES_MAX)):
+            with suppress(FileNotFoundError):  # a running server has removed it
+                found = path.lstat()
+                head = f"{stat.filemode(found.st_mode)} {user_name(found.st_uid)}"
+                name = printable(str(path.relative_to(folder)))
+                yield f"{head} {found.st_size:>13} {stamp(found.st_mtime)} {name}"
+
+
+def write_bundle(
+    file: Path | None, target: Target, logs: Sequence[Path], wait_s: float
+) -> tuple[Path, list[str], list[str]]:
+    """Write a new bundle, by default zkd-HOST-TIME.tar.gz. Return its path, the names of its parts,
+    and what is missing. Raises OperatorError."""
+    name = f"zkd-{socket.gethostname()}-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}"
+    file = file or Path(f"{name}.tar.gz")
+    with _create(file) as output:
+        try:
+            contents = collect(target, logs, wait_s)
+            missing = "".join(f"- {line}\n" for line in contents.missing) or "- nothing\n"
+            files = {"README.txt": f"{README}\nMissing:\n{missing}", **contents.files}
+            _pack(output, name, files)
+        except BaseException:
+            file.unlink()
+            raise
+    return file, [*files], contents.missing
+
+
+def _create(file: Path) -> BinaryIO:
+    try:
+        return os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")
+    except OSError as error:
+        what = f"the bundle cannot be created: {error.strerror}"
+        raise OperatorError(what, str(file), "specify the name of a new file") from None
+
+
+def _pack(output: BinaryIO, folder: str, files: Mapping[str, str]) -> None:
+    with tarfile.open(fileobj=output, mode="w:gz", compresslevel=6) as archive:
+        for name, text in files.items():
+            data = text.encode("utf-8", "backslashreplace")
+            member = tarfile.TarInfo(f"{folder}/{name}")
+            member.size, member.mode, member.mtime = len(data), 0o600, int(time.time())
+            archive.addfile(member, io.BytesIO(data))
+    output.flush()

@@ -1,0 +1,218 @@
+"""The recent requests of a running server, merged with its transaction log.
+
+Each front-end keeps all requests under light load, a sample under heavy load, and always all with
+messageTracker.Enabled. The transaction log provides the result of a write. For a path or a session
+the log is also searched, because it contains the writes of all members' clients.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from zkd.base.bus.queries import Statistics
+from zkd.base.jute.names import OP_LABELS, ZNODE_WRITES, op_name
+from zkd.base.jute.protocol import Op
+from zkd.base.units import hexadecimal
+from zkd.ops.diagnosis.transactions import Transaction, newest
+from zkd.ops.local.processes import ask_at
+from zkd.storage.errors import LogCorrupt
+from zkd.storage.treefile.schema import unsigned
+from zkd.telemetry.logs.format import stamp
+from zkd.tree.paths import is_below
+
+WRITES: Final = frozenset(OP_LABELS[op] for op in (*ZNODE_WRITES, Op.MULTI, Op.CLOSE_SESSION))
+CLOCKS_S: Final = 60.0
+"""How far the times of a request and of its transaction may differ: two servers' clocks."""
+
+
+@dataclass(frozen=True, slots=True)
+class RequestRow:
+    """One request. `together`: requests that came with it, and were answered with it in `ms`.
+
+    `op` is the label of the operation, `operation` its name.
+    `ms` is 0 where only the log has the request. `zxid` and `result` are empty for a read, and for
+    a write that the log no longer has. `operations` are the parts of a multi, the znodes that the
+    end of a session deletes, or the one operation of another write; `path` is the path of one.
+    """
+
+    time: str
+    client: str
+    session: str
+    op: str
+    operation: str
+    path: str
+    bytes: int
+    together: int
+    ms: float
+    zxid: str = ""
+    result: str = ""
+    operations: tuple[dict[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class SortedRow:
+    """A row with the values by which it is sorted, and matched with its transaction."""
+
+    at: float
+    session: int
+    xid: int
+    row: RequestRow
+
+
+def last_requests(
+    sockets: Path, count: int, session: int | None, below: str | None, warn: Callable[[str], None]
+) -> list[RequestRow]:
+    """Return the last `count` requests of the server with this socket directory, the oldest first.
+
+    `session` and `below` select requests. `warn` is called if the log cannot be read. Raises
+    OperatorError.
+    """
+    answers = ask_at(sockets, ("frontend",), Statistics(["requests"]))
+    found = _with_log(answers, session, below, count, warn)
+    found = sorted((one for one in found if _wanted(one, session, below)), key=lambda one: one.at)
+    if below is not None:
+        found = _half_writes(found, count)
+    return [_with_path(row, below) for row in _with_clients(sockets, found[-count:])]
+
+
+def rows_of(
+    answers: Mapping[str, Mapping[str, Any]], warn: Callable[[str], None]
+) -> list[RequestRow]:
+    """Return all requests in the answers of front-ends, the oldest first."""
+    found = _with_log(answers, None, None, 0, warn)
+    return [one.row for one in sorted(found, key=lambda one: one.at)]
+
+
+def _found(seen: tuple[Any, ...]) -> SortedRow:
+    """Return the row of a request in a front-end's answer (frontend/request_metrics.py)."""
+    at, address, port, session, op, path, size, together, ms, *more = seen
+    xid, parts = more or (0, ())
+    row = RequestRow(
+        stamp(at), f"{address}:{port}", hexadecimal(session), op, op_name(op), path, size,
+        together, round(ms, 3), operations=_operations(parts),
+    )  # fmt: skip
+    return SortedRow(at, session, xid, row)
+
+
+def _operations(parts: Iterable[tuple[str, str]]) -> tuple[dict[str, str], ...]:
+    return tuple({"op": op, "operation": op_name(op), "path": path} for op, path in parts)
+
+
+def _with_log(
+    answers: Mapping[str, Mapping[str, Any]],
+    session: int | None,
+    below: str | None,
+    count: int,
+    warn: Callable[[str], None],
+) -> list[SortedRow]:
+    """Return the requests in the answers with the zxids and results of writes, and the wanted
+    writes that only the log has."""
+    found = [_found(seen) for answer in answers.values() for seen in answer["requests"]]
+    answer = next(iter(answers.values()), {})
+    if "log_dir" not in answer:  # the server runs an older version
+        return found
+    log = newest(Path(answer["log_dir"]), answer["applied"], below)
+    try:
+        return _merged(found, log, session, below, count)
+    except (OSError, apsw.Error, LogCorrupt) as error:
+        warn(f"the transaction log cannot be read, so writes are missing: {error}")
+        return found
+
+
+def _merged(
+    found: list[SortedRow],
+    log: Iterable[Transaction],
+    session: int | None,
+    below: str | None,
+    count: int,
+) -> list[SortedRow]:
+    """Merge the requests with `log`, which has the newest transaction first. The log is read as far
+    back as the requests reach. For a path or a session it is read until `count` writes are found.
+    """
+    merged = list(found)
+    places: dict[tuple[int, int], list[int]] = {}
+    for place, one in enumerate(found):
+        if one.row.op in WRITES:
+            places.setdefault((one.session, one.xid), []).append(place)
+    oldest = min((one.at for one in found), default=math.inf) - CLOCKS_S
+    search = session is not None or below is not None
+    only_logged: list[SortedRow] = []
+    for txn in log:
+        time_s, key = txn.header.time_ms / 1000, (txn.header.session, txn.header.cxid)
+        if time_s < oldest and (not search or len(only_logged) >= count):
+            break  # what is older would not be shown
+        # Some clients count their xids from the beginning again after each reconnection.
+        same = places.get(key, ())
+        place = min(same, key=lambda one: abs(found[one].at - time_s), default=-1)
+        if place >= 0 and abs(found[place].at - time_s) < CLOCKS_S:
+            places[key].remove(place)
+            merged[place] = replace(found[place], row=_ended(found[place].row, txn))
+        elif search and txn.changes:
+            logged = _only_logged(txn)
+            if _wanted(logged, session, below):
+                only_logged.append(logged)
+    return merged + only_logged
+
+
+def _ended(row: RequestRow, txn: Transaction) -> RequestRow:
+    """Return the row of a write with what its transaction says."""
+    parts = ((OP_LABELS[one.type], one.path) for one in txn.changes)
+    operations = _operations(parts) or row.operations
+    path = row.path or (operations[0]["path"] if operations else "")
+    zxid = hex(txn.header.zxid)
+    return replace(row, path=path, zxid=zxid, result=txn.result, operations=operations)
+
+
+def _only_logged(txn: Transaction) -> SortedRow:
+    """Return the row of a write that no front-end remembers."""
+    header, at = txn.header, txn.header.time_ms / 1000
+    row = RequestRow(stamp(at), "", hex(txn.session), txn.label, txn.op, "", txn.size, 1, 0.0)
+    return SortedRow(at, header.session, header.cxid, _ended(row, txn))
+
+
+def _wanted(one: SortedRow, session: int | None, below: str | None) -> bool:
+    if session is not None and unsigned(one.session) != session:
+        return False
+    return below is None or any(is_below(path, below) for path in _paths(one.row))
+
+
+def _paths(row: RequestRow) -> Iterator[str]:
+    yield row.path
+    yield from (one["path"] for one in row.operations)
+
+
+def _half_writes(found: list[SortedRow], count: int) -> list[SortedRow]:
+    """Return the last `count` rows, at least half of them writes if there are enough writes. A
+    znode that is read all the time was changed long before its last reads."""
+    writes = [one for one in found if one.row.zxid][-((count + 1) // 2) :]
+    others = [one for one in found if one not in writes]
+    chosen = writes + others[max(0, len(others) - count + len(writes)) :]
+    return sorted(chosen, key=lambda one: one.at)
+
+
+def _with_path(row: RequestRow, below: str | None) -> RequestRow:
+    """Return the row with the path that was asked for, or with its first path below that."""
+    if below is None:
+        return row
+    paths = [path for path in _paths(row) if is_below(path, below)]
+    return replace(row, path=below if below in paths else paths[0])
+
+
+def _with_clients(sockets: Path, found: list[SortedRow]) -> list[RequestRow]:
+    """Return the rows with the addresses of clients that the front-ends remember."""
+    unknown = {one.session for one in found if not one.row.client and one.session}
+    known: dict[int, tuple[str, int]] = {}
+    if unknown:
+        query = Statistics(clients=sorted(unknown))
+        for answer in ask_at(sockets, ("frontend",), query).values():
+            known |= answer.get("clients", {})
+    clients = {session: f"{host}:{port}" for session, (host, port) in known.items()}
+    return [
+        replace(one.row, client=one.row.client or clients.get(one.session, "")) for one in found
+    ]

@@ -1,0 +1,185 @@
+"""Compares the trees of an ensemble's members, using the four-letter command `hash` or `info`.
+
+Every transaction carries the digest of the leader's tree, and every member compares it with its own
+digest. `info` reports the number of mismatches. Members that follow the same leader and have no
+mismatches have equal trees at every zxid that all of them have reached.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.ops.client.access import Access, session
+from zkd.ops.client.addresses import address_of, joined
+from zkd.ops.client.own_answers import knows_info
+from zkd.ops.client.tls import Tls
+from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, values_in
+from zkd.storage.treefile.schema import unsigned
+
+KEPT_EVERY: Final = 128
+"""Every server keeps the digest of the tree at the zxids that are multiples of this."""
+
+
+class PortsUnknown(OperatorError):
+    """A CONFIG does not say at which client ports the other members are."""
+
+
+@dataclass(slots=True)
+class Digests:
+    """The digests that one server has of its tree. `at`: the digest by zxid."""
+
+    server: str
+    at: dict[int, int] = field(default_factory=dict)
+    error: str | None = None
+    refused: bool = False
+    """Whether the server does not allow `hash` from here."""
+
+
+def digests_of(server: str, timeout_s: float, tls: Tls | None = None) -> Digests:
+    """Ask one server, by the word `hash`; whatever goes wrong is in the result."""
+    found = Digests(server)
+    try:
+        text = ask(*address_of(server), "hash", timeout_s, tls)
+    except OSError as error:
+        found.error = str(error.strerror or error)
+        return found
+    if REFUSED in text:
+        found.error = "`hash` is not in its 4lw.commands.whitelist"
+        found.refused = True
+    elif NOT_SERVING in text:
+        found.error = "it is not serving clients"
+    else:
+        digests = values_in(text, ":").items()
+        found.at = {int(zxid, 16): unsigned(int(digest)) for zxid, digest in digests}
+    return found
+
+
+def servers_of(access: Access) -> list[str]:
+    """Return the servers to compare: the given addresses, or all members that a CONFIG names.
+
+    Raises OperatorError."""
+    if access.config is None or not access.config.servers:
+        return access.addresses
+    own = address_of(access.hosts)[1]
+    found = []
+    for line in access.config.servers.values():
+        client = line.client_endpoint(secure=access.secure)
+        host, port = (client.host, client.port) if client else (line.addresses[0].host, own)
+        found.append(joined(host, port))
+        access.expect(found[-1], line)
+    if len(set(found)) < len(found):  # several on one machine, none of which says its port
+        what = "the server lines do not include the client ports of all members"
+        raise PortsUnknown(what, access.server, "specify the addresses: HOST:PORT,HOST:PORT")
+    return found
+
+
+def newest_common(found: list[Digests]) -> int | None:
+    """Return the last zxid at which all these servers know their digest."""
+    known = set.intersection(*(set(one.at) for one in found)) if found else set()
+    return max(known, default=None)
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    """One server's own comparison with its leader. `leader`: the ensemble ID and the leader's
+    number; None for a standalone server."""
+
+    server: str
+    error: str | None = None
+    zxid: int = 0
+    mismatches: int = 0
+    leader: tuple[str, str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """The result for all servers, from their `digests` or else from their `checks`. `equal` is None
+    if the result is unknown. `zxid` is None if no trees could be compared."""
+
+    equal: bool | None
+    zxid: int | None
+    digests: Sequence[Digests] = ()
+    checks: Sequence[Check] = ()
+
+    def as_object(self) -> dict[str, object]:
+        """Return the object of `zkd doctor digest --json`."""
+        zxid = self.zxid
+        servers: list[dict[str, object]] = [
+            {"server": one.server, "digest": None, "error": one.error, "mismatches": one.mismatches}
+            for one in self.checks
+        ]
+        for one in self.digests:
+            digest = None if zxid is None or one.error else f"{one.at[zxid]:016x}"
+            servers.append({"server": one.server, "digest": digest, "error": one.error})
+        alike = zxid is not None and self.equal is not False
+        return {"zxid": None if zxid is None else hex(zxid), "alike": alike, "servers": servers}
+
+
+def compare_trees(access: Access, servers: Sequence[str], *, advance: bool = False) -> Comparison:
+    """Ask the servers and compare their trees. With `advance`, make transactions if the servers
+    have no digest at a common zxid."""
+    timeout_s, tls = access.timeout_s, access.context()
+    with ThreadPoolExecutor(len(servers)) as pool:
+
+        def look() -> list[Digests]:
+            return list(pool.map(lambda server: digests_of(server, timeout_s, tls), servers))
+
+        found = look()
+        if any(one.refused for one in found):
+            checks = list(pool.map(lambda server: _check(server, timeout_s, tls), servers))
+            if zxids := [one.zxid for one in checks if not one.error]:
+                equal = verdict(checks)
+                return Comparison(equal, None if equal is None else min(zxids), checks=checks)
+        if advance and newest_common(found) is None and not any(one.error for one in found):
+            for _ in range(KEPT_EVERY // 2 + 1):
+                with session(servers[0], access):  # two transactions that change no znode
+                    pass
+            end = time.monotonic() + timeout_s
+            while newest_common(found := look()) is None and time.monotonic() < end:
+                time.sleep(0.1)
+    answered = [one for one in found if not one.error]
+    zxid = newest_common(answered)
+    if zxid is not None and len({one.at[zxid] for one in answered}) > 1:
+        return Comparison(False, zxid, found)
+    return Comparison(True if zxid is not None and answered == found else None, zxid, found)
+
+
+def verdict(checks: Sequence[Check]) -> bool | None:
+    """Whether the trees are equal; None if that is unknown."""
+    if any(one.mismatches for one in checks):
+        return False
+    if any(one.error for one in checks):
+        return None
+    leaders = {one.leader for one in checks}
+    return True if len(checks) == 1 or (len(leaders) == 1 and None not in leaders) else None
+
+
+def _check(server: str, timeout_s: float, tls: Tls | None) -> Check:
+    try:
+        srvr = ask(*address_of(server), "srvr", timeout_s, tls)
+        info = ask(*address_of(server), "info", timeout_s, tls) if knows_info(srvr) else ""
+    except OSError as error:
+        return Check(server, str(error.strerror or error))
+    if NOT_SERVING in srvr + info:
+        return Check(server, "it is not serving clients")
+    values = values_in(info)
+    if "zk_zkd_zxid" not in values:
+        return Check(
+            server,
+            "4lw.commands.whitelist must allow `hash` on all servers, or `info` on all servers",
+        )
+    if "zk_zkd_tree_mismatches" not in values:
+        return Check(server, "it keeps no digest (digest.enabled)")
+    leader = values.get("zk_zkd_ensemble_id", ""), values.get("zk_zkd_leader_id", "")
+    return Check(
+        server,
+        None,
+        int(values["zk_zkd_zxid"], 16),
+        int(values["zk_zkd_tree_mismatches"]),
+        leader if all(leader) else None,
+    )

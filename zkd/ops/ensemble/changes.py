@@ -1,0 +1,287 @@
+"""Computes an ensemble's next configuration when servers join, leave or change role. Pure.
+
+A mistake is a ValueError with a sentence. `refusals` says why running servers could not bear the
+change.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, replace
+
+from zkd.config.reconfiguration import next_configuration
+from zkd.config.servers import PARTICIPANT, Endpoint, Membership, ServerLine, parse_server
+from zkd.ops.ensemble.strength import strength_of
+from zkd.zab.quorum import verifier_of
+
+_PORT_AS_ROLE = re.compile(r":\d+:\d+(:)\d+$")
+"""At the end of a line: three ports with colons."""
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """The group and the weight of a new voter, for an ensemble that has groups."""
+
+    group: int | None = None
+    weight: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class MembershipChange:
+    """`joining` also has the new lines of members that stay. `successor`: a server on another host
+    that shall get the number of the one that leaves, and its place in groups."""
+
+    before: Membership
+    after: Membership
+    joining: tuple[ServerLine, ...] = ()
+    leaving: tuple[int, ...] = ()
+    successor: tuple[ServerLine, Place] | None = None
+
+    def request(self) -> tuple[str | None, str | None, str | None]:
+        """What `reconfig` takes: servers that join, that leave, or all lines."""
+        if _needs_all_lines(self.before, self.joining):
+            return None, None, _lines(self.after)
+        joining = ",".join(
+            f"server.{line.id}={self.after.servers[line.id]}" for line in self.joining
+        )
+        return joining or None, ",".join(map(str, self.leaving)) or None, None
+
+
+def _needs_all_lines(before: Membership, joining: Iterable[ServerLine]) -> bool:
+    """`reconfig` takes single lines only without groups, and only with a port without TLS."""
+    return bool(before.groups or before.weights) or any(line.client is None for line in joining)
+
+
+def as_listed(line: ServerLine, members: Membership) -> ServerLine:
+    """A new line as it goes into the list: with a TLS port only if a present line has one, because
+    Apache ZooKeeper before 3.10 cannot read such lines. A new server that names no client
+    port gets that line's TLS port."""
+    present = next(
+        (one.secure_client for one in members.servers.values() if one.secure_client), None
+    )
+    if present is None:
+        return replace(line, secure_client=None)
+    if line.secure_client is not None:
+        return line
+    is_tls_only = line.client is None and line.id not in members.servers
+    return replace(line, secure_client=Endpoint("0.0.0.0", present.port)) if is_tls_only else line
+
+
+def _lines(membership: Membership) -> str:
+    return ",".join(membership.text().split("\n")[:-1])
+
+
+def read_line(text: str, client_port: int | None, sid: int | None = None) -> ServerLine:
+    """`4=host:port:port[:role][;port]`, also with `server.` before it; the number may be missing if
+    `sid` is given. Without a client port it gets `client_port`, the others' port without TLS."""
+    head, equals, value = text.partition("=")
+    if not equals:
+        if sid is None:
+            raise ValueError(f"'{text}' has no server ID: use N=HOST:QUORUM_PORT:ELECTION_PORT")
+        head, value = str(sid), text
+    number = head.strip().removeprefix("server.")
+    if not (number.isascii() and number.isdigit()) or int(number) > 255:
+        raise ValueError(f"'{number}' is not a server ID (0 to 255)")
+    if wrong := _PORT_AS_ROLE.search(value):
+        right = f"{value[: wrong.start(1)]};{value[wrong.end(1) :]}"
+        raise ValueError(f"unexpected semicolon before the client port: '{right}'")
+    line = parse_server(int(number), value.strip())
+    return with_client_port(line, client_port)
+
+
+def with_client_port(line: ServerLine, port: int | None) -> ServerLine:
+    """The line, with this port without TLS if it names no client port."""
+    if port is None or line.serves_clients:
+        return line
+    return replace(line, client=Endpoint("0.0.0.0", port))
+
+
+def add(before: Membership, lines: Sequence[ServerLine], place: Place) -> MembershipChange:
+    """Return the change by which new members join."""
+    _once([line.id for line in lines])
+    for line in lines:
+        if line.id in before.servers:
+            raise ValueError(
+                f"server {line.id} already exists ({before.servers[line.id]}): choose another ID, "
+                f"or use `zkd ensemble replace {line.id}`"
+            )
+    return _change(before, lines, (), place)
+
+
+def remove(before: Membership, sids: Sequence[int]) -> MembershipChange:
+    """Return the change by which members leave."""
+    _once(sids)
+    for sid in sids:
+        _known(before, sid)
+    return _change(before, (), sids, Place())
+
+
+def substitute(before: Membership, sid: int, line: ServerLine, place: Place) -> MembershipChange:
+    """Another server in the place of a member or, with the number of this one, its new ports."""
+    old = _known(before, sid)
+    if moves(before, sid, line):
+        raise ValueError(
+            f"a server on another host can use the ID {sid} only after server {sid} has been "
+            "removed: add --write FILE, or give the new server a different ID"
+        )
+    if line.id != sid and line.id in before.servers:
+        raise ValueError(f"server {line.id} already exists: {before.servers[line.id]}")
+    if str(line) == str(old):
+        raise ValueError(
+            f"the server.{sid} line would not change. A new machine with the same host name and "
+            "server ID needs no reconfiguration: just start it"
+        )
+    return _change(before, [line], () if line.id == sid else (sid,), _place_of(before, sid, place))
+
+
+def moves(before: Membership, sid: int, line: ServerLine) -> bool:
+    """Whether this line would take the number of a member to another host."""
+    return line.id == sid and _hosts(line) != _hosts(_known(before, sid))
+
+
+def vacate(before: Membership, sid: int, line: ServerLine, place: Place) -> MembershipChange:
+    """A member that is lost leaves, so that a server on another host can get its number.
+
+    Before that the new one could not start: it would take over the old line from the others. And
+    while it is empty it must not be counted as the one that has acknowledged transactions.
+    """
+    left = remove(before, [sid])
+    place = _place_of(before, sid, place)
+    add(left.after, [line], place)  # raises for a line that could not join afterwards
+    return replace(left, successor=(line, place))
+
+
+def _place_of(before: Membership, sid: int, place: Place) -> Place:
+    """The place of a member for the one that replaces it, unless another one is given."""
+    if place.group is not None:
+        return place
+    group = next((gid for gid, ids in before.groups.items() if sid in ids), None)
+    return Place(group, before.weights.get(sid) if place.weight is None else place.weight)
+
+
+def _hosts(line: ServerLine) -> set[str]:
+    return {address.host for address in line.addresses}
+
+
+def give_role(
+    before: Membership, sid: int, role: str, client_port: int | None, place: Place = Place()
+) -> MembershipChange:
+    """Return the change by which a member gets or loses its vote."""
+    line = _known(before, sid)
+    if line.role == role:
+        raise ValueError(
+            f"server {sid} is already {'a voter' if role == PARTICIPANT else 'an observer'}"
+        )
+    return _change(before, [with_client_port(replace(line, role=role), client_port)], (), place)
+
+
+def _once(sids: Sequence[int]) -> None:
+    for sid in sids:
+        if sids.count(sid) > 1:
+            raise ValueError(f"server {sid} is specified twice")
+
+
+def _known(before: Membership, sid: int) -> ServerLine:
+    if sid not in before.servers:
+        known = ", ".join(map(str, sorted(before.servers)))
+        raise ValueError(f"there is no server {sid}: the members are {known}")
+    return before.servers[sid]
+
+
+def _change(
+    before: Membership, joining: Sequence[ServerLine], leaving: Sequence[int], place: Place
+) -> MembershipChange:
+    for line in joining:
+        _check_ports(line)
+    listed = [as_listed(line, before) for line in joining]
+    lines = names = None
+    if before.groups or before.weights:
+        lines = _lines(_with_groups(before, listed, leaving, place))
+    elif place != Place():
+        raise ValueError("this ensemble has no groups: omit --group and --weight")
+    elif _needs_all_lines(before, joining):
+        servers = {sid: line for sid, line in before.servers.items() if sid not in leaving}
+        lines = _lines(Membership(servers | {line.id: line for line in listed}))
+    else:
+        names = ",".join(f"server.{line.id}={line}" for line in listed)
+    gone = ",".join(map(str, leaving))
+    after = next_configuration(before, names, gone, lines, 0, standalone_enabled=False)
+    return MembershipChange(before, after, tuple(joining), tuple(leaving))
+
+
+def _check_ports(line: ServerLine) -> None:
+    clients = {one.port for one in (line.client, line.secure_client) if one is not None}
+    for address in line.addresses:
+        if shared := clients & {address.quorum_port, address.election_port}:
+            raise ValueError(
+                f"server {line.id} uses port {min(shared)} both for clients and for other servers"
+            )
+
+
+def _with_groups(
+    before: Membership, joining: Iterable[ServerLine], leaving: Collection[int], place: Place
+) -> Membership:
+    """The lines with groups in which all voters are, and nobody else."""
+    servers = {sid: line for sid, line in before.servers.items() if sid not in leaving}
+    groups = {gid: list(ids) for gid, ids in before.groups.items()}
+    weights = dict(before.weights)
+    for line in joining:
+        servers[line.id] = line
+        if line.role == PARTICIPANT and not any(line.id in ids for ids in groups.values()):
+            if place.group is None:
+                known = ", ".join(map(str, sorted(groups)))
+                raise ValueError(f"specify --group for server {line.id}: the groups are {known}")
+            groups.setdefault(place.group, []).append(line.id)
+        if place.weight is not None:
+            weights[line.id] = place.weight
+    voters = {sid for sid, line in servers.items() if line.role == PARTICIPANT}
+    kept = {gid: tuple(sid for sid in ids if sid in voters) for gid, ids in groups.items()}
+    return Membership(
+        dict(sorted(servers.items())),
+        {gid: ids for gid, ids in sorted(kept.items()) if ids},
+        {sid: weight for sid, weight in weights.items() if sid in voters},
+    )
+
+
+def refusals(
+    change: MembershipChange, running: AbstractSet[int], unasked: AbstractSet[int] = frozenset()
+) -> Iterator[str]:
+    """Why a change would lose the quorum, each reason a sentence with the way out. `running`: the
+    servers, new ones too, that serve and are up to date. `unasked`: the members whose client
+    address is unknown."""
+    before, after = verifier_of(change.before), verifier_of(change.after)
+    gone, left = before.voters - after.voters, before.voters & after.voters
+    if len(gone) > 1 and not before.contains_quorum(left):
+        yield (
+            f"{len(gone)} of {len(before.voters)} voters would be removed at once, and the rest "
+            "are not a quorum: change one at a time"
+        )
+    if after.contains_quorum(running & after.voters):
+        return
+    if after.contains_quorum((running | unasked) & after.voters):
+        unknown = ", ".join(map(str, sorted(after.voters & unasked)))
+        yield (
+            "cannot tell whether the new voters have a quorum, because the client ports of these "
+            f"servers are unknown: {unknown}. Specify the addresses of all members with -s"
+        )
+    else:
+        missing = ", ".join(map(str, sorted(after.voters - running - unasked)))
+        yield (
+            "the new voters would have no quorum, because these servers are not serving or not up "
+            f"to date: {missing}. Start or remove them first"
+        )
+
+
+def remarks(change: MembershipChange) -> Iterator[str]:
+    """Yield a warning for a change that is allowed but may not be intended."""
+    if change.successor is not None:
+        sid = change.successor[0].id
+        yield f"server {sid} is already down, so removing it does not reduce fault tolerance"
+        return
+    before, after = strength_of(change.before), strength_of(change.after)
+    if after.spare < before.spare:
+        yield f"fault tolerance drops from {before.spare} to {after.spare}"
+    elif after.voters > before.voters and after.spare == before.spare:
+        yield f"{after.voters} voters tolerate no more failures than {before.voters}; add one more"

@@ -1,0 +1,183 @@
+"""Checks whether a server is ready to join an ensemble or to move to another address.
+
+It has to run already, as a learner without a vote, and to have what the leader has. Its quorum port
+opens only when it leads; its election port is open.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+from zkd.base.system import network
+from zkd.base.units import plural
+from zkd.config.servers import PeerAddress, ServerLine
+from zkd.ops.client.access import Access
+from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.survey import asked_alone
+
+OPEN, CLOSED, SILENT = "open", "closed", "no answer"
+TAKES_OVER, NO_LEADER = "it takes over the leader's data", "no leader"
+"""How reasons begin that a server of zkd gives (zkd/telemetry/status/four_letter_words.py)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reached:
+    """What this machine sees of one address of a server. `unknown`: why the name has no address."""
+
+    address: PeerAddress
+    election: str = SILENT
+    quorum: str = SILENT
+    unknown: str = ""
+
+
+@dataclass(slots=True)
+class Joiner:
+    """A joining server: its future line, its answer on the client port, and its other ports."""
+
+    line: ServerLine
+    member: Member
+    reached: list[Reached] = field(default_factory=list)
+
+    @property
+    def ready(self) -> bool:
+        return not list(faults(self))
+
+    def as_object(self) -> dict[str, Any]:
+        return {
+            "id": self.line.id,
+            "line": str(self.line),
+            "server": self.member.status.server,
+            "mode": self.member.mode or None,
+            "lag": self.member.lag,
+            "ports": [
+                {
+                    "host": one.address.host,
+                    "election_port": one.address.election_port,
+                    "election": one.election,
+                    "quorum_port": one.address.quorum_port,
+                    "quorum": one.quorum,
+                }
+                for one in self.reached
+            ],
+            "faults": list(faults(self)),
+        }
+
+
+def faults(joiner: Joiner) -> Iterator[str]:
+    """Yield the reasons why a server cannot join, each with its remedy. Pure."""
+    number, member = joiner.line.id, joiner.member
+    for one in joiner.reached:
+        if one.unknown:
+            yield f"cannot resolve {one.address.host}: {one.unknown}"
+        elif one.election != OPEN:
+            yield _no_election_port(number, one)
+        elif one.quorum == OPEN and member.mode != "leader":
+            yield (
+                f"port {one.address.quorum_port} of {one.address.host} is open, but a quorum port "
+                f"is open only on the leader: specify the quorum port of server {number} first, "
+                "then its election port"
+            )
+    if any(one.unknown for one in joiner.reached):
+        return
+    if not member.status.serving:
+        yield _does_not_serve(joiner)
+    elif member.lag:
+        lag = plural(member.lag, "transaction")
+        yield f"server {number} is {lag} behind the leader: try again later"
+
+
+def still_there(old: ServerLine, timeout_s: float) -> Iterator[str]:
+    """Yield a refusal if a member still runs whose number another server is to get."""
+    for address in old.addresses:
+        if reach(address, timeout_s).election == OPEN:
+            yield (
+                f"server {old.id} is still running: port {address.election_port} of {address.host} "
+                "is open. Stop it permanently first, because two servers with the same ID "
+                "interfere with each other"
+            )
+
+
+def _does_not_serve(joiner: Joiner) -> str:
+    number, member = joiner.line.id, joiner.member
+    place, error = member.status.server, member.status.error or ""
+    if (other := member.status.other_id) is not None:
+        return (
+            f"server {other} responds at {place}, not server {number}: specify the client port of "
+            f"server {number} after a semicolon, or correct that server's myid file"
+        )
+    if not member.waits:
+        runs = any(one.election == OPEN for one in joiner.reached)
+        return (
+            f"server {number} is not serving at {place}: {error}. Start it first, with server "
+            "lines for itself and all members in its configuration"
+            + ("; if it is running, specify its client port after a semicolon" if runs else "")
+        )
+    head = f"server {number} is running at {place}, but is not serving"
+    reason = member.status.hindrance
+    if reason.startswith(TAKES_OVER):
+        return f"{head} yet: {reason}. Try again later"
+    if reason.startswith(NO_LEADER):
+        return f"{head}: it cannot find a leader. Its configuration must list all members"
+    if reason:
+        return f"{head}: {reason}"
+    return (
+        f"{head}; see its log for the reason. If its accepted epoch is higher than the leader's, "
+        "it has data from another ensemble: stop it, move version-2 out of its dataDir, and start "
+        "it again"
+    )
+
+
+def taken(old: ServerLine, new: ServerLine, timeout_s: float) -> Iterator[str]:
+    """Yield a refusal for each new port of a member that is already in use."""
+    own = {port for one in old.addresses for port in (one.quorum_port, one.election_port)}
+    for address in new.addresses:
+        for port in (address.quorum_port, address.election_port):
+            if port not in own and _state(address.host, port, timeout_s) == OPEN:
+                yield f"port {port} of {address.host} is already in use"
+
+
+def _no_election_port(number: int, one: Reached) -> str:
+    host, port = one.address.host, one.address.election_port
+    if one.quorum == OPEN:
+        return (
+            f"the quorum port and the election port of server {number} are swapped: "
+            f"{one.address.quorum_port} is open, {port} is not"
+        )
+    if one.election == CLOSED:
+        return (
+            f"nothing is listening on election port {port} of {host}: is server {number} running?"
+        )
+    return (
+        f"port {port} of {host} does not respond: it is blocked by a firewall, or the host is down"
+    )
+
+
+def look_at(line: ServerLine, ensemble: Ensemble, access: Access) -> Joiner:
+    """Ask a server, and try its ports from this machine."""
+    reached = [reach(address, access.timeout_s) for address in line.addresses]
+    return Joiner(line, asked_alone(line, ensemble, access), reached)
+
+
+def reach(address: PeerAddress, timeout_s: float) -> Reached:
+    """Try both ports from this machine."""
+    try:
+        network.resolve(address.host)
+    except OSError as error:
+        return Reached(address, unknown=error.strerror or str(error))
+    election, quorum = (
+        _state(address.host, port, timeout_s)
+        for port in (address.election_port, address.quorum_port)
+    )
+    return Reached(address, election, quorum)
+
+
+def _state(host: str, port: int, timeout_s: float) -> str:
+    try:
+        network.connect(host, port, timeout_s).close()
+    except ConnectionRefusedError:
+        return CLOSED
+    except OSError:
+        return SILENT
+    return OPEN

@@ -1,0 +1,139 @@
+"""One member of an ensemble, as described by its server line and its own responses. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any
+
+from zkd.config.servers import PARTICIPANT, Membership, ServerLine
+from zkd.ops.client.server_status import ServerStatus
+
+_ZKD = re.compile(r"zkd-([^\s,]+)")
+_RELEASE = re.compile(r"[\d.]*\d")
+
+
+@dataclass(slots=True)
+class Member:
+    """`line` is None for a server that belongs to no ensemble.
+
+    `epoch` is that of the leader that it follows, `lag` the number of transactions that the leader
+    had applied a moment before, and the member had not. Both are None if they are not known.
+    """
+
+    line: ServerLine | None
+    status: ServerStatus
+    lag: int | None = None
+    epoch: int | None = None
+
+    @property
+    def id(self) -> int | None:
+        return self.line.id if self.line is not None else self.status.facts.get("server_id")
+
+    @property
+    def name(self) -> str:
+        """The member's name in messages."""
+        address = self.status.server
+        return address if self.line is None else f"server {self.line.id} ({address})"
+
+    @property
+    def host(self) -> str:
+        """The machine: where the other members connect to."""
+        if self.line is not None:
+            return self.line.addresses[0].host
+        return self.status.server.rpartition(":")[0].strip("[]")
+
+    @property
+    def votes(self) -> bool:
+        return self.line is None or self.line.role == PARTICIPANT
+
+    @property
+    def mode(self) -> str:
+        """leader, follower, observer and so on; empty if it serves nobody."""
+        return str(self.status.facts.get("mode", "")) if self.status.serving else ""
+
+    @property
+    def waits(self) -> bool:
+        """Whether it runs and has no leader yet, so that it serves no client."""
+        return self.status.waits
+
+    @property
+    def zxid(self) -> int | None:
+        """The last transaction that it has applied."""
+        text = self.status.facts.get("zxid")
+        return int(text, 16) if text else None
+
+    @property
+    def version(self) -> str:
+        """The release alone: "zkd 0.2.0", or "3.8.0" of Apache ZooKeeper."""
+        return short_version(str(self.status.facts.get("version", "")))
+
+    @property
+    def disk_bytes(self) -> int | None:
+        """What its log and its tree or snapshots take."""
+        facts = self.status.facts
+        if "tree_bytes" not in facts or "log_bytes" not in facts:
+            return None
+        tree, log = int(facts["tree_bytes"]), int(facts["log_bytes"])
+        one_folder = facts.get("data_dir") == facts.get("data_log_dir")
+        if one_folder and not _ZKD.search(str(facts.get("version", ""))):
+            return max(tree, log)  # Apache ZooKeeper counts the whole directory both times
+        return tree + log
+
+    def as_object(self) -> dict[str, Any]:
+        """For --json: all that `zkd status --json` tells, and what an ensemble adds."""
+        return {
+            "id": self.id,
+            "line": None if self.line is None else str(self.line),
+            "votes": self.votes,
+            "lag": self.lag,
+            "epoch": self.epoch,
+            "disk_bytes": self.disk_bytes,
+        } | self.status.as_object()
+
+
+def short_version(text: str) -> str:
+    """The release in a server's version, which also tells when it was built."""
+    if found := _ZKD.search(text):
+        return f"zkd {found[1]}"
+    release = _RELEASE.match(text)
+    return release[0] if release else text
+
+
+@dataclass(slots=True)
+class Ensemble:
+    """The members, in the order of their numbers, and the configuration that names them.
+
+    `current`: whether the configuration is a running server's; that of a file may be old.
+    `given`: the addresses by which they were found.
+    """
+
+    membership: Membership
+    members: list[Member]
+    current: bool = True
+    given: tuple[str, ...] = ()
+
+    @property
+    def leader(self) -> Member | None:
+        return next(iter(self.leaders), None)
+
+    @property
+    def leaders(self) -> list[Member]:
+        """The members that lead: several only if their lists of servers differ."""
+        return [one for one in self.members if one.mode == "leader"]
+
+    def usable(self) -> frozenset[int]:
+        """The numbers of the members where clients can read and write."""
+        return frozenset(ids(one for one in self.members if one.status.usable))
+
+    def unasked(self) -> frozenset[int]:
+        """The numbers of the members at whose presumed address another member has answered."""
+        return frozenset(ids(one for one in self.members if one.status.other_id is not None))
+
+    def member(self, sid: int) -> Member | None:
+        return next((one for one in self.members if one.line and one.line.id == sid), None)
+
+
+def ids(members: Iterable[Member]) -> Iterable[int]:
+    return (one.line.id for one in members if one.line is not None)

@@ -1,0 +1,198 @@
+"""Changes the members of a running ensemble: checks that the change is safe, sends one `reconfig`
+request, and waits until all members are serving in their new roles."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from zkd.base.errors import OperatorError
+from zkd.config.servers import Membership
+from zkd.ops.client.access import Access, session
+from zkd.ops.client.addresses import address_of, joined
+from zkd.ops.client.server_status import inquire
+from zkd.ops.ensemble import changes
+from zkd.ops.ensemble.changes import MembershipChange
+from zkd.ops.ensemble.joiner import Joiner, faults, look_at, still_there, taken
+from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.order import hindrances
+from zkd.ops.ensemble.strength import strength_of
+from zkd.ops.ensemble.survey import CONFIG_NODE, membership_at, survey
+
+Make = Callable[[Membership, int | None], MembershipChange]
+"""The change of a configuration; the number is the members' client port without TLS, if any."""
+
+SERVE_WITHIN_S = 30.0
+"""How long a change waits for the members to take their new roles."""
+_LOOK_AGAIN_S = 0.1
+REFUSED = {
+    -123: (
+        "dynamic reconfiguration is disabled on the servers",
+        "set reconfigEnabled=true on all members, then run `zkd ensemble restart`",
+    ),
+    -14: ("another reconfiguration is in progress", "try again when it has finished"),
+    -103: ("the membership has changed since this command read it", "try again"),
+    -8: ("the leader rejected this membership", "see its log; a single voter requires "
+    "standaloneEnabled=false"),
+    -13: (
+        "a majority of the new voters is not up to date with the leader",
+        "run `zkd ensemble`, and try again when all members have caught up",
+    ),
+    -102: (
+        "this user is not allowed to change the membership",
+        f"use --auth with a superuser, or with a user who has WRITE permission on {CONFIG_NODE}",
+    ),
+    -6: (
+        "this server does not support dynamic reconfiguration",
+        "change the server.N lines on all members and restart the servers one at a time",
+    ),
+}  # fmt: skip
+ALLOW_PLAIN = "--allow-plain-port"
+
+
+@dataclass(slots=True)
+class Plan:
+    """A change, what was found out about it, and why it must not be made (`refused`)."""
+
+    ensemble: Ensemble
+    change: MembershipChange
+    joiners: list[Joiner] = field(default_factory=list)
+    refused: list[str] = field(default_factory=list)
+
+    def as_object(self) -> dict[str, Any]:
+        before, after = strength_of(self.change.before), strength_of(self.change.after)
+        return {
+            "before": self.change.before.text().split("\n")[:-1],
+            "after": self.change.after.text().split("\n")[:-1],
+            "may_be_lost_before": before.spare,
+            "may_be_lost_after": after.spare,
+            "joiners": [one.as_object() for one in self.joiners],
+            "refused": self.refused,
+            "remarks": list(changes.remarks(self.change)),
+        }
+
+
+def plain_change(
+    make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool
+) -> MembershipChange:
+    """Return the change, or raise OperatorError if it is invalid in itself. `allow_plain`: a new
+    line may have a port without TLS although no member has one."""
+    try:
+        change = make(ensemble.membership, plain_port(ensemble, access))
+    except ValueError as error:
+        raise OperatorError(f"nothing was changed: {error}") from None
+    for line in (*change.joining, *(change.successor or ())[:1]):
+        if line.client and not allow_plain and is_tls_only(ensemble, access, line.client.port):
+            raise OperatorError(
+                f"nothing was changed: {_opens(line.id, line.client.port)}",
+                f"{line.id}={line}",
+                f"omit the client port, write ;;PORT for a TLS port, or use {ALLOW_PLAIN}",
+            )
+    return change
+
+
+def _opens(sid: int, port: int) -> str:
+    return (
+        f"the members accept only TLS clients, but server {sid} would accept clients without TLS "
+        f"on port {port}"
+    )
+
+
+def plan_of(make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool) -> Plan:
+    """What the change needs, and what speaks against it. OperatorError as `plain_change`."""
+    change = plain_change(make, ensemble, access, allow_plain=allow_plain)
+    plan = Plan(ensemble, change)
+    for line in change.joining:
+        old = ensemble.membership.servers.get(line.id)
+        if old is None:
+            plan.joiners.append(look_at(line, ensemble, access))
+            plan.refused += faults(plan.joiners[-1])
+            port = plain_port_of(plan.joiners[-1].member)
+            if port > 0 and not allow_plain and is_tls_only(ensemble, access, port):
+                mend = f"remove clientPort from its zoo.cfg, or use {ALLOW_PLAIN}"
+                plan.refused.append(f"{_opens(line.id, port)}: {mend}")
+        else:
+            plan.refused += taken(old, line, access.timeout_s)
+    if change.successor is not None:
+        for sid in change.leaving:
+            plan.refused += still_there(change.before.servers[sid], access.timeout_s)
+    running = ensemble.usable() | {one.line.id for one in plan.joiners if one.ready}
+    plan.refused += changes.refusals(change, running, ensemble.unasked())
+    return plan
+
+
+def carry_out(plan: Plan, access: Access) -> int:
+    """Change the members; the version of the new configuration. Raises OperatorError."""
+    from zkd.base.jute.protocol import Err
+    from zkd.ops.client.session import ZkError
+
+    hosts = ",".join(one.status.server for one in plan.ensemble.members if one.status.usable)
+    joining, leaving, members = plan.change.request()
+    version = plan.change.before.version
+    try:
+        with session(hosts, access) as client:
+            data, _ = client.reconfig(joining, leaving, members, version)
+    except ZkError as error:
+        if error.code == Err.CONNECTION_LOSS and (found := _version_now(plan, access)) is not None:
+            return found
+        what, mend = REFUSED.get(
+            error.code,
+            (f"the reconfiguration failed with error {error.code}", "see `zkd ensemble`"),
+        )
+        raise OperatorError(what, hosts, mend) from None
+    text = (data or b"").decode("utf-8", "replace")
+    return int(text.rpartition("version=")[2] or "0", 16)
+
+
+def _version_now(plan: Plan, access: Access) -> int | None:
+    """The version if the change was made although its answer was lost: a leader that leaves its
+    place closes its connections."""
+    end = time.monotonic() + access.timeout_s
+    wanted = plan.change.after.text().rpartition("\n")[0]
+    while time.monotonic() < end:
+        for one in plan.ensemble.members:
+            found = membership_at(one.status.server, access)
+            if found is not None and found.text().rpartition("\n")[0] == wanted:
+                return found.version
+        time.sleep(_LOOK_AGAIN_S)
+    return None
+
+
+def wait_for_all(plan: Plan, access: Access) -> list[str]:
+    """Wait until the members serve in their new roles, and return any remaining hindrances."""
+    known = [*plan.ensemble.members, *(one.member for one in plan.joiners)]
+    staying = [one.status.server for one in known if one.id in plan.change.after.servers]
+    end = time.monotonic() + SERVE_WITHIN_S
+    while True:
+        found = survey(",".join(staying), access)
+        reasons = list(hindrances(found))
+        if not reasons or time.monotonic() >= end:
+            return reasons
+        time.sleep(_LOOK_AGAIN_S)
+
+
+def plain_port(ensemble: Ensemble, access: Access) -> int | None:
+    """The port without TLS that a new line gets; None if no member is known to have one."""
+    if not access.secure:
+        return address_of(ensemble.members[0].status.server)[1]
+    ports = [plain_port_of(member) for member in ensemble.members]
+    if access.config is not None:
+        ports.append(access.config.listen_port)
+    return next((port for port in ports if port > 0), None)
+
+
+def plain_port_of(member: Member) -> int:
+    """The port without TLS in a server's line or in its answer to `conf`; otherwise -1."""
+    if member.line is not None and member.line.client is not None:
+        return member.line.client.port
+    return int(member.status.facts.get("client_port", -1))
+
+
+def is_tls_only(ensemble: Ensemble, access: Access, port: int) -> bool:
+    """Whether no member serves without TLS. Members that do not say so are tried at `port`."""
+    if plain_port(ensemble, access) is not None:
+        return False
+    silent = (one for one in ensemble.members if one.mode and "client_port" not in one.status.facts)
+    return not any(inquire(joined(one.host, port), access.timeout_s).serving for one in silent)

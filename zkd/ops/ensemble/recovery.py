@@ -1,0 +1,148 @@
+"""Starts a new ensemble from one server after the permanent loss of a majority."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from pathlib import Path
+
+import apsw
+
+from zkd.base.errors import OperatorError
+from zkd.base.jute.txn import TxnHeader
+from zkd.base.system.ownership import give_to_owner
+from zkd.config import Config, dynamic_files, properties, remembered, wildcards
+from zkd.config.derived import storage_settings
+from zkd.config.remembered import Remembered
+from zkd.config.servers import PARTICIPANT, Membership, ServerLine
+from zkd.ops.client.access import Access
+from zkd.ops.client.server_status import inquire
+from zkd.ops.ensemble.joiner import OPEN, reach
+from zkd.ops.ensemble.losses import Held, Losses, refusals
+from zkd.ops.local.server_files import require_folders
+from zkd.ops.snapshots.origin import seal_history
+from zkd.storage.files import Lock, find_log
+from zkd.storage.snapshots.renewal import Renewal
+from zkd.storage.snapshots.separation import recovered
+from zkd.storage.treefile.stored_settings import log_dir_of
+from zkd.storage.txnlog.log import LogReader
+
+BACKUP = ".before-recovery"
+_ALONE = "standaloneEnabled"
+
+
+def recover(
+    server: Config, others: Sequence[str], access: Access, agree: Callable[[Losses], None],
+    *, only_plan: bool, keep_sessions: bool,
+) -> tuple[Losses, Path | None]:  # fmt: skip
+    """Return the losses, and the copy of the old configuration if the recovery was made.
+
+    `others`: dataDirs or addresses of the other servers that are left. `agree` sees the losses
+    before any change, and raises an exception to prevent it. Raises OperatorError."""
+    sid, config = server.my_id, server.source
+    if config is None or sid is None or sid not in server.membership.servers:
+        mend = "specify a member's CONFIG"
+        raise OperatorError("this server is not a member of an ensemble", str(config), mend)
+    before = remembered.read(server.data_dir)
+    old = server.membership if before is None else before.active
+    if sid not in old.servers:
+        raise OperatorError(
+            f"server {sid} is not a member of the ensemble recorded in this data",
+            str(server.data_dir),
+            "for a copy, or after changing server IDs, use `zkd ensemble fork`",
+        )
+    require_folders(server)
+    with ExitStack() as owned, ExitStack() as locked:
+        if not only_plan:
+            locked.callback(Lock(server.data_dir).release)
+        owned.callback(give_to_owner, server.data_dir)
+        own = _in_directory(server.data_dir, server.data_log_dir)
+        held = [_held(one, access) for one in others]
+        rest = [one for one in old.servers if one != sid]
+        running = [one for one in rest if _runs(old.servers[one], access)]
+        refused = list(refusals(old, sid, running, own, held))
+        losses = Losses(sid, rest, running, [own, *held], refused)
+        agree(losses)
+        if refused or only_plan:
+            return losses, None
+        backup = _keep(config)
+        seal_history(server)
+        locked.close()
+        highest = max(max(one.zxid, one.epoch << 32) for one in losses.held)
+        renewal = Renewal(highest_zxid=highest, keep_sessions=keep_sessions)
+        with recovered(server.data_dir, server.data_log_dir, storage_settings(server), renewal):
+            _begin(server, config, sid, old, own)
+        return losses, backup
+
+
+def _runs(line: ServerLine, access: Access) -> bool:
+    """Whether a member's election port is open at one of its addresses."""
+    return any(reach(address, access.timeout_s).election == OPEN for address in line.addresses)
+
+
+def _held(place: str, access: Access) -> Held:
+    path = Path(place)
+    return _in_directory(path) if path.is_dir() else _at_address(access.with_ports(place), access)
+
+
+def _in_directory(data_dir: Path, log_dir: Path | None = None) -> Held:
+    """Return the last transaction in the log of a server that may run. Raises OperatorError."""
+    path = find_log(log_dir or log_dir_of(data_dir))
+    if not path.exists():
+        raise OperatorError(
+            "no zkd transaction log found", str(path.parent), "specify the server's dataDir"
+        )
+    try:
+        with closing(LogReader(path)) as log:
+            newest = log.body(log.last())
+            time_s = None if newest is None else TxnHeader.decode(newest).time_ms / 1000
+            return Held(str(data_dir), log.meta().current_epoch, log.last(), time_s)
+    except apsw.Error as error:
+        raise OperatorError(f"the log cannot be read: {error}", str(path), "`zkd check`") from None
+
+
+def _at_address(server: str, access: Access) -> Held:
+    """Return the last transaction of a running server. Raises OperatorError without an answer."""
+    status = inquire(server, access.timeout_s, access.context())
+    if status.serving:
+        zxid = int(str(status.facts.get("zxid", "0x0")), 16)
+        return Held(server, zxid >> 32, zxid)
+    if "logged_zxid" not in status.facts:
+        mend = "specify its dataDir, or omit it if its data is lost"
+        raise OperatorError(f"it does not report its last zxid: {status.error}", server, mend)
+    return Held(server, status.facts["logged_epoch"], int(status.facts["logged_zxid"], 16))
+
+
+def _begin(server: Config, config: Path, sid: int, old: Membership, own: Held) -> None:
+    """Write the new membership to members.json, and then to the configuration. A server that
+    starts between the two steps waits for the old majority."""
+    line = replace(wildcards.bound(old.servers[sid], server.listed), role=PARTICIPANT)
+    listed = Membership({sid: line})
+    version = max(own.zxid, old.version + 1) if old.version else 0
+    active = replace(listed, version=version)
+    remembered.write(server.data_dir, Remembered(active, listed, lists=((own.epoch, active),)))
+    data = config.read_bytes()
+    text = dynamic_files.without_members(properties.decode(data), (_ALONE.lower(),))
+    end = "\r\n" if "\r\n" in text else "\n"
+    if text and not text.endswith(("\n", "\r")):
+        text += end
+    text += f"{_ALONE}=false{end}server.{sid}={line}{end}"
+    dynamic_files.replace_file(config, text.encode(), config)
+
+
+def _keep(config: Path) -> Path:
+    """Copy the configuration, which also shows that it can be replaced. Raises OperatorError."""
+    number, backup = 1, config.with_name(f"{config.name}{BACKUP}")
+    while backup.exists():
+        number += 1
+        backup = config.with_name(f"{config.name}{BACKUP}.{number}")
+    try:
+        shutil.copy2(config, backup)
+    except OSError as error:
+        what = f"nothing was changed: the configuration cannot be copied: {error.strerror}"
+        raise OperatorError(
+            what, str(backup), "run this as a user with write permission there"
+        ) from None
+    return backup

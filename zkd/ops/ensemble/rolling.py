@@ -1,0 +1,258 @@
+"""Rolling restart: runs a command for each member in turn, and waits until the member is back.
+
+The next member is stopped only when all serve, and have what the leader has.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from zkd.base.errors import OperatorError
+from zkd.base.system import shell
+from zkd.ops.client.access import Access
+from zkd.ops.ensemble.member import Ensemble, Member, ids
+from zkd.ops.ensemble.order import hindrances, irreplaceable, order
+from zkd.ops.ensemble.stop_watch import StopWatch
+from zkd.ops.ensemble.survey import look_again, members_of
+from zkd.ops.local.listeners import local_addresses
+
+HERE = "systemctl restart zkd"
+SSH = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10"
+"""It fails instead of asking for a password, and if the host is silent for 30 seconds."""
+BY_SSH = f"{SSH} {{host}} {HERE}"
+COMMAND_TIMEOUT_S = 900.0
+WAIT_S = 300.0
+STOPS_WITHIN_S = 60.0
+"""How long a command that has ended may leave the server running: some only order its restart."""
+_LOOK_AGAIN_S = 0.1
+PLACES = ("host", "id")
+_HARMLESS = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._:%-]*")
+
+
+class NotBack(Exception):
+    """A member was not restarted, or does not serve as before; the text is a sentence."""
+
+    def __init__(self, member: Member, what: str) -> None:
+        super().__init__(what)
+        self.member = member
+
+
+@dataclass(frozen=True, slots=True)
+class Restarted:
+    """A member that has restarted, and has caught up."""
+
+    member: Member
+    before: str
+    after: str
+    seconds: float
+
+    def as_object(self) -> dict[str, Any]:
+        return {
+            "id": self.member.id,
+            "server": self.member.status.server,
+            "version_before": self.before,
+            "version_after": self.after,
+            "seconds": round(self.seconds, 3),
+        }
+
+
+@dataclass(slots=True)
+class Rolling:
+    """A rolling restart. The command `run` restarts a member; the default is systemctl, by ssh
+    unless the member is `here`. `install` runs before it, and `undo` if the member does not return.
+    `done`: the members that are left out or have restarted."""
+
+    access: Access
+    run: str | None
+    install: str | None = None
+    undo: str | None = None
+    here: int | None = None
+    wait_s: float = WAIT_S
+    tell: Callable[[str], None] = lambda _: None
+    done: set[int] = field(default_factory=set)
+    restarted: list[Restarted] = field(default_factory=list)
+    command_timeout_s: float = COMMAND_TIMEOUT_S
+
+    def templates(self) -> dict[str, str]:
+        """Return the operator's commands by their options."""
+        given = {"--install": self.install, "--run": self.run, "--rollback": self.undo}
+        return {option: command for option, command in given.items() if command is not None}
+
+    def prepare(self) -> tuple[Ensemble, list[Member], list[str]]:
+        """Return the ensemble, the members to restart in order, and the reasons not to begin."""
+        for option, command in self.templates().items():
+            check(command, option)
+        access = self.access
+        ensemble, reasons = settled(members_of(access.server, access), access, access.timeout_s)
+        if self.run is None:
+            self.here = on_this_machine(ensemble.members)
+        left, faults = order(ensemble, self.done), list(reasons)
+        for sid in sorted(self.done - set(ids(ensemble.members))):
+            faults.append(f"--done lists server {sid}, which is not a member")
+        for one in irreplaceable(ensemble, left):
+            why = "clients would have to wait while it restarts"
+            faults.append(f"without {one.name} there is no quorum: {why}")
+        return ensemble, left, faults
+
+    def commands(self, member: Member) -> list[str]:
+        """Return the commands that will run for a member. Raises OperatorError."""
+        run = self.run
+        if run is None:
+            run = HERE if member.id == self.here else BY_SSH
+        return [filled(one, member) for one in (self.install, run) if one is not None]
+
+    def go(self, ensemble: Ensemble, *, only_one: bool = False) -> Ensemble:
+        """Restart all that are left, or the first of them alone. Raises NotBack."""
+        wanted = [one.id for one in order(ensemble, self.done)]
+        for number in range(1, len(wanted) + 1):
+            left = [one for one in order(ensemble, self.done) if one.id in wanted]
+            if not left:
+                break  # the others have left the ensemble
+            member = left[0]
+            self.tell(f"{number} of {len(wanted)}: {member.name}, {member.mode}")
+            began = time.monotonic()
+            try:
+                ensemble = self._restart_or_undo(ensemble, member)
+            except KeyboardInterrupt as interrupt:
+                interrupt.add_note(
+                    f"{member.name} may be down, because its restart had begun; check it with "
+                    "`zkd ensemble`, and start it if necessary"
+                )
+                raise
+            self._note(member, ensemble, time.monotonic() - began)
+            if only_one:
+                break
+        return ensemble
+
+    def _restart_or_undo(self, ensemble: Ensemble, member: Member) -> Ensemble:
+        try:
+            self._restart(member)
+            return self._back(ensemble, member)
+        except NotBack as error:
+            if self.undo is not None:
+                self._undo(ensemble, member, self.undo, error)
+            raise
+
+    def _restart(self, member: Member) -> None:
+        """Run the commands, and see the server stop."""
+        *before, restart = self.commands(member)
+        for command in before:
+            self._run(command, member)
+        with StopWatch(member.status, self.access) as watch:
+            self._run(restart, member)
+            if not watch.stops(min(STOPS_WITHIN_S, self.wait_s), self.wait_s):
+                if watch.silent:
+                    raise NotBack(member, f"it has not responded since this command: {restart}")
+                what = f"it did not stop, although this command succeeded: {restart}"
+                raise NotBack(member, what)
+        assert member.line is not None
+        self.done.add(member.line.id)
+
+    def _run(self, command: str, member: Member) -> None:
+        if failure := failure_of(command, self.command_timeout_s):
+            raise NotBack(member, failure)
+
+    def _back(self, ensemble: Ensemble, member: Member) -> Ensemble:
+        present = look_again(ensemble, self.access)
+        found, reasons = settled(present, self.access, self.wait_s)
+        if reasons:
+            what = (
+                f"the ensemble is not healthy {self.wait_s:g} s after the restart: "
+                f"{'; '.join(reasons)}"
+            )
+            raise NotBack(member, what)
+        return found
+
+    def _undo(self, ensemble: Ensemble, member: Member, undo: str, error: NotBack) -> None:
+        """Bring a member back as it was before. Raises NotBack with what has come of it."""
+        self.tell(f"  not healthy; rolling back the change on {member.name}")
+        self.done -= {member.id}
+        self._run(filled(undo, member), member)
+        self._run(self.commands(member)[-1], member)
+        _, reasons = settled(look_again(ensemble, self.access), self.access, self.wait_s)
+        end = (
+            f"and the ensemble is still not healthy: {'; '.join(reasons)}"
+            if reasons
+            else "and all members are serving again"
+        )
+        raise NotBack(
+            member, f"{error}\nThe change was rolled back on that member, {end}"
+        ) from None
+
+    def _note(self, member: Member, ensemble: Ensemble, seconds: float) -> None:
+        now = next((one for one in ensemble.members if one.id == member.id), member)
+        self.restarted.append(Restarted(member, member.version, now.version, seconds))
+        versions = "" if self.install is None else f", {_change(member, now)}"
+        self.tell(f"  serving again after {seconds:.1f} s{versions}")
+
+
+def _change(before: Member, after: Member) -> str:
+    if before.status.facts.get("version") == after.status.facts.get("version"):
+        return f"{after.version} (unchanged)"
+    if before.version == after.version:
+        return f"another build of {after.version}"
+    return f"{after.version} instead of {before.version}"
+
+
+def settled(ensemble: Ensemble, access: Access, within_s: float) -> tuple[Ensemble, Sequence[str]]:
+    """Wait until nothing hinders a restart; return the ensemble and the remaining hindrances."""
+    end = time.monotonic() + within_s
+    while reasons := list(hindrances(ensemble)):
+        if time.monotonic() >= end:
+            break
+        time.sleep(_LOOK_AGAIN_S)
+        ensemble = look_again(ensemble, access)
+    return ensemble, reasons
+
+
+def on_this_machine(members: Iterable[Member]) -> int | None:
+    """The member that runs on this machine; None if none does, or several: their services have
+    names of their own."""
+    found = [one.id for one in members if _is_here(one.host)]
+    return found[0] if len(found) == 1 else None
+
+
+def _is_here(host: str) -> bool:
+    try:
+        return bool(local_addresses(host))
+    except OperatorError:
+        return False
+
+
+def failure_of(command: str, within_s: float) -> str:
+    """Run a command; return how it failed, with its last ten lines of output, or an empty text."""
+    status, output = shell.run(command, within_s)
+    if status == 0:
+        return ""
+    how = f"failed with exit status {status}"
+    if status is None:
+        how = f"was terminated after {within_s:g} s (--command-timeout)"
+    lines = output.splitlines()[-10:]
+    return f"this command {how}: {command}" + "".join(f"\n  {line}" for line in lines)
+
+
+def check(template: str, option: str) -> None:
+    """Raise OperatorError if a command has neither {host} nor {id}."""
+    if not any(f"{{{place}}}" in template for place in PLACES):
+        raise OperatorError(
+            "this command would be the same for every server",
+            f"{option} {template!r}",
+            "use {host} or {id} in place of the server's host name or ID",
+        )
+
+
+def filled(template: str, member: Member) -> str:
+    """Return the command for a member. Only a number or a host without characters that a shell or
+    ssh would interpret, within any quotes, is put in. Raises OperatorError for another host."""
+    host = member.host
+    if "{host}" in template and not _HARMLESS.fullmatch(host):
+        raise OperatorError(
+            "this host name contains characters that are special to the shell",
+            f"{member.name}: {host!r}",
+            "use {id}, with a script that maps IDs to hosts",
+        )
+    return template.replace("{host}", host).replace("{id}", str(member.id))

@@ -1,0 +1,282 @@
+"""Writes the directory of a secured ensemble, and adds members and users to it."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from zkd.base.addresses import WILDCARDS
+from zkd.base.errors import OperatorError
+from zkd.base.sasl import users as users_file
+from zkd.base.system.service_user import SERVICE_CONFIGS
+from zkd.config import dynamic_files
+from zkd.config.reader import is_dynamic
+from zkd.config.risks import grade, risks
+from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
+from zkd.ops.ensemble.secured import directory as files_in
+from zkd.ops.ensemble.secured import further, names, texts
+from zkd.ops.ensemble.secured.contents import Contents, Files, below, new_secrets
+from zkd.ops.ensemble.secured.texts import Choices
+from zkd.ops.local.units import STATE
+
+_ID_MAX = 255
+
+
+@dataclass(slots=True)
+class Written:
+    """The result of one run. `joiners`: members of `members` that the ensemble does not know.
+    `changed`: the files that were replaced in the directories of members."""
+
+    is_new: bool
+    members: list[ServerLine] = field(default_factory=list)
+    joiners: list[ServerLine] = field(default_factory=list)
+    users: list[str] = field(default_factory=list)
+    changed: list[Path] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    has_new_settings: bool = False
+
+
+def roles_of(voters: Sequence[str], observers: Sequence[str]) -> dict[str, str]:
+    """Return the role of each host by its canonical name. Raises OperatorError."""
+    hosts = [names.host_name(host) for host in (*voters, *observers)]
+    names.refuse_duplicates(hosts)
+    return {host: PARTICIPANT if n < len(voters) else OBSERVER for n, host in enumerate(hosts)}
+
+
+def user_names(users: Sequence[str]) -> list[str]:
+    """Return the checked names of the applications. Raises OperatorError."""
+    names.refuse_duplicates(users)
+    return [names.user_name(user) for user in users]
+
+
+def begin(
+    directory: Path,
+    roles: Mapping[str, str],
+    users: Sequence[str],
+    choices: Choices,
+    days: int,
+    settings_file: Path | None = None,
+) -> Written:
+    """Write a new ensemble. `settings_file`: its further settings. Raises OperatorError."""
+    if PARTICIPANT not in roles.values():
+        raise OperatorError("a new ensemble requires the HOST of at least one voter")
+    ports = [choices.client_port, choices.metrics_port, choices.admin_port]
+    ports += [choices.quorum_port, choices.election_port]
+    if twice := next((port for port in ports if ports.count(port) > 1), None):
+        raise OperatorError(f"port {twice} is specified for two purposes")
+    for key, value in choices.settings.items():
+        if not (key + value).isprintable():
+            raise OperatorError("specify KEY=VALUE on one line", "--set")
+        if is_dynamic(key):
+            raise OperatorError(f"{key} is generated from the hosts", "--set")
+    ports_of = PeerAddress("", choices.quorum_port, choices.election_port)
+    lines = _new_lines(Membership(), roles, ports_of)
+    shared = names.is_loopback(next(iter(roles)))
+    own = directory.resolve() / names.INSTALLED / "{id}"
+    conf, data = (own / "conf", own / "data") if shared else (SERVICE_CONFIGS, STATE)
+    several = shared and len(roles) > 1
+    choices = replace(
+        choices,
+        config_dir=_path("--config-dir", choices.config_dir or str(conf), several=several),
+        data_dir=_path("--data-dir", choices.data_dir or str(data), several=several),
+    )
+    template = texts.template(choices, loopback=shared)
+    more = further.read(settings_file, template) if settings_file else None
+    if more is not None:
+        if twice_set := [key for key in choices.settings if key in more.values]:
+            mend = f"put the setting into {settings_file}"
+            raise OperatorError(f"--settings also determines {twice_set[0]}", "--set", mend)
+        template = further.applied(template, more.values)
+    template = texts.with_lines(template, lines)
+    name = directory.resolve().name
+    contents = Contents(name, template, new_secrets(name), days, more.files if more else {})
+    members = texts.membership(template)
+    files: Files = {}
+    for user in users:
+        files |= contents.application(user)
+    for line in lines:
+        files |= contents.member(members, line) | contents.target(line)
+    written = Written(True, lines, users=list(users))
+    written.warnings += _warnings(files, lines, members, str(settings_file or "the options"))
+    files_in.add(directory, files | contents.shared())
+    return written
+
+
+def extend(
+    directory: Path,
+    roles: Mapping[str, str],
+    users: Sequence[str],
+    days: int,
+    settings_file: Path | None = None,
+) -> Written:
+    """Write the members and users that an existing ensemble directory does not have.
+
+    `settings_file` replaces the further settings of all members."""
+    source = directory / names.TEMPLATE
+    before = files_in.read_text(source)
+    members = _members_in(before, source)
+    known = {line.addresses[0].host: line for line in members.servers.values()}
+    present = [line for host, line in known.items() if (directory / host).exists()]
+    named = files_in.shared_files(directory)
+    configs: Files = {}
+    if settings_file is not None:
+        more = further.read(settings_file, before)
+        before, named = further.applied(before, more.values), named | dict(more.files)
+        configs = _with_settings(directory, present, more.values)
+    new = {host: role for host, role in roles.items() if host not in known}
+    joiners = _new_lines(members, new, next(iter(known.values())).addresses[0])
+    again = [known[host] for host in roles if host in known and not (directory / host).exists()]
+    template = texts.with_lines(before, joiners)
+    secrets = files_in.read_secrets(directory)
+    contents = Contents(directory.resolve().name, template, secrets, days, named)
+    written = Written(False, [*again, *joiners], joiners, has_new_settings=bool(settings_file))
+    if settings_file is not None:
+        absent = [host for host, line in known.items() if line not in (*present, *again)]
+        written.warnings += _left_behind(absent, named, template)
+    written.users = [user for user in users if user not in (secrets.users.get("clients") or {})]
+    files: Files = {}
+    for user in written.users:
+        files |= contents.application(user)
+    for line in written.members:
+        first = replace(line, role=OBSERVER) if line in joiners else line
+        files |= contents.member(members, first)
+        targets = contents.target(line).items()
+        files |= {name: data for name, data in targets if not (directory / name).exists()}
+    if checked := [*written.members, *(present if configs else ())]:
+        after, where = _members_in(template, source), str(settings_file or source)
+        written.warnings += _warnings(files | configs, checked, after, where)
+    files_in.add(directory, files)
+    if joiners or settings_file:
+        files_in.update(directory, {names.TEMPLATE: template.encode()} | contents.named_files())
+    for line in present:
+        configs |= below(line.addresses[0].host, contents.named_files())
+    written.changed += files_in.update(directory, configs)
+    if written.users:
+        users_file.write(directory / names.USERS_FILE, secrets.users)
+    copies = (directory / host / names.USERS_FILE for host in known)
+    for copy in filter(Path.exists, copies):
+        if users_file.document(copy) != secrets.users:
+            users_file.write(copy, secrets.users)
+            written.changed.append(copy)
+    passwords = (directory / host / names.OPERATOR_PASSWORD for host in known)
+    for copy in filter(Path.exists, passwords):
+        if files_in.read_text(copy).strip() != secrets.operator_password:
+            with files_in.reporting(copy):
+                dynamic_files.replace_file(copy, f"{secrets.operator_password}\n".encode(), copy)
+            written.changed.append(copy)
+    return written
+
+
+def _left_behind(absent: Sequence[str], named: Files, template: str) -> Iterator[str]:
+    """Yield a warning for each member and each file that new settings do not reach."""
+    for host in absent:
+        yield f"{host} has no directory here and keeps its old settings; add {host} to the command"
+    used = {Path(value).name for value in texts.values(template).values()}
+    for name in sorted(named.keys() - used):
+        yield f"no setting names {name} any more; remove it from each {names.SHARED_FILES}/"
+
+
+def _with_settings(
+    directory: Path, lines: Sequence[ServerLine], values: Mapping[str, str]
+) -> Files:
+    """Return the zoo.cfg of each of these members, with other further settings."""
+    configs = {}
+    for line in lines:
+        name = f"{line.addresses[0].host}/{names.CONFIG}"
+        own = {key: texts.for_member(value, line) for key, value in values.items()}
+        configs[name] = further.applied(files_in.read_text(directory / name), own).encode()
+    return configs
+
+
+def _path(option: str, path: str, *, several: bool) -> str:
+    """Check the path of a member's directory. `several`: members share one machine."""
+    if not Path(path).is_absolute() or not path.isprintable():
+        raise OperatorError(f"{path!r} is not an absolute path", option)
+    if several and "{id}" not in path and "{host}" not in path:
+        what = "members on the same machine need separate directories: put {id} in the path"
+        raise OperatorError(what, option)
+    return str(Path(path))
+
+
+def _members_in(template: str, source: Path) -> Membership:
+    try:
+        members = texts.membership(template)
+    except ValueError as error:
+        raise OperatorError(str(error), str(source)) from None
+    if not members.voters():
+        raise OperatorError("there is no server line for a voter", str(source))
+    return members
+
+
+def _new_lines(
+    before: Membership, roles: Mapping[str, str], ports: PeerAddress
+) -> list[ServerLine]:
+    """Return lines for new hosts, with the numbers after the highest present one."""
+    hosts = [*(line.addresses[0].host for line in before.servers.values()), *roles]
+    if local := [host for host in hosts if names.is_loopback(host)]:
+        if len(local) < len(hosts):
+            what = "members on other machines cannot reach a loopback address"
+            raise OperatorError(what, local[0], "specify that machine's host name on the network")
+        if "localhost" in local and len(local) > 1:
+            what = "members on the same machine need separate addresses"
+            raise OperatorError(what, "localhost", "use 127.0.0.1 127.0.0.2 127.0.0.3")
+    first = max(before.servers, default=0) + 1
+    if first + len(roles) - 1 > _ID_MAX:
+        raise OperatorError(f"a server ID can be at most {_ID_MAX}")
+    return [
+        ServerLine(number, (replace(ports, host=host),), role)
+        for number, (host, role) in enumerate(roles.items(), first)
+    ]
+
+
+def _warnings(
+    files: Files, lines: Sequence[ServerLine], members: Membership, where: str
+) -> list[str]:
+    """Check the new members' configurations. Raises OperatorError if one could not start."""
+    found = []
+    for line in lines:
+        text = files[f"{line.addresses[0].host}/{names.CONFIG}"].decode()
+        config = files_in.checked(text, line.id, where)
+        if config.secure_listen_port <= 0:
+            raise OperatorError("the profiles require a secureClientPort", where)
+        if names.OPERATOR not in (config.super_user, *config.super_users.values()):
+            found.append(f"{names.OPERATOR} is not a superuser; name others in superUser.NAME")
+        is_shared = len(members.servers) > 1 and names.is_loopback(line.addresses[0].host)
+        if is_shared and config.admin_server_address in WILDCARDS:
+            found.append(
+                "only one member of a machine gets the admin port; unset admin.serverAddress"
+            )
+        found += [f"grade {grade([risk])}: {risk.key}: {risk.what}" for risk in risks(config)]
+    voters = len(members.voters())
+    if voters == 1:
+        found.append("an ensemble with one voter stops when that voter fails")
+    elif voters % 2 == 0:
+        found.append(f"{voters} voters tolerate no more failures than {voters - 1}")
+    return list(dict.fromkeys(found))
+
+
+def next_steps(directory: Path, written: Written) -> Iterator[str]:
+    """Yield the commands that install what was written."""
+    hosts = [line.addresses[0].host for line in written.members]
+    changed = (path.relative_to(directory).parts[0] for path in written.changed)
+    is_rewritten = len(written.members) > len(written.joiners)
+    replaces = written.has_new_settings and (bool(written.changed) or is_rewritten)
+    option = ["--replace-settings"] if replaces else []
+    installed = dict.fromkeys((*changed, *hosts))
+    for host in installed:
+        if names.is_loopback(host):
+            yield shlex.join(["zkd", "ensemble", "install", str(directory / host), *option])
+        else:
+            place = f"[{host}]" if ":" in host else host
+            yield shlex.join(["scp", "-qr", str(directory / host), f"{place}:"])
+            yield shlex.join(["ssh", host, "zkd", "ensemble", "install", host, *option])
+    profile = ["--profile", str(directory / names.PROFILE)]
+    if replaces and not all(map(names.is_loopback, installed)):  # `restart` needs ssh
+        yield shlex.join(["zkd", "ensemble", "restart", *profile])
+    for line in written.joiners:
+        value = str(line).removesuffix(f":{PARTICIPANT}")
+        yield shlex.join(["zkd", "ensemble", "add", f"{line.id}={value}", *profile])
+    if written.is_new:
+        yield shlex.join(["zkd", "status", *profile])

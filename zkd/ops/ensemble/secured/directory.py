@@ -1,0 +1,143 @@
+"""Reads and writes the directory of `zkd ensemble create`."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from zkd import config as configuration
+from zkd.base.errors import OperatorError
+from zkd.base.sasl import users
+from zkd.base.system.files import make_durable
+from zkd.config import Config, ConfigError, dynamic_files, properties
+from zkd.config.tls import authority
+from zkd.ops.ensemble.secured import names, texts
+from zkd.ops.ensemble.secured.contents import Files, Secrets
+
+
+def is_new(directory: Path) -> bool:
+    """Whether a directory is missing or empty. OperatorError if it has other files than an
+    ensemble's."""
+    with reporting(directory):
+        if not directory.exists() or not any(directory.iterdir()):
+            return True
+        if (directory / names.TEMPLATE).exists():
+            return False
+    raise OperatorError(
+        f"this directory is not empty, and contains no {names.TEMPLATE}",
+        str(directory),
+        "specify a new directory, or one written by `zkd ensemble create`",
+    )
+
+
+def read_text(path: Path) -> str:
+    """The text of a file that an operator may have edited. Raises OperatorError."""
+    with reporting(path):
+        return properties.decode(path.read_bytes())
+
+
+def read_secrets(directory: Path) -> Secrets:
+    """The secrets of an existing ensemble. Raises OperatorError."""
+    key = directory / names.CA_KEY
+    if not key.exists():
+        raise OperatorError(
+            "the CA key is missing", str(key), "restore it while you run this command"
+        )
+    with reporting(directory):
+        try:
+            ca = authority.read_identity(
+                key.read_bytes() + (directory / names.CA_CERTIFICATE).read_bytes()
+            )
+        except (TypeError, ValueError) as error:
+            raise OperatorError(f"the CA cannot be used: {error}", str(key)) from None
+        if ca.key.public_key() != ca.certificate.public_key():
+            raise OperatorError(f"this key does not match {names.CA_CERTIFICATE}", str(key))
+        session_key = (directory / names.SESSION_KEY).read_bytes()
+    password = read_text(directory / names.OPERATOR_PASSWORD).strip()
+    users.read(directory / names.USERS_FILE)
+    return Secrets(ca, session_key, password, users.document(directory / names.USERS_FILE))
+
+
+def certificates_in(directory: Path) -> list[Path]:
+    """Return the files with a key and a certificate in the directory of a CA or an ensemble."""
+    patterns = ["*.pem"]
+    if (directory / names.TEMPLATE).exists():
+        patterns += ["*/*.pem", f"{names.USERS}/*/*.pem"]
+    found = (path for pattern in patterns for path in sorted(directory.glob(pattern)))
+    own = (path for path in found if path.parent != directory / names.SHARED_FILES)
+    return [path for path in own if path.name != names.CA_CERTIFICATE]
+
+
+def shared_files(directory: Path) -> Files:
+    """The files for the further settings in an ensemble's or a member's directory, by name."""
+    with reporting(directory):
+        found = sorted((directory / names.SHARED_FILES).glob("*"))
+        if taken := [path for path in found if path.name in names.OF_A_MEMBER]:
+            what = "each member already has another file with this name"
+            raise OperatorError(what, str(taken[0]), "rename the file")
+        return {path.name: path.read_bytes() for path in found}
+
+
+def checked(text: str, my_id: int, where: str) -> Config:
+    """The configuration of a member that is not installed; its dataDir is a temporary one.
+
+    Raises OperatorError for each error, and for an unknown key."""
+    with tempfile.TemporaryDirectory() as name:
+        scratch = Path(name)
+        (scratch / names.MYID).write_text(f"{my_id}\n")
+        (scratch / names.CONFIG).write_text(text, "utf-8")
+        try:
+            config = configuration.load(scratch / names.CONFIG, {"dataDir": name}, strict=True)
+        except ConfigError as error:
+            faults = "; ".join(error.lines()).replace(str(scratch / names.CONFIG), names.CONFIG)
+            raise OperatorError(f"server {my_id} would not start: {faults}", where) from None
+    for key in ("dataDir", "session.key"):
+        if not Path(texts.values(text).get(key, "")).is_absolute():
+            raise OperatorError(f"{key} must be an absolute path", where)
+    return config
+
+
+def add(directory: Path, files: Files) -> None:
+    """Write new files with mode 0600. Either all are written or none. Raises OperatorError."""
+    made: list[Path] = []
+    try:
+        with reporting(directory):
+            for name, data in files.items():
+                path = directory / name
+                for missing in reversed([one for one in path.parents if not one.exists()]):
+                    missing.mkdir(0o700)
+                    made.append(missing)
+                descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+                made.append(path)
+                with os.fdopen(descriptor, "wb") as file:
+                    file.write(data)
+            make_durable(*made)
+    except BaseException:
+        for path in reversed(made):
+            path.rmdir() if path.is_dir() else path.unlink()
+        raise
+
+
+def update(directory: Path, files: Files) -> list[Path]:
+    """Write the files that are missing or differ, and return them. Raises OperatorError."""
+    with reporting(directory):
+        missing = {name: data for name, data in files.items() if not (directory / name).exists()}
+        add(directory, missing)
+        changed = [directory / name for name in missing]
+        for name, data in files.items():
+            if (path := directory / name).read_bytes() != data:
+                dynamic_files.replace_file(path, data, path)
+                changed.append(path)
+    return changed
+
+
+@contextmanager
+def reporting(where: Path) -> Iterator[None]:
+    """Turn an OSError into an OperatorError that names the file."""
+    try:
+        yield
+    except OSError as error:
+        raise OperatorError(error.strerror or str(error), str(error.filename or where)) from None

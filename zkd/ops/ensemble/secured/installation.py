@@ -1,0 +1,227 @@
+"""Installs on this machine the member that a directory from `zkd ensemble create` describes.
+
+Each step first looks at what is there, so an installation can be repeated after any failure.
+"""
+
+from __future__ import annotations
+
+import os
+import pwd
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from zkd import config as configuration
+from zkd.base.errors import OperatorError
+from zkd.base.sasl import users
+from zkd.base.system import rights
+from zkd.base.system.files import make_durable
+from zkd.base.system.ownership import adopt, give_to_owner
+from zkd.config import Config
+from zkd.config.risks import grade, risks
+from zkd.config.servers import ServerLine
+from zkd.config.tls.examine import share_a_ca
+from zkd.ops.client.access import Access, session
+from zkd.ops.client.addresses import joined
+from zkd.ops.client.server_status import inquire
+from zkd.ops.ensemble.member import Member
+from zkd.ops.ensemble.secured import member_files, names, old_data, starting
+from zkd.ops.ensemble.secured.directory import read_text, reporting
+from zkd.ops.ensemble.secured.handover import make_directory, pinned
+from zkd.ops.ensemble.secured.member_files import MemberFiles
+from zkd.ops.local import listeners
+from zkd.ops.local.first_directories import put_data_aside
+from zkd.plugins.checking import check_plugins, with_contradictions
+from zkd.storage.files import is_locked
+from zkd.zab.quorum import verifier_of
+
+_LOOK_AGAIN_S = 0.2
+
+
+@dataclass(frozen=True, slots=True)
+class Installed:
+    """An installed member. `grade`: of its security. `pid`: of a server in the background."""
+
+    id: int
+    config: str
+    serving: bool
+    grade: str
+    pid: int | None
+
+
+def install(
+    directory: Path,
+    start: str | None,
+    wait_s: float,
+    say: Callable[[str], None],
+    *,
+    empty: bool,
+    replace_settings: bool = False,
+) -> Installed:
+    """Install a member and start it by "systemd", in the "background" or not ("no").
+
+    `say` gets each step. `empty`: move another server's data aside. `replace_settings`: in an
+    installed zoo.cfg. Raises OperatorError."""
+    member = member_files.read(directory)
+    shares_machine = names.is_loopback(member.host)
+    if start is None:
+        start = "systemd" if starting.has_systemd() and not shares_machine else "background"
+    elif start == "systemd" and not starting.has_systemd():
+        raise OperatorError("--start systemd requires root and a machine that runs systemd")
+    by_systemd = start == "systemd"
+    _refuse_unwritable(member)
+    with reporting(directory):
+        _refuse_links(member)
+        own_user = shares_machine and not by_systemd
+        if by_systemd or not (own_user or starting.service_user(create=False) is None):
+            old_data.refuse_unrelated(member)
+        for text in _clear(member, empty=empty, by_systemd=by_systemd):
+            say(text)
+        user = None if own_user else starting.service_user(create=by_systemd)
+        is_update = member_files.is_installed(member)
+        _prepare_data(member, user)
+        for text in member_files.put(
+            member, user, is_update=is_update, replace_settings=replace_settings
+        ):
+            say(text)
+        config = configuration.load(member.config)
+        for one in with_contradictions(config, check_plugins(config.raw)):
+            say(str(one))
+        process = None
+        if is_update and is_locked(member.data_dir):
+            say("the server is already running")
+        elif by_systemd:
+            assert user is not None
+            say(f"the service {starting.start_service(member.config, user)} is running")
+        elif start == "background":
+            log = member.data_dir / starting.LOG_NAME
+            process = starting.start_process(member.config, log, user)
+            say(f"started process {process.pid}, which will not survive a reboot; its log is {log}")
+        runs = start != "no" or is_locked(member.data_dir)
+    if not runs:
+        say(f"start `zkd serve {member.config}`; run this command again when a quorum is running")
+    serving = runs and _finish(member, config, process, wait_s, say)
+    mark = grade(risks(config, share_a_ca))
+    return Installed(member.id, str(member.config), serving, mark, process.pid if process else None)
+
+
+def _refuse_unwritable(member: MemberFiles) -> None:
+    for directory in (member.config_dir, member.data_dir, member.log_dir):
+        existing = next(one for one in (directory, *directory.parents) if os.access(one, os.F_OK))
+        if not os.access(existing, os.W_OK | os.X_OK):
+            raise OperatorError("this user cannot write here", str(existing), "run this as root")
+
+
+def _refuse_links(member: MemberFiles) -> None:
+    """Refuse a link of another user before anything is changed."""
+    for directory in (member.config_dir, member.data_dir, member.log_dir):
+        with suppress(FileNotFoundError), pinned(directory):
+            pass
+
+
+def _clear(member: MemberFiles, *, empty: bool, by_systemd: bool) -> Iterator[str]:
+    """Stop another server that has the member's place, and move its data aside."""
+    if member_files.is_installed(member) and member_files.stored_id(member) is not None:
+        return
+    if not empty:
+        old_data.refuse_used(member)
+    if by_systemd:
+        starting.stop_service(member.config)
+    if old_data.has_data(member):
+        with rights.private():
+            moved = put_data_aside(member.data_dir, member.log_dir)
+        for directory in moved:
+            yield f"the old data is in {directory}"
+
+
+def _prepare_data(member: MemberFiles, user: pwd.struct_passwd | None) -> None:
+    """Create the data directories and myid, for the server's user."""
+    directories = dict.fromkeys((member.data_dir, member.log_dir))
+    for directory in directories:
+        make_directory(directory, user)
+    if member_files.stored_id(member) != str(member.id):
+        with pinned(member.data_dir) as same, rights.private():
+            (same / names.MYID).unlink(missing_ok=True)
+            with (same / names.MYID).open("x") as file:
+                file.write(f"{member.id}\n")
+            adopt(same / names.MYID)
+            make_durable(same / names.MYID)
+    for directory in directories:
+        give_to_owner(directory)
+
+
+def _finish(
+    member: MemberFiles,
+    config: Config,
+    process: subprocess.Popen[bytes] | None,
+    wait_s: float,
+    say: Callable[[str], None],
+) -> bool:
+    """Wait for the server, and set the first ACLs if a quorum runs. Returns whether it serves."""
+    from zkd.ops.client.session import ZkError
+    from zkd.ops.ensemble.secured import acls
+
+    access = _operator(member.config_dir)
+    line = config.membership.servers.get(member.id) or member.members.servers[member.id]
+
+    def asked(line: ServerLine) -> Member:
+        address = joined(line.addresses[0].host, config.secure_listen_port)
+        return Member(line, inquire(address, access.timeout_s, access.context()))
+
+    end = time.monotonic() + wait_s
+    while not (own := asked(line)).status.usable:
+        if process is not None and process.poll() is not None:
+            log = member.data_dir / starting.LOG_NAME
+            last = " ".join(read_text(log).splitlines()[-2:])
+            raise OperatorError(f"the server exited: {last}", str(log))
+        if own.waits:
+            with ThreadPoolExecutor() as threads:
+                voters = list(threads.map(asked, config.membership.voters()))
+            running = {one.id or 0 for one in voters if one.waits or one.status.serving}
+            if not verifier_of(config.membership).contains_quorum(running):
+                absent = ", ".join(one.host for one in voters if one.id not in running)
+                say(f"server {member.id} is waiting for a quorum; no response yet from {absent}")
+                return False
+        if time.monotonic() >= end:
+            raise OperatorError(
+                f"server {member.id} is not serving after {wait_s:g} s: {own.status.error}",
+                own.status.server,
+                _advice(member.host),
+            )
+        time.sleep(_LOOK_AGAIN_S)
+    if member.id in configuration.load(member.config).membership.servers:
+        say(f"server {member.id} is serving as {own.mode}")
+    else:
+        say(f"server {member.id} is serving; make it a member with `zkd ensemble add`")
+    logins = users.read(member.config_dir / names.USERS_FILE).groups["clients"]
+    try:
+        with session(own.status.server, access) as client:
+            for text in acls.set_first(client, logins):
+                say(text)
+    except ZkError as error:
+        what = f"the ACLs could not be set: {error}"
+        raise OperatorError(what, own.status.server, "run this command again") from None
+    return True
+
+
+def _operator(config_dir: Path) -> Access:
+    password = read_text(config_dir / names.OPERATOR_PASSWORD).strip()
+    return Access(
+        ca=str(config_dir / names.CA_CERTIFICATE),
+        cert=str(config_dir / names.SERVER_CERTIFICATE),
+        auth=(f"sasl:{names.OPERATOR}:{password}",),
+    )
+
+
+def _advice(host: str) -> str:
+    try:
+        is_here = bool(listeners.local_addresses(host))
+    except OperatorError:
+        return f"cannot resolve {host}: add it to DNS or /etc/hosts, then run this command again"
+    if not is_here:
+        return f"{host} is not an address of this machine: is this another member's directory?"
+    return "see the server's log, then run this command again"

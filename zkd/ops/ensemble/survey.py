@@ -1,0 +1,263 @@
+"""Discovers the members of an ensemble from one address, and queries the status of each.
+
+The members are those that a server that serves names by `conf` or, where that word is not allowed,
+in /zookeeper/config. A line need not name a client port: then it is that of the first server,
+unless one of the given addresses belongs to this member. If another member answers there, the
+members share a host; a zkd server on this machine then asks them for their addresses.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
+from zkd.base.errors import OperatorError
+from zkd.config.servers import Membership, ServerLine, parse_membership
+from zkd.ops.client.access import Access, session
+from zkd.ops.client.addresses import address_of, joined, split
+from zkd.ops.client.server_status import ServerStatus, inquire, parse_srvr
+from zkd.ops.client.words import ask
+from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.local import listeners
+from zkd.ops.local.members import ask as ask_members
+from zkd.telemetry.status.health import lag
+
+CONFIG_NODE = "/zookeeper/config"
+CATCH_UP_S = 1.0
+_MEMBERSHIP = "membership: \n"
+_LINES = ("server.", "group.", "weight.", "version=")
+
+
+def survey(given: str, access: Access) -> Ensemble:
+    """All members of the ensemble to which the servers of a connect string or of the target belong.
+
+    If neither a server nor a file says who they are, the servers that were given.
+    """
+    asking = _Asking(access)
+    is_target = given == access.server
+    config = access.config if is_target else None
+    listed = config.membership if config is not None else Membership()
+    addresses = split(access.hosts if is_target else access.with_ports(given))[0]
+    own = asking.all(addresses)
+    membership = asking.membership(own)
+    if membership is None and listed.servers:
+        own += asking.all(asking.places(listed, own))
+        membership = asking.membership(own)
+    current = membership is not None
+    if membership is None:
+        membership = listed
+    if not membership.servers:
+        return Ensemble(membership, [Member(None, one) for one in own], current, tuple(addresses))
+    members = asking.members(membership, own)
+    ensemble = Ensemble(membership, members, current, tuple(addresses))
+    _compare_with_leader(ensemble, access)
+    return ensemble
+
+
+def members_of(given: str, access: Access) -> Ensemble:
+    """Return the `survey` of an ensemble that serves. Raises OperatorError otherwise."""
+    found = survey(given, access)
+    if not found.current:
+        said = "; ".join(f"{one.name}: {one.status.error}" for one in found.members)
+        raise OperatorError(
+            "no server is serving, so the membership is unknown",
+            said,
+            "specify the address of a member that is serving; if a majority is permanently lost, "
+            "see `zkd ensemble recover --help`",
+        )
+    if not found.membership.servers:
+        raise OperatorError(
+            "this server is not a member of an ensemble",
+            given,
+            "specify the address of an ensemble member",
+        )
+    return found
+
+
+def look_again(ensemble: Ensemble, access: Access) -> Ensemble:
+    """The members as they are now: new ones too. While nobody says who they are, the same ones."""
+    servers = [*(one.status.server for one in ensemble.members), *ensemble.given]
+    found = survey(",".join(dict.fromkeys(servers)), access)
+    if found.current and found.membership.servers:
+        return found
+    statuses = {one.status.server: one.status for one in found.members}
+    members = [
+        replace(one, status=statuses[one.status.server], lag=None) for one in ensemble.members
+    ]
+    return replace(ensemble, members=members)
+
+
+def asked_again(ensemble: Ensemble, access: Access) -> Ensemble:
+    """The state of the same members at the same addresses. It opens no session."""
+    statuses = _Asking(access).all([one.status.server for one in ensemble.members])
+    members = [
+        Member(one.line, status if one.line is None else _checked(one.line, status))
+        for one, status in zip(ensemble.members, statuses, strict=True)
+    ]
+    found = replace(ensemble, members=members)
+    _compare_with_leader(found, access)
+    return found
+
+
+def asked_alone(line: ServerLine, ensemble: Ensemble, access: Access) -> Member:
+    """A server that may not be a member yet, compared with the leader."""
+    port = address_of(ensemble.members[0].status.server)[1]
+    server = _place(line, port, (), secure=access.secure)
+    access.expect(server, line)
+    member = Member(line, _checked(line, inquire(server, access.timeout_s, access.context())))
+    _compare_with_leader(Ensemble(ensemble.membership, [*ensemble.leaders, member]), access)
+    return member
+
+
+class _Asking:
+    """Asks servers for their status, each address only once."""
+
+    def __init__(self, access: Access) -> None:
+        self._access = access
+        self._tls = access.context()
+        self._asked: dict[str, ServerStatus] = {}
+
+    def all(self, addresses: Sequence[str]) -> list[ServerStatus]:
+        """What the servers at these addresses answer, asked at the same time."""
+        new = [one for one in dict.fromkeys(addresses) if one not in self._asked]
+        if new:
+            with ThreadPoolExecutor(len(new)) as threads:
+                timeout_s = self._access.timeout_s
+                answers = threads.map(lambda one: inquire(one, timeout_s, self._tls), new)
+                self._asked.update(zip(new, answers, strict=True))
+        return [self._asked[one] for one in addresses]
+
+    def membership(self, servers: Iterable[ServerStatus]) -> Membership | None:
+        """Return the members that the first serving server names; none for a standalone server."""
+        for one in servers:
+            if one.serving and one.facts.get("mode") == "standalone":
+                return Membership()  # in a copy of a member, /zookeeper/config lists the original
+            if one.serving and one.facts.get("mode") != "read-only":
+                found = membership_at(one.server, self._access)
+                if found is not None:
+                    return found
+        return None
+
+    def places(self, membership: Membership, own: Sequence[ServerStatus]) -> list[str]:
+        """The address of each member's client port, in the order of `membership`."""
+        port = address_of(own[0].server)[1]
+        known = {one.facts["server_id"]: one.server for one in own if "server_id" in one.facts}
+        others = [one.server for one in own if "server_id" not in one.facts]
+        found = []
+        for sid, line in membership.servers.items():
+            place = known.get(sid) or _place(line, port, others, secure=self._access.secure)
+            if place in others:
+                others.remove(place)
+            self._access.expect(place, line)
+            found.append(place)
+        return found
+
+    def members(self, membership: Membership, own: Sequence[ServerStatus]) -> list[Member]:
+        lines = membership.servers.values()
+        found = self.all(self.places(membership, own))
+        members = []
+        for line, status in zip(lines, found, strict=True):
+            is_shared = status.serving and sum(one is status for one in found) > 1
+            if is_shared and status.facts.get("server_id") != line.id:
+                members.append(Member(line, self._through(status, line)))
+            else:
+                members.append(Member(line, _checked(line, status)))
+        return members
+
+    def _through(self, shared: ServerStatus, line: ServerLine) -> ServerStatus:
+        """The status of a member whose presumed address is also another member's. If the server
+        there runs on this machine, it asks the member for its address."""
+        try:
+            sockets = listeners.folder_of(*address_of(shared.server))
+            replies = ask_members(sockets, "facts", {}, only=[line.id])
+        except (OperatorError, OSError):
+            return _checked(line, shared)
+        places = replies.answers.get(line.id, {}).get("client_addresses")
+        if replies.own_id == line.id:
+            return shared
+        if not places:
+            return _checked(line, replace(shared, facts={"server_id": replies.own_id}))
+        place = places[-1 if self._access.secure else 0]
+        self._access.expect(place, line)
+        return _checked(line, self.all([place])[0])
+
+
+def _place(line: ServerLine, port: int, others: Sequence[str], *, secure: bool) -> str:
+    """Where clients connect to a member: its line says it, or one of the `others` that were given
+    is on its machine, or it has the port of the first."""
+    if (client := line.client_endpoint(secure=secure)) is not None:
+        return joined(client.host, client.port)
+    host = line.addresses[0].host
+    return next((one for one in others if address_of(one)[0] == host), joined(host, port))
+
+
+def _checked(line: ServerLine, status: ServerStatus) -> ServerStatus:
+    """Return the status, or an error if another member than the line's has answered."""
+    found = status.facts.get("server_id", line.id)
+    if found == line.id:
+        return status
+    why = f"server {found} responds at that address: also specify the address of server {line.id}"
+    return ServerStatus(status.server, error=why, other_id=found)
+
+
+def membership_at(server: str, access: Access) -> Membership | None:
+    """What a server that serves says of the members; None if it says nothing."""
+    try:
+        conf = ask(*address_of(server), "conf", access.timeout_s, access.context())
+    except OSError:
+        return None
+    _, found, text = conf.partition(_MEMBERSHIP)
+    if found:
+        return _read(text)
+    if "serverId=" in conf:
+        return Membership()
+    return _membership_by_session(server, access)
+
+
+def _read(text: str) -> Membership | None:
+    try:
+        return parse_membership("\n".join(s for s in text.splitlines() if s.startswith(_LINES)))
+    except ValueError:
+        return None
+
+
+def _membership_by_session(server: str, access: Access) -> Membership | None:
+    from zkd.ops.client.session import ZkError
+
+    try:
+        with session(server, access) as client:
+            data, _ = client.get(CONFIG_NODE)
+    except (ZkError, OperatorError):
+        return None
+    return _read((data or b"").decode("utf-8", "replace"))
+
+
+def _compare_with_leader(ensemble: Ensemble, access: Access) -> None:
+    """Set each member's epoch and lag.
+
+    While clients write, every follower is briefly behind. A member therefore lags only if it does
+    not reach the leader's zxid within CATCH_UP_S.
+    """
+    leader = ensemble.leader
+    if leader is None or leader.zxid is None:
+        return
+    end = time.monotonic() + CATCH_UP_S
+    for one in ensemble.members:
+        if one.mode and one.zxid is not None:
+            one.epoch = leader.zxid >> 32
+            one.lag = lag(one.zxid, leader.zxid)
+            while one.lag:
+                one.lag = lag(_zxid_at(one.status.server, access) or one.zxid, leader.zxid)
+                if not one.lag or time.monotonic() > end:
+                    break
+                time.sleep(CATCH_UP_S / 20)
+
+
+def _zxid_at(server: str, access: Access) -> int | None:
+    try:
+        srvr = ask(*address_of(server), "srvr", access.timeout_s, access.context())
+        return int(parse_srvr(srvr)["zxid"], 16)
+    except (OSError, KeyError, ValueError):
+        return None

@@ -1,0 +1,45 @@
+"""Reads the current tree from a server's files, for commands that show it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import closing
+from typing import Final
+
+from zkd.config import Config
+from zkd.config.derived import tree_settings
+from zkd.ops.local.processes import committed_of
+from zkd.ops.snapshots.current import CACHE_BYTES, CurrentTree, open_current, require_data
+from zkd.storage.treefile.reader import open_tree
+from zkd.storage.treefile.stored_settings import is_member
+from zkd.storage.txnlog.log import MAX_ZXID
+
+LAG_S: Final = 2.0
+"""How long a member may take to log what the other members have committed without it."""
+LOOK_S: Final = 0.05
+COUNTER: Final = 0xFFFFFFFF
+"""The bits of a zxid below its epoch; they are 0 where an epoch begins, without a transaction."""
+
+
+def acknowledged_tree(config: Config, warn: Callable[[str], None]) -> CurrentTree:
+    """The tree with every change that the server has acknowledged. `warn` gets a message if changes
+    may be missing. Raises OperatorError."""
+    folders = (config.data_dir, config.data_log_dir)
+    require_data(config)
+    with closing(open_tree(*folders, cache_bytes=CACHE_BYTES)) as reader:
+        member = is_member(reader.db)
+    committed = committed_of(config) if member else None
+    upto = MAX_ZXID if committed is None else committed
+    deadline = time.monotonic() + LAG_S
+    while True:
+        tree = open_current(*folders, tree_settings(config), upto=upto)
+        behind = committed is not None and tree.zxid < committed and bool(committed & COUNTER)
+        if not behind or time.monotonic() > deadline:
+            break
+        tree.close()
+        time.sleep(LOOK_S)
+    if behind or (member and committed is None):
+        why = "log is behind the ensemble" if behind else "server is stopped or not responding"
+        warn(f"zkd: this member's {why}: changes after {tree.zxid:#x} are missing")
+    return tree

@@ -1,0 +1,171 @@
+"""Creates a server's data directories and myid before its first start.
+
+This is the work of Apache ZooKeeper's zkServer-initialize.sh, except that nothing is ever deleted:
+a directory with a server's data is refused, or its data is moved aside as by `zkd restore`. A
+member that has data and lacks only myid gets that file, unless empty servers could outvote it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from zkd import config as configuration
+from zkd.base.errors import OperatorError
+from zkd.base.system import rights
+from zkd.base.system.files import make_durable
+from zkd.base.system.ownership import give_to_owner, make_folder
+from zkd.config import Config, remembered
+from zkd.config.loader import data_directories, examine
+from zkd.storage.apache.apache_log import FOLDER as APACHE
+from zkd.storage.files import (
+    IDENTITY_NAME,
+    LOG_NAME,
+    MEMBERS_NAME,
+    OLD_LOG_NAME,
+    PERMIT_NAME,
+    TREES,
+)
+from zkd.storage.repair.aside import Folders, put_aside, take_back
+from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.snapshots.restore import files_of, later_snapshots, locked
+from zkd.zab.quorum import verifier_of
+
+MYID = "myid"
+_DATA = (LOG_NAME, OLD_LOG_NAME, TREES, APACHE)
+_KNOWN = (IDENTITY_NAME, MEMBERS_NAME, "diverged.json")
+"""What a member remembers of its ensemble."""
+_HAS_DATA = "this directory already contains server data"
+_GROWING = 'docs/ensembles.md, "From one server to three, and back"'
+
+
+@dataclass(frozen=True, slots=True)
+class Initialized:
+    """`made`: the directories that were missing. `aside`: the directories of the old data.
+    `kept`: the server has data, and only myid was written."""
+
+    data_dir: Path
+    log_dir: Path
+    made: list[Path]
+    aside: tuple[Path, ...]
+    kept: bool = False
+
+
+@rights.private()
+def initialize(file: Path, my_id: int | None, *, empty: bool) -> Initialized:
+    """Prepare the directories that a configuration names. Raises OperatorError."""
+    data_dir, log_dir = data_directories(file)
+    aside = put_data_aside(data_dir, log_dir) if empty else ()
+    directories = dict.fromkeys((data_dir, log_dir))
+    if found := [path for directory in directories for path in data_in(directory)]:
+        _name_data(file, data_dir, my_id, found)
+        give_to_owner(data_dir)
+        return Initialized(data_dir, log_dir, [], aside, kept=True)
+    made = [directory for directory in directories if _make(directory)]
+    if my_id is not None:
+        _write_my_id(file, data_dir / MYID, my_id)
+    (data_dir / PERMIT_NAME).touch()
+    make_durable(data_dir / PERMIT_NAME)
+    for directory in directories:
+        give_to_owner(directory)
+    return Initialized(data_dir, log_dir, made, aside)
+
+
+def data_in(folder: Path) -> Iterator[Path]:
+    """Yield the files of a server's data in a directory."""
+    for pattern in _DATA:
+        yield from folder.glob(pattern)
+
+
+def _name_data(file: Path, data_dir: Path, my_id: int | None, found: list[Path]) -> None:
+    """Write the missing myid of a server with data. Raises OperatorError in every other case."""
+    if apache := [path for path in found if path.name == APACHE]:
+        mend = "migrate this Apache ZooKeeper data (docs/migration.md), or choose another directory"
+        raise OperatorError(_HAS_DATA, str(apache[0]), mend)
+    if my_id is not None and not (data_dir / MYID).exists():
+        _write_my_id(file, data_dir / MYID, my_id, _refuse_outvoted)
+        return
+    config = examine(file).config
+    was_member = remembered.read(data_dir) is not None  # a standalone server may have an ID too
+    if config is not None and config.distributed and config.my_id == my_id and not was_member:
+        _refuse_outvoted(config)
+        return
+    if (data_dir / MYID).exists():
+        keep = f"start the server with this data and the ID in {data_dir / MYID}"
+    elif config is None:
+        keep = "add --myid N to keep the data"
+    else:
+        keep = "start the server with this data"
+    mend = f"{keep}, specify another directory, or move the data aside with --empty"
+    raise OperatorError(_HAS_DATA, str(found[0]), mend)
+
+
+def _refuse_outvoted(config: Config) -> None:
+    """Raise OperatorError if voters that have never had this server's data are a quorum. Nothing
+    tells such servers from a new ensemble while this server is down."""
+    if not config.distributed:
+        raise OperatorError(
+            f"{_HAS_DATA}, and the configuration is for a standalone server, which needs no ID",
+            str(config.data_dir),
+            f"to keep the data in an ensemble, follow {_GROWING}; --empty moves the data aside",
+        )
+    kept = remembered.read(config.data_dir)
+    holders = {config.my_id} if kept is None else verifier_of(kept.active).voters
+    quorum = verifier_of(config.membership)
+    new = quorum.voters - holders
+    if quorum.contains_quorum(new):
+        names = ("the servers " if len(new) > 1 else "server ") + ", ".join(map(str, sorted(new)))
+        raise OperatorError(
+            f"{_HAS_DATA}, and {names} could form an empty ensemble without it",
+            str(config.data_dir),
+            f"to keep the data, make server {config.my_id} the only voter at first: append "
+            ":observer to the other server lines and set standaloneEnabled=false on all servers, "
+            f"then write myid with this command ({_GROWING}); --empty moves the data aside",
+        )
+
+
+def put_data_aside(data_dir: Path, log_dir: Path) -> tuple[Path, ...]:
+    """Move a stopped server's data aside, and return their new directories. OperatorError."""
+    for folder in (data_dir, log_dir):
+        if (folder / APACHE).exists():
+            what, where = "this directory contains Apache ZooKeeper data", str(folder / APACHE)
+            raise OperatorError(what, where, "move the data away, or choose another directory")
+    if not (data_dir.is_dir() and log_dir.is_dir()):
+        return ()
+    with locked(data_dir, log_dir):
+        there = Folders(data_dir, log_dir)
+        take_back(there)
+        take_new_names(log_dir)
+        found = [*files_of(log_dir), *files_of(data_dir), *later_snapshots(data_dir, -1)]
+        found += [data_dir / name for name in _KNOWN if (data_dir / name).exists()]
+        return put_aside(there, dict.fromkeys(found))
+
+
+def _make(folder: Path) -> bool:
+    """Create a directory, and return whether it was missing."""
+    try:
+        return make_folder(folder)
+    except OSError as error:
+        raise OperatorError(f"cannot be created: {error.strerror}", str(folder)) from None
+
+
+def _write_my_id(
+    file: Path, path: Path, my_id: int, check: Callable[[Config], None] = lambda _: None
+) -> None:
+    """Write myid, and restore the previous file if the configuration is invalid with this ID, or
+    if `check` raises OperatorError for it."""
+    try:
+        before = path.read_bytes() if path.exists() else None
+        path.write_text(f"{my_id}\n")
+        make_durable(path)
+    except OSError as error:
+        raise OperatorError(f"cannot be written: {error.strerror}", str(path)) from None
+    try:
+        check(configuration.load(file))
+    except OperatorError:
+        if before is None:
+            path.unlink()
+        else:
+            path.write_bytes(before)
+        raise

@@ -1,0 +1,57 @@
+"""Opens the history of a server, or a backup."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+from zkd.base.errors import OperatorError
+from zkd.config import Config
+from zkd.ops.archive.history import History
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.archive.store import FolderStore, Store
+from zkd.ops.archive.timeline import timelines
+from zkd.ops.local.processes import committed_of, recent_callers
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.files import HISTORY_NAME, find_log
+
+
+def backup_history(store: Store) -> History:
+    """The timelines in a store. Raises OperatorError if there are none."""
+    found = timelines(store)
+    if not found:
+        mend = (
+            "check that it is mounted; specify the directory that `zkd backup` writes to, or a "
+            "server's CONFIG"
+        )
+        raise OperatorError("no backup or server data found", store.where, mend)
+    return History(found, store.where)
+
+
+@contextmanager
+def server_history(config: Config) -> Iterator[History]:
+    """The timelines of a running or stopped server; the last one is a `ServerTimeline` unless the
+    log is lost. No file is made or changed. Raises OperatorError."""
+    with leaving_no_trace():
+        store = history_store(config)
+        if not find_log(config.data_log_dir).exists() and (left := timelines(store)):
+            yield History(left, store.where)
+            return
+        with closing(present_timeline(config)) as present:
+            earlier = [one for one in timelines(store) if one.name != present.name]
+            yield History([*earlier, present], store.where)
+
+
+def history_store(config: Config) -> FolderStore:
+    """The directory of a server's history."""
+    return FolderStore(config.data_dir / HISTORY_NAME)
+
+
+def present_timeline(config: Config) -> ServerTimeline:
+    """All that a server has acknowledged; of a member that cannot be asked up to 2 s less. Raises
+    OperatorError."""
+    timeline = ServerTimeline(
+        config.data_dir, config.data_log_dir, committed_of(config), config.history_omit
+    )
+    timeline.callers.update(recent_callers(config))
+    return timeline

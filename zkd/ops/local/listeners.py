@@ -1,0 +1,135 @@
+"""Finds the local zkd server that listens on a port, and its runtime directory.
+
+Read from Linux's /proc: the process that has the listening socket also has the Unix sockets by
+which the server's processes talk to each other, and their directory is what `zkd sessions` needs.
+Only the server's own user and root may look into its processes, and only they may ask them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import socket
+import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from zkd.base.errors import OperatorError
+from zkd.base.system import network
+
+PROC = Path("/proc")
+LISTENING = "0A"
+_SOCKET = re.compile(r"socket:\[(\d+)\]")
+_OF_A_SERVER = re.compile(r"frontend-\d+\.\d+")
+
+
+def folder_of(host: str, port: int) -> Path:
+    """The directory of the sockets of the server that listens there. Raises OperatorError."""
+    where = f"{host}:{port}"
+    addresses = local_addresses(host)
+    if not addresses:
+        raise OperatorError(
+            "this command must run on the server's machine, but the address belongs to another "
+            "machine",
+            where,
+            "run the command there",
+        )
+    found = folder_at(addresses, port)
+    if found is None:
+        raise OperatorError(
+            "no zkd server on this machine is listening there, or this user cannot access it",
+            where,
+            "run this as the server's user or as root, or specify the server's CONFIG",
+        )
+    return found
+
+
+def local_addresses(host: str) -> set[bytes]:
+    """Those of the host's addresses that belong to this machine, as 4 or 16 bytes."""
+    try:
+        found = filter(network.is_local, network.resolve(host))
+    except OSError as error:
+        raise OperatorError(f"cannot resolve the host name: {error.strerror}", host) from None
+    return {socket.inet_pton(one.family, one.host.partition("%")[0]) for one in found}
+
+
+def process_at(port: int) -> str:
+    """The process that listens on a port, as `title (pid N)`; empty if it cannot be seen."""
+    listening = _listening(None, port).keys()
+    for process, inodes in _sockets_of_processes():
+        if not listening.isdisjoint(inodes):
+            with contextlib.suppress(OSError):
+                title = (process / "cmdline").read_text(errors="replace").replace("\0", " ")
+                return f"{title.strip()} (pid {process.name})"
+    return ""
+
+
+def users_at(addresses: set[bytes], port: int) -> set[int]:
+    """The users whose sockets listen on this port for one of these addresses."""
+    return set(_listening(addresses, port).values())
+
+
+def _listening(addresses: set[bytes] | None, port: int) -> dict[str, int]:
+    """The user of each such socket, by its inode. None stands for any address."""
+    found = {}
+    for name in ("tcp", "tcp6"):
+        for fields in _rows(PROC / "net" / name):
+            listens_at, colon, hexadecimal = fields[1].partition(":")
+            if colon and fields[3] == LISTENING and int(hexadecimal, 16) == port:
+                packed = packed_address(listens_at)
+                if addresses is None or not any(packed) or packed in addresses:
+                    found[fields[9]] = int(fields[7])
+    return found
+
+
+def packed_address(text: str) -> bytes:
+    """An address in /proc/net/tcp, which has 32-bit words in the machine's order of bytes."""
+    words = (int(text[at : at + 8], 16) for at in range(0, len(text), 8))
+    packed = b"".join(word.to_bytes(4, sys.byteorder) for word in words)
+    mapped = packed[:12] == bytes(10) + b"\xff\xff"
+    return packed[12:] if mapped else packed
+
+
+def folder_at(addresses: set[bytes], port: int) -> Path | None:
+    """The directory of the sockets of the zkd server that listens there, if this user can see
+    one."""
+    listening = set(_listening(addresses, port))
+    if not listening:
+        return None
+    places = {fields[6]: Path(fields[7]) for fields in _rows(PROC / "net" / "unix", 8)}
+    for process, inodes in _sockets_of_processes():
+        if not listening.isdisjoint(inodes):
+            for inode in inodes & places.keys():
+                if _OF_A_SERVER.fullmatch(places[inode].name):
+                    return _seen_from_here(places[inode].parent, process)
+    return None
+
+
+def _seen_from_here(folder: Path, process: Path) -> Path:
+    """The directory in which a process has bound a socket; a long path is /proc/self/fd/N there
+    (zkd/base/bus/places.py)."""
+    if folder.parent == PROC / "self" / "fd":
+        return (process / "fd" / folder.name).readlink()
+    return folder
+
+
+def _rows(path: Path, least: int = 10) -> Iterator[list[str]]:
+    with contextlib.suppress(FileNotFoundError):
+        for line in path.read_text(errors="surrogateescape").splitlines()[1:]:
+            fields = line.split(maxsplit=7 if least == 8 else -1)
+            if len(fields) >= least:
+                yield fields
+
+
+def _sockets_of_processes() -> Iterator[tuple[Path, set[str]]]:
+    """The processes that this user may look into, each with the inodes of its sockets."""
+    for process in PROC.glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            yield process, set(_sockets((process / "fd").iterdir()))
+
+
+def _sockets(files: Iterable[Path]) -> Iterator[str]:
+    for file in files:
+        with contextlib.suppress(OSError):
+            if match := _SOCKET.fullmatch(str(file.readlink())):
+                yield match[1]

@@ -1,0 +1,198 @@
+"""The shape of each topic's answer, as far as this release reads it. Pure.
+
+`members.ask` counts an answer of another shape as a silence, so the readers of answers check
+nothing. An answer may have more fields than its shape, because later releases add some.
+
+    {"name": shape}   an object with at least these fields
+    [shape]           a list of any length
+    (shape, shape)    a list of exactly these items
+    OrNull(shape)     null, or that shape
+    a function        a value for which it is true
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, fields
+from typing import Any, Final
+
+from zkd.ops.local.tenants import TenantRow
+from zkd.telemetry.status.events import TIME_MS_MAX
+from zkd.telemetry.status.top import TopLists
+
+Shape = Any
+_LIMIT: Final = 1 << 64
+
+
+@dataclass(frozen=True, slots=True)
+class OrNull:
+    """A shape that also admits null. Its field must be present nevertheless."""
+
+    shape: Shape
+
+
+def _text(value: Any) -> bool:
+    return type(value) is str
+
+
+def _flag(value: Any) -> bool:
+    return type(value) is bool
+
+
+def _whole(value: Any) -> bool:
+    return type(value) is int and -_LIMIT < value < _LIMIT
+
+
+def _number(value: Any) -> bool:
+    return type(value) in (int, float) and -_LIMIT < value < _LIMIT
+
+
+def _long(value: Any) -> bool:
+    return type(value) is int and -_LIMIT // 2 <= value < _LIMIT // 2
+
+
+def _time(value: Any) -> bool:
+    return type(value) is int and 0 <= value < TIME_MS_MAX
+
+
+def _operation(value: Any) -> bool:
+    return _text(value) or _whole(value)
+
+
+def _durations(value: Any) -> bool:
+    return type(value) is dict and all(map(_number, value.values()))
+
+
+def _event_fields(value: Any) -> bool:
+    return type(value) is dict and _number(value.get("ms", 0))
+
+
+_CALLER: Final = (_long, _long, _long, _text, _text, _long)
+_CONNECTION: Final = {
+    "session": _long, "frontend": _text, "address": _text, "user": OrNull(_text), "secure": _flag,
+    "timeout_ms": _whole, "established_ms": _time, "idle_ms": _whole, "received": _whole,
+    "sent": _whole, "queued": _whole, "last_op": _text, "latency_ms": _number, "watches": _whole,
+}  # fmt: skip
+_IDENTITIES: Final = {"identities": [(_text, _text)]}
+_EVENT: Final = {
+    "time_ms": _time, "until_ms": _time, "kind": _text, "severity": _text, "text": _text,
+    "fields": _event_fields, "event": _text, "server": _text, "process": _text, "count": _whole,
+}  # fmt: skip
+_TOP_ROW: Final = {
+    "name": _text, "count": _number, "per_second": _number, "servers": [_whole], "subtree": _flag,
+}  # fmt: skip
+_SLOW_REQUEST: Final = {
+    "time_ms": _time, "ms": _number, "client": _text, "session": _text, "op": _operation,
+    "path": _text, "hops": _durations,
+}  # fmt: skip
+_PROBLEM: Final = {
+    "severity": _text, "code": _text, "text": _text, "action": _text, "runbook": OrNull(_text),
+    "member": OrNull(_whole), "since_ms": OrNull(_whole),
+}  # fmt: skip
+_FACTS: Final = {
+    "version": _text, "console_url": OrNull(_text), "client_addresses": [_text],
+    "disk_free_bytes": OrNull(_whole), "disk_total_bytes": OrNull(_whole), "time_ms": _time,
+}  # fmt: skip
+LOAD: Final = {
+    "connections": OrNull(_whole), "latency_ms": OrNull(_number), "uptime_ms": OrNull(_number),
+    "fed_by": OrNull(_whole), "data_age_seconds": OrNull(_number),
+}  # fmt: skip
+"""The fields of "facts" that the console's overview lists unchanged."""
+_TENANT: Final = {one.name: OrNull(_number) for one in fields(TenantRow)} | {"tenant": _text}
+_ATTEMPTS: Final = {"good_ms": OrNull(_whole), "failed": _flag, "error": OrNull(_text)}
+_BACKUPS: Final = {
+    "time_ms": _time,
+    "destination": OrNull(_text),
+    "directory": OrNull(_text),
+    "backup": OrNull(_ATTEMPTS | {"shortfall_seconds": _number}),
+    "verification": OrNull(_ATTEMPTS),
+    "snapshots": {"count": _whole, "bytes": _whole}
+    | dict.fromkeys(("oldest_ms", "newest_ms", "failed_ms"), OrNull(_whole)),
+    "history": OrNull({"oldest_ms": OrNull(_whole), "bytes": _whole, "shortfall_seconds": _number}),
+}
+
+
+def _facts(asked: Mapping[str, Any]) -> Shape:
+    shape: dict[str, Shape] = dict(_FACTS)
+    if asked.get("role") or asked.get("problems"):
+        shape |= {"role": OrNull(_text), "serving": OrNull(_flag)}
+        shape |= (
+            {"problems": [_PROBLEM]} if asked.get("problems") else LOAD | {"zxid": OrNull(_long)}
+        )
+    return shape
+
+
+def _connections(asked: Mapping[str, Any]) -> Shape:
+    row: dict[str, Shape] = _CONNECTION if asked["sessions"] is None else _CONNECTION | _IDENTITIES
+    if asked["fields"]:
+        row = row | {"main_user": _text}
+        row = {name: row[name] for name in asked["fields"] if name in row}
+    return {"rows": [row | {"watch_paths": [_text]} if asked["watch_paths"] else row]}
+
+
+SHAPES: Final[Mapping[str, Shape]] = {
+    "authors": {"callers": [_CALLER], "applied": _long, "records": _flag},
+    "callers": {"pages": [{"server": _long, "after": _long, "upto": _long, "callers": [_CALLER]}]},
+    "backups": _BACKUPS,
+    "contacts": {"time_ms": _time, "leaderless_since_ms": OrNull(_time)}
+    | {name: [(_whole, _time)] for name in ("met", "lost", "followed")},
+    "tenants": {"leads": _flag, "tenants": [_TENANT]},
+    "id": _whole,
+    "session_page": {
+        "total": _whole,
+        "matching": _whole,
+        "more": _flag,
+        "rows": [_CONNECTION | _IDENTITIES | {"ephemerals": _whole}],
+    },
+    "top": {
+        "lists": {one.name: [_TOP_ROW] for one in fields(TopLists)},
+        "path_depth": _whole,
+        "connections": OrNull(_number),
+        "clients": [{name: _CONNECTION[name] for name in ("session", "address", "user")}],
+        "events": [_EVENT],
+        "slow": [_EVENT],
+    },
+    "slow_requests": {"requests": [_SLOW_REQUEST]},
+    "events": {"time_ms": _time, "events": [_EVENT], "more": _flag},
+}
+BY_ARGUMENTS: Final[Mapping[str, Callable[[Mapping[str, Any]], Shape]]] = {
+    "facts": _facts,
+    "connections": _connections,
+}
+"""The topics whose shape depends on the question."""
+
+
+def fault_of(topic: str, arguments: Any, answer: Any) -> str | None:
+    """Say where an answer differs from the shape of its topic; None if it does not. The text quotes
+    nothing of the answer."""
+    shape = BY_ARGUMENTS[topic](arguments or {}) if topic in BY_ARGUMENTS else SHAPES[topic]
+    fault = _fault(answer, shape)
+    return fault and f"{topic}{fault}"
+
+
+def _fault(value: Any, shape: Shape) -> str | None:
+    """The path from a value to its first wrong part, followed by what is wrong."""
+    if callable(shape):
+        return None if shape(value) else " has an unexpected value"
+    if isinstance(shape, OrNull):
+        return None if value is None else _fault(value, shape.shape)
+    if isinstance(shape, dict):
+        return _fault_of_object(value, shape) if type(value) is dict else " is not an object"
+    return _fault_of_list(value, shape) if type(value) is list else " is not a list"
+
+
+def _fault_of_object(value: dict[str, Any], shape: dict[str, Shape]) -> str | None:
+    for name, part in shape.items():
+        if fault := _fault(value[name], part) if name in value else " is missing":
+            return f".{name}{fault}"
+    return None
+
+
+def _fault_of_list(value: list[Any], shape: Shape) -> str | None:
+    parts = shape if isinstance(shape, tuple) else shape * len(value)
+    if len(parts) != len(value):
+        return f" does not have {len(parts)} items"
+    for index, (item, part) in enumerate(zip(value, parts, strict=True)):
+        if fault := _fault(item, part):
+            return f"[{index}]{fault}"
+    return None

@@ -1,0 +1,152 @@
+"""Asks all members of an ensemble through the server on this machine.
+
+    ask --> admin process: the own answer
+        --> peer --> election port of each other member --> its admin process
+
+zkd/server/admin/member_answers.py has the topics, and member_shapes.py the shapes of their answers.
+A standalone server is its only member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from zmq import ZMQError
+
+from zkd.base.bus.queries import AskMembers, Reply
+from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.member_questions import TIMEOUT_S_MAX, Silence, pack_question, read_answer
+from zkd.ops.local.member_shapes import fault_of
+from zkd.ops.local.processes import asking, living, not_running
+from zkd.telemetry.status.clocks import clocks_ahead_ms, describe_clock
+
+__all__ = ["Replies", "Silence", "ask"]
+
+TIMEOUT_S: Final = 2.0
+SLACK_S: Final = 1.0
+"""How much longer the peer process is waited for than the members."""
+
+
+@dataclass(frozen=True, slots=True)
+class Replies:
+    """The result of a question. Each member that was asked is in `answers` or in `silent`."""
+
+    own_id: int = 0
+    """The ID of the server on this machine; 0 for a standalone server without an ID."""
+    answers: dict[int, Any] = field(default_factory=dict)
+    """By server ID, in ascending order."""
+    silent: dict[int, Silence] = field(default_factory=dict)
+
+    def silent_json(self) -> list[dict[str, Any]]:
+        """The value of the JSON field `silent_members`."""
+        return [{"id": sid, **one._asdict()} for sid, one in self.silent.items()]
+
+    def clocks_ahead_ms(self) -> dict[int, int]:
+        """How far each member's clock is ahead of the own server's, if it differs noticeably."""
+        return clocks_ahead_ms(self.answers, self.own_id)
+
+    def warnings(self) -> list[str]:
+        """One line for each silent member and each differing clock, for the standard error of a
+        command."""
+        silent, clocks = self.silent.items(), self.clocks_ahead_ms().items()
+        return [
+            *(f"warning: server {sid} did not answer: {one.text}" for sid, one in silent),
+            *(f"warning: the {describe_clock(sid, ahead_ms)}" for sid, ahead_ms in clocks),
+        ]
+
+
+def ask(
+    sockets: Path,
+    topic: str,
+    arguments: Any = None,
+    *,
+    timeout_s: float = TIMEOUT_S,
+    only: Collection[int] | None = None,
+    late: set[str] | None = None,
+) -> Replies:
+    """Ask all members, or the members in `only`, and wait for their answers. Any thread may call
+    this function, except the main thread of the admin process.
+
+    `sockets` is `Target.sockets` in a command, and `Site.runtime_dir()` in the admin process.
+    Arguments and answers pass through JSON, also for the own server: tuples become lists, and keys
+    become strings. Raises OperatorError if the server is not running, or does not respond at all.
+
+    A command that asks repeatedly passes the same set as `late`. The local processes that miss the
+    timeout are added to it, and the processes in it are not asked.
+    """
+    try:
+        body = pack_question(topic, arguments, compress=False)
+    except ValueError as error:
+        raise OperatorError(f"the question to the members is too large: {error}") from None
+    timeout_s = min(timeout_s, TIMEOUT_S_MAX)
+    query = AskMembers(body, timeout_s, None if only is None else sorted(only))
+    lives = {name: life for name, life in living(sockets).items() if name in ("admin", "peer")}
+    if not lives:
+        raise not_running(sockets)
+    late = set() if late is None else late
+    lives = {name: life for name, life in lives.items() if name not in late}
+    found = _wait(sockets, lives, query) if lives else {}
+    late.update(lives.keys() - found.keys())
+    if not found:
+        mend = "see the server's log; try again if a process has just restarted"
+        raise OperatorError("no response from: admin, peer", str(sockets), mend)
+    return checked(_replies(found.get("admin"), found.get("peer"), query), topic, arguments)
+
+
+def checked(replies: Replies, topic: str, arguments: Any) -> Replies:
+    """The replies with a silence in the place of each answer that lacks the shape of its topic."""
+    answers, silent = {}, dict(replies.silent)
+    for sid, answer in replies.answers.items():
+        if fault := fault_of(topic, arguments, answer):
+            silent[sid] = _invalid(fault)
+        else:
+            answers[sid] = answer
+    return Replies(replies.own_id, answers, dict(sorted(silent.items())))
+
+
+def _wait(sockets: Path, lives: dict[str, int], query: AskMembers) -> dict[str, Reply]:
+    """The replies of the local processes that respond in time, by their names."""
+    try:
+        with asking(sockets, lives, query) as wait:
+            found = wait(query.timeout_s, {"admin"})
+            is_alone = found.get("admin", {}).get("members") == []
+            return found if is_alone else wait(query.timeout_s + SLACK_S, {"peer"})
+    except (OSError, ZMQError) as error:
+        raise OperatorError(f"the server cannot be asked: {error}", str(sockets)) from None
+
+
+def _replies(admin: Reply | None, peer: Reply | None, query: AskMembers) -> Replies:
+    """Join the replies of both processes. A server of an earlier release sends only statistics."""
+    own_id = (admin or {}).get("server_id") or (peer or {}).get("server_id") or 0
+    found: dict[int, Any] = {}
+    if peer is None and admin is not None:
+        text = f"the peer process of server {own_id} does not respond, so it was not asked"
+        found = dict.fromkeys(admin.get("members", ()), Silence("error", text))
+    elif peer is not None:
+        found = {sid: _read(body) for sid, body in peer.get("bodies", {}).items()}
+    if admin is None:
+        found[own_id] = Silence("timeout", f"it did not respond within {query.timeout_s:g} s")
+    elif "body" in admin:
+        found[own_id] = _read(admin["body"])
+    else:
+        found[own_id] = Silence("older", "it runs an earlier release of zkd")
+    replies = Replies(own_id)
+    for sid, one in sorted(found.items()):
+        if query.only is None or sid in query.only:
+            (replies.silent if isinstance(one, Silence) else replies.answers)[sid] = one
+    return replies
+
+
+def _read(body: bytes) -> Any:
+    try:
+        return read_answer(body)
+    except Malformed as error:
+        return _invalid(error)
+
+
+def _invalid(why: object) -> Silence:
+    return Silence("error", f"its answer is invalid: {why}")

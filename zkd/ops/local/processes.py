@@ -1,0 +1,159 @@
+"""Queries a running server's processes over the bus, for an operator on the same machine.
+
+The directory of the server's sockets belongs to its user alone, so whoever may open them may also
+ask; no word needs to be on a whitelist. Works with the queries of zkd/base/bus/queries.py only.
+"""
+
+from __future__ import annotations
+
+import glob
+import itertools
+import os
+import re
+import time
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from zmq import ZMQError
+
+from zkd.base.bus.bus import Bus
+from zkd.base.bus.messages import decode
+from zkd.base.bus.places import place
+from zkd.base.bus.queries import Query, Reply, Statistics
+from zkd.base.bus.questions import Questions
+from zkd.base.errors import OperatorError
+from zkd.config import Config
+from zkd.config.runtime import of_a_running_server
+from zkd.ops.archive.callers import Caller
+
+CALLERS_WITHIN_S: Final = 2.0
+_SOCKET = re.compile(r"(frontend-\d+|peer|storage|admin)\.(\d+)")
+_LIVES: Final = itertools.count()
+"""Each question has an inbox of its own, so that threads can ask at the same time."""
+
+
+def living(runtime_dir: Path) -> dict[str, int]:
+    """The newest life of every process of which there is a socket."""
+    lives: dict[str, int] = {}
+    for file in glob.glob("*", root_dir=runtime_dir):  # noqa: PTH207  see `asking`
+        if match := _SOCKET.fullmatch(file):
+            name = match[1].replace("-", " ")
+            lives[name] = max(lives.get(name, 0), int(match[2]))
+    return lives
+
+
+def ask(config: Config, kinds: tuple[str, ...], query: Query) -> dict[str, Reply]:
+    """The answers of the processes of these kinds, by name. OperatorError unless all answer."""
+    return ask_at(folder_of_server(config), kinds, query)
+
+
+def may_be_member(config: Config) -> bool:
+    """Whether a server may be a member of an ensemble. Without a CONFIG, only myid suggests it."""
+    return config.distributed or (config.source is None and (config.data_dir / "myid").exists())
+
+
+def committed_of(config: Config) -> int | None:
+    """Up to where a member's log is committed; None unless it serves and answers. A server that is
+    known to run alone is not asked."""
+    if not may_be_member(config):
+        return None
+    try:
+        answers = ask(config, ("frontend",), Statistics()).values()
+    except (OperatorError, OSError, ZMQError):
+        return None
+    return max((int(one["applied"]) for one in answers if one.get("serving")), default=None)
+
+
+def recent_callers(config: Config) -> list[Caller]:
+    """The callers that the front-ends have reported last, which the history's files may not have
+    yet. Nothing of front-ends that are stopped or do not answer."""
+    try:
+        folder = folder_of_server(config)
+        lives = {name: life for name, life in living(folder).items() if name.startswith("frontend")}
+        answers = _ask(folder, lives, Statistics(["callers"]), CALLERS_WITHIN_S)
+    except (OperatorError, OSError, ZMQError):
+        return []
+    return [Caller.of(one) for answer in answers.values() for one in answer.get("callers", ())]
+
+
+def folder_of_server(config: Config) -> Path:
+    """Where the sockets of the running server of this configuration are. Raises OperatorError."""
+    folder = of_a_running_server(config.data_dir, config.runtime_dir)
+    if folder is None:
+        raise not_running(config.data_dir)
+    return folder
+
+
+def not_running(where: Path) -> OperatorError:
+    """The error for a directory at which no server can be asked."""
+    return OperatorError(
+        "no server is running on this data directory, or this user cannot access it",
+        str(where),
+        "specify the CONFIG (or --data) that the server was started with, and run this as the "
+        "server's user",
+    )
+
+
+def ask_at(folder: Path, kinds: tuple[str, ...], query: Query) -> dict[str, Reply]:
+    """Return the answers of `ask` for the server that has its sockets in this directory."""
+    lives = {name: life for name, life in living(folder).items() if name.split(" ")[0] in kinds}
+    if {name.split(" ")[0] for name in lives} != set(kinds):
+        raise not_running(folder)
+    answers = _ask(folder, lives, query)
+    if missing := sorted(set(lives) - set(answers)):
+        raise OperatorError(
+            f"no response from: {', '.join(missing)}",
+            str(folder),
+            "see the server's log; try again if a process has just restarted",
+        )
+    return answers
+
+
+def answers_at(folder: Path, query: Query, within_s: float) -> tuple[dict[str, Reply], list[str]]:
+    """The answers of all processes that answer in time, by name, and the names of the others."""
+    lives = living(folder)
+    if not lives:
+        raise not_running(folder)
+    answers = _ask(folder, lives, query, within_s)
+    return answers, sorted({*lives, "peer", "storage", "admin"} - answers.keys())
+
+
+def _ask(
+    folder: Path, lives: dict[str, int], query: Query, within_s: float = 5.0
+) -> dict[str, Reply]:
+    with asking(folder, lives, query) as wait:
+        return wait(within_s, lives)
+
+
+@contextmanager
+def asking(
+    folder: Path, lives: dict[str, int], query: Query
+) -> Iterator[Callable[[float, Collection[str]], dict[str, Reply]]]:
+    """Send a query to these processes. Yields a function that waits for the named processes, at
+    most until so many seconds after the query, and returns all answers so far."""
+    name, life = f"console {os.getpid()}", next(_LIVES) % 1_000_000 + 1
+    bus = Bus(name, life, folder)
+    bus.lives = lives
+    questions = Questions(bus)
+
+    def wait(within_s: float, names: Collection[str]) -> dict[str, Reply]:
+        end = began + within_s
+        while not question.missing.isdisjoint(names) and (left := end - time.monotonic()) > 0:
+            if frame := bus.inbox.recv(left):
+                questions.take_reply(decode(frame))
+        return question.answers
+
+    try:
+        if os.getuid() == 0:  # the server's user has to be able to answer
+            owner = folder.stat()
+            os.chown(place(folder, name, life), owner.st_uid, owner.st_gid)
+        question = questions.ask(query, lives, lambda _: None)
+        began = time.monotonic()
+        yield wait
+    finally:
+        bus.close(linger_ms=0)
+        with suppress(FileNotFoundError):
+            # pathlib would intern each new name, and Python 3.12 never frees an interned string.
+            os.unlink(place(folder, name, life))  # noqa: PTH108

@@ -1,0 +1,176 @@
+"""Replaces the live tree of an ensemble with a snapshot while clients stay connected.
+
+What differs is written by transactions, through the front-end of whichever member was asked:
+
+    until nothing differs:  a snapshot of the live tree -> what differs -> REWRITE requests
+
+Runs in a short-lived process of its own. What has ended in the middle is finished by doing it
+again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import tempfile
+from collections import deque
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import int_, string
+from zkd.base.jute.protocol import Err, Op
+from zkd.base.system import rights
+from zkd.base.units import plural
+from zkd.config import Config
+from zkd.config.derived import tree_settings
+from zkd.ops.local.trusted import HEADER_BYTES, TrustedSession
+from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
+from zkd.storage.snapshots.difference import Difference
+from zkd.storage.snapshots.snapshot import opened
+from zkd.tree import rewrite
+
+ROUNDS: Final = 8
+"""The second finds nothing if no client writes and no node has changed its kind."""
+BATCH_PARTS: Final = 100
+BATCH_BYTES: Final = 128 << 10
+IN_FLIGHT_PARTS: Final = 200
+"""A leader prepares a batch in 2 to 4 ms; its clients wait for no more than two of them."""
+SESSION_MS: Final = 40_000
+ANSWER_WITHIN_S: Final = 60.0
+AGAIN: Final = "run the command again, or send the snapshot again; the completed part is kept"
+
+
+def put_back(
+    path: Path, live: Path, config: Config, runtime_dir: Path, *, delete_ephemerals: bool = False
+) -> dict[str, Any]:
+    """Make the ensemble's tree that of a snapshot of any form; `live`: a snapshot of the tree as it
+    is now. What was done. Raises OperatorError."""
+    settings = tree_settings(config)
+    changed = 0
+    with (
+        rights.private(),
+        scratch_folder(config.data_dir) as scratch,
+        opened(path, scratch, settings) as wanted,
+        contextlib.closing(Session(runtime_dir)) as session,
+    ):
+        for count in range(1, ROUNDS + 1):
+            with opened(live, scratch) as reader:
+                zxid = reader.zxid
+                gone = scratch / f"gone-{count}"
+                difference = Difference(
+                    reader, wanted, settings, gone, delete_ephemerals=delete_ephemerals
+                )
+                write(session, difference.parts(), config.jute_maxbuffer)
+            if not difference.found:
+                kept = len(difference.ephemerals)
+                return {"zxid": zxid, "nodes": changed, "rounds": count, "ephemerals_kept": kept}
+            changed += difference.found
+            if live.parent == scratch:
+                live.unlink()
+            live = scratch / f"live-{count}.zkd"
+            # Of the moment of the last answer, if the tree on disk is not newer: so clients that
+            # only change what is there need not be quiet for this to end.
+            take(config, DEFAULT_FORMAT, live, committed=session.zxid)
+    raise OperatorError(
+        f"clients kept writing: the last pass had to revert {plural(difference.found, 'znode')}",
+        "the ensemble",
+        "stop the clients that keep creating znodes, then " + AGAIN,
+    )
+
+
+@contextlib.contextmanager
+def scratch_folder(data_dir: Path) -> Iterator[Path]:
+    """A directory that the admin process removes if whoever works in it is killed."""
+    folder = Path(tempfile.mkdtemp(prefix="restore-", suffix=".tmp", dir=data_dir))
+    try:
+        yield folder
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def fitted(part: bytes, frame_max: int) -> list[bytes]:
+    """A part, or shorter ones in its place. Raises OperatorError if those are too large for a
+    request."""
+    room = frame_max - HEADER_BYTES
+    parts = [part] if len(part) <= room else rewrite.shortened(part)
+    if (size := max(map(len, parts))) > room:
+        raise OperatorError(
+            f"the data of {rewrite.path_of(part)} exceeds this server's maximum request size",
+            "jute.maxbuffer",
+            f"set it to more than {size + HEADER_BYTES} on all servers, then {AGAIN}",
+        )
+    return parts
+
+
+def write(session: Session, parts: Iterable[bytes], frame_max: int) -> None:
+    """Write these parts of a `Difference`; what the server holds and applies then has them."""
+    batch: list[bytes] = []
+    size = 0
+    room = min(BATCH_BYTES, frame_max - HEADER_BYTES)
+    for part in (short for whole in parts for short in fitted(whole, frame_max)):
+        alone = part[:1] in (rewrite.SET_ACL, rewrite.SET_FULL)
+        if batch and (alone or len(batch) == BATCH_PARTS or size + len(part) > room):
+            session.send(Op.REWRITE, b"".join(batch), len(batch))
+            batch, size = [], 0
+        if alone:
+            session.send(Op.REWRITE, part)
+        else:
+            batch.append(part)
+            size += len(part)
+    if batch:
+        session.send(Op.REWRITE, b"".join(batch), len(batch))
+    session.settle()
+
+
+class Session(TrustedSession):
+    """The session of a restore. It limits the number of parts that are in progress.
+
+    Raises OperatorError for every failure, after which it cannot be used. The constructor fails if
+    the leader does not know REWRITE.
+    """
+
+    def __init__(self, runtime_dir: Path) -> None:
+        super().__init__(runtime_dir, SESSION_MS, ANSWER_WITHIN_S, AGAIN)
+        self._parts: deque[int] = deque()
+        """The number of parts in each request that is not answered."""
+        self.keep_alive()  # comparing two large trees may take longer than the session timeout
+        try:
+            self._prove()
+        except OperatorError:
+            self.close()
+            raise
+
+    def _prove(self) -> None:
+        """Check that the leader knows REWRITE. Apache ZooKeeper does not answer an unknown request,
+        so a request follows that it refuses: to delete the root."""
+        self.request(Op.REWRITE, b"")
+        self.request(Op.DELETE, string("/") + int_(-1))
+        (first, _), _ = self.reply(), self.reply()
+        if first:
+            raise OperatorError(
+                "the leader is not running this version of zkd, so it cannot restore a live "
+                "ensemble",
+                "the ensemble",
+                "move the leadership to a server with this version (`zkd leader move N`), then "
+                + AGAIN,
+            )
+
+    def send(self, op: int, body: bytes, parts: int = 1) -> None:
+        """Send a request, once there is room for it."""
+        while self._parts and sum(self._parts) + parts > IN_FLIGHT_PARTS:
+            self._take()
+        self._parts.append(parts)
+        self.request(op, body)
+
+    def settle(self) -> None:
+        """Wait until every request is answered."""
+        while self._parts:
+            self._take()
+
+    def _take(self) -> None:
+        err, _ = self.reply()
+        self._parts.popleft()
+        if err not in (Err.OK, Err.NO_NODE):  # a client has deleted it: the next round sees it
+            raise OperatorError(f"a write was refused: error {err}", "the ensemble", AGAIN)

@@ -1,0 +1,61 @@
+"""Recognizes the files by which a command names a server: a CONFIG or a data directory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.system import textfiles
+from zkd.config import Config
+from zkd.storage.files import TREES
+from zkd.storage.treefile.stored_settings import log_dir_of
+
+HEAD_BYTES: Final = 64 << 10
+
+
+def is_configuration(path: Path) -> bool:
+    """Whether a file is a server's configuration, judged by its content."""
+    text = _text_in(path) if path.is_file() else None
+    return text is not None and "dataDir" in text
+
+
+def is_binary(path: Path) -> bool:
+    """Whether a path is a regular file that is not text, such as a snapshot or a log."""
+    return path.is_file() and _text_in(path) is None
+
+
+def _text_in(path: Path) -> str | None:
+    with path.open("rb") as file:
+        head = file.read(HEAD_BYTES)
+    text = head.decode(textfiles.encoding_of(head), "replace")
+    return None if "\0" in text else text
+
+
+def has_tree(directory: Path) -> bool:
+    """Whether a directory is the dataDir of a zkd server that has been started."""
+    return any(directory.glob(TREES))
+
+
+def folders_of(data: Path) -> dict[str, str]:
+    """The settings dataDir and dataLogDir of the server that has its data in a directory."""
+    return {"dataDir": str(data), "dataLogDir": str(log_dir_of(data))}
+
+
+def arguments_for(server: Config) -> list[str]:
+    """The arguments that name this server in another command."""
+    if server.source is not None:
+        return [str(server.source)]
+    apart = ["--log-dir", str(server.data_log_dir)] * (server.data_log_dir != server.data_dir)
+    return ["--data", str(server.data_dir), *apart]
+
+
+def require_folders(config: Config) -> None:
+    """Raise OperatorError if dataDir or dataLogDir does not exist."""
+    for folder in (config.data_dir, config.data_log_dir):
+        if not folder.is_dir():
+            raise OperatorError(
+                "no such directory",
+                str(folder),
+                "specify the server's CONFIG, or its dataDir with --data",
+            )

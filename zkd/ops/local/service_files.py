@@ -1,0 +1,102 @@
+"""Finds the configured files that the server's user cannot open, for checks run by root."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from zkd.base.errors import OperatorError
+from zkd.base.system import rights, service_user
+from zkd.config import Config
+from zkd.config.exposures import Exposure
+from zkd.config.tls.sets import Set, sets_of
+from zkd.ops.local.units import HIDDEN, STATE
+
+if TYPE_CHECKING:
+    from zkd.config.tls.examine import Finding
+
+
+def closed_files(config: Config, more: Iterable[tuple[str, Path]] = ()) -> list[Exposure]:
+    """All files and directories with which the server's user cannot start it.
+
+    `more`: the keys and the files of plugins."""
+    read = [
+        ("the configuration", None if _is_draft(config) else config.source),
+        ("dynamicConfigFile", config.dynamic_config_file),
+        ("myid", config.data_dir / "myid"),
+        ("log.config", config.log_config),
+        ("session.key", config.session_key),
+        ("sasl.users", config.sasl_users),
+        ("sasl.keytab", config.sasl_keytab),
+        ("java.security.auth.login.config", config.login_config),
+        *(store for one in sets_of(config) for store in _stores(one)),
+        *more,
+    ]
+    written = {"dataDir": config.data_dir, "dataLogDir": config.data_log_dir}
+    # systemd gives this directory to the service's user at each start, if it is root's.
+    if STATE.exists() and STATE.stat().st_uid == 0:
+        read = [(key, path) for key, path in read if path and STATE not in path.parents]
+        written = {key: path for key, path in written.items() if not path.is_relative_to(STATE)}
+    return [*_closed(config, [*written.items(), *read]), *_not_creatable(config, written)]
+
+
+def _not_creatable(config: Config, folders: Mapping[str, Path]) -> Iterator[Exposure]:
+    """The missing directories that the server's user cannot create. systemd creates STATE."""
+    user = service_user.user_of(config.data_dir, config.source)
+    for folder, key in {folder: key for key, folder in reversed([*folders.items()])}.items():
+        if user is not None and not folder.exists() and not folder.is_relative_to(STATE):
+            above = next(parent for parent in folder.parents if parent.exists())
+            if user.denial(above, write=True):
+                what = f"the server's user, {user.name}, cannot create {key}"
+                yield Exposure(what, folder, rights.how_to_make(folder, user.uid))
+
+
+def _is_draft(config: Config) -> bool:
+    """Whether the file is for the service, and in a place that no unit can see. Such a file is
+    checked before it is installed, for example by Ansible's `validate`."""
+    source = config.source
+    if source is None or not any(source.absolute().is_relative_to(one) for one in HIDDEN):
+        return False
+    user = service_user.user_of(config.data_dir, source)
+    return user is not None and user.name == service_user.SERVICE_NAME
+
+
+def store_findings(config: Config, hosts: tuple[str, ...]) -> dict[str, list[Finding]]:
+    """Return the errors of each set of TLS stores, by the prefix of its keys. `hosts`: the names
+    that clients use. Raises OperatorError if the server uses no TLS."""
+    from zkd.config.tls import authority, examine  # cryptography is slow to import
+
+    found = {}
+    for one in sets_of(config):
+        closed = _closed(config, list(_stores(one)))
+        found[one.prefix] = [examine.Finding(True, c.what, str(c.path), c.command) for c in closed]
+        named = one if one.mutual else Set(one.prefix, one.settings, hosts)
+        found[one.prefix] += examine.examine(named, authority.now())
+    if not found:
+        raise OperatorError("this configuration does not use TLS", str(config.source))
+    return found
+
+
+def _stores(one: Set) -> Iterator[tuple[str, Path | None]]:
+    yield f"{one.prefix}keyStore.location", one.settings.key_store_location
+    yield f"{one.prefix}keyStore.passwordPath", one.settings.key_store_password_path
+    yield f"{one.prefix}trustStore.location", one.settings.trust_store_location
+    yield f"{one.prefix}trustStore.passwordPath", one.settings.trust_store_password_path
+
+
+def _closed(config: Config, paths: list[tuple[str, Path | None]]) -> list[Exposure]:
+    """One error for each obstacle, however many keys lead to it."""
+    user = service_user.user_of(config.data_dir, config.source)
+    found: dict[Path, Exposure] = {}
+    for key, path in paths:
+        if user is None or path is None or not path.exists():
+            continue
+        write = key in ("dataDir", "dataLogDir")
+        if denial := user.denial(path, write=write):
+            action = "write to" if write else "read"
+            if denial.path != path:
+                action = "enter this directory to reach"
+            what = f"the server's user, {user.name}, cannot {action} {key}"
+            found.setdefault(denial.path, Exposure(what, denial.path, denial.command))
+    return list(found.values())

@@ -1,0 +1,184 @@
+"""Joins the members' answers about sessions, load and events, for the commands and the console.
+
+zkd/server/admin/own_views.py makes the answers. Each result has `replies`, which names the members
+that have answered and the silent ones. Nothing here applies an ACL.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, fields, replace
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from zkd.base.escape import visible
+from zkd.base.units import hexadecimal
+from zkd.ops.local import members
+from zkd.ops.local.members import Replies
+from zkd.telemetry.status.connections import Connection, Paging
+from zkd.telemetry.status.events import Event, judged, place_in_time
+from zkd.telemetry.status.top import Row, TopLists, joined_lists
+
+Ask = Callable[[str, Mapping[str, Any]], Replies]
+"""Asks some members about a topic, with these arguments."""
+T = TypeVar("T", Event, Row)
+
+NAMED_MAX: Final = 5000
+"""The most sessions that a question names. For more, each member sends all its connections."""
+LONG_S: Final = 5.0
+"""How long a command waits for a whole list."""
+
+
+def all_members(sockets: Path, timeout_s: float = members.TIMEOUT_S) -> Ask:
+    """Ask all members through the server that has its sockets in this directory."""
+    return lambda topic, arguments: members.ask(sockets, topic, arguments, timeout_s=timeout_s)
+
+
+def this_member(sockets: Path) -> Ask:
+    """Ask only the server that has its sockets in this directory."""
+
+    def ask(topic: str, arguments: Mapping[str, Any]) -> Replies:
+        own_id = members.ask(sockets, "id", only=()).own_id
+        return members.ask(sockets, topic, arguments, timeout_s=LONG_S, only=[own_id])
+
+    return ask
+
+
+def of_others(replies: Replies) -> Replies:
+    """The replies without the own server's silence, for a caller that reads that server itself."""
+    silent = {sid: one for sid, one in replies.silent.items() if sid != replies.own_id}
+    return replace(replies, silent=silent)
+
+
+def _made(kind: type[T], row: Mapping[str, Any]) -> T:
+    """An object from its JSON fields, without those that only a later release knows."""
+    return kind(**{one.name: row[one.name] for one in fields(kind) if one.name in row})
+
+
+def _rows(replies: Replies, name: str) -> list[dict[str, Any]]:
+    """The list `name` of all answers, with the field `server` in each row."""
+    return [row | {"server": sid} for sid, one in replies.answers.items() for row in one[name]]
+
+
+# -- sessions --------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class SessionPage:
+    """A page of connections. `total` counts all connected sessions, and `matching` those that
+    contain the text. `more` says whether another page follows."""
+
+    rows: list[Connection]
+    more: bool
+    total: int
+    matching: int
+    replies: Replies
+
+
+def session_page(ask: Ask, paging: Paging) -> SessionPage:
+    """One page of the connections of all members."""
+    replies = ask("session_page", paging._asdict())
+    answers = replies.answers.values()
+    rows, more = paging.cut(_rows(replies, "rows"))
+    total, matching = (sum(one[name] for one in answers) for name in ("total", "matching"))
+    return SessionPage(rows, more or any(one["more"] for one in answers), total, matching, replies)
+
+
+@dataclass(frozen=True, slots=True)
+class Connections:
+    """Connections by their signed session IDs."""
+
+    by_session: dict[int, Connection]
+    replies: Replies
+
+
+def connections(
+    ask: Ask, sessions: Collection[int] | None, wanted: Sequence[str] = (), watch_paths: int = 0
+) -> Connections:
+    """The connections of these sessions, or of all. They have `server`, and the `wanted` fields or
+    else all fields. If two members have a session, its client has moved to the later connection."""
+    named = sorted(sessions) if sessions is not None and len(sessions) <= NAMED_MAX else None
+    names = ["session", "established_ms", *wanted] if wanted else []
+    replies = ask("connections", {"sessions": named, "fields": names, "watch_paths": watch_paths})
+    rows = sorted(_rows(replies, "rows"), key=lambda row: row["established_ms"])
+    found = {row["session"]: row for row in rows if sessions is None or row["session"] in sessions}
+    return Connections(found, replies)
+
+
+# -- load ------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class Load:
+    """The top lists of all members. `clients` has `address`, `user` and `server` by the names of
+    the sessions in the lists. The events and the slow requests are sorted by time."""
+
+    lists: TopLists
+    clients: dict[str, Connection]
+    connections: dict[int, int | None]
+    """The number of each member's connections."""
+    events: list[Event]
+    slow: list[Event]
+    replies: Replies
+
+
+def load(ask: Ask, limit: int, *, with_events: bool = False) -> Load:
+    """The busiest paths, sessions and users, at most `limit` of each."""
+    replies = ask("top", {"limit": limit, "events": with_events})
+    answers = replies.answers
+    lists = {
+        sid: TopLists(
+            *([_made(Row, row) for row in one["lists"][part.name]] for part in fields(TopLists))
+        ).marked(one["path_depth"])
+        for sid, one in answers.items()
+    }
+    return Load(
+        joined_lists(lists, replies.own_id, limit),
+        {hexadecimal(row["session"]): row for row in _rows(replies, "clients")},
+        {sid: one["connections"] for sid, one in answers.items()},
+        [event for _, event in _by_time(replies, "events")],
+        [event for _, event in _by_time(replies, "slow")],
+        replies,
+    )
+
+
+def slow_requests(ask: Ask, limit: int) -> tuple[list[dict[str, Any]], Replies]:
+    """The last `limit` slow requests of all members, the newest first, each with `server`."""
+    replies = ask("slow_requests", {})
+    found = sorted(_rows(replies, "requests"), key=lambda one: one["time_ms"], reverse=True)
+    return found[:limit], replies
+
+
+# -- events ----------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class Timeline:
+    """Events with the IDs of their servers, the oldest first by each server's own clock, but
+    misdated events before all others. `more` says whether earlier events were left out."""
+
+    events: list[tuple[int, Event]]
+    more: bool
+    replies: Replies
+
+
+def timeline(ask: Ask, since_ms: int, until_ms: int | None, limit: int | None = None) -> Timeline:
+    """The last `limit` events of all members between two Unix times."""
+    replies = ask("events", {"since_ms": since_ms, "until_ms": until_ms, "limit": limit})
+    found = _by_time(replies, "events")
+    events = [(sid, judged(one, replies.answers[sid]["time_ms"])) for sid, one in found]
+    events.sort(key=lambda pair: place_in_time(pair[1]))
+    last = events[-limit:] if limit else events
+    more = len(last) < len(events) or any(one["more"] for one in replies.answers.values())
+    return Timeline(last, more, replies)
+
+
+def _by_time(replies: Replies, name: str) -> list[tuple[int, Event]]:
+    found = ((sid, _event(row)) for sid, one in replies.answers.items() for row in one[name])
+    return sorted(found, key=lambda pair: pair[1].time_ms)
+
+
+def _event(row: Mapping[str, Any]) -> Event:
+    """An event whose words are safe for a terminal, whatever the other member has sent."""
+    words = {name: visible(row[name]) for name in ("severity", "kind", "text")}
+    return _made(Event, {**row, **words})

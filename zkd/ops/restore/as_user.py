@@ -1,0 +1,285 @@
+"""Reduces the plan of a restore to what one user may read and write, as client requests. Pure.
+
+The leader checks ACLs, quotas and tenants only for the requests of clients, and only those are
+audited. So the parts of a plan become creates, deletes, setData and setACL, each for the version
+that the plan has seen. No request sets a version. The counters of sequential names are listed
+apart, because a restored name would block its parent's next sequential create for ever.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import Final, NamedTuple
+
+from zkd.base.jute.codec import Reader, buffer, int_, int_at, long, string, wrap_int
+from zkd.base.jute.protocol import Op, Perm
+from zkd.ops.restore.consequences import Change
+from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan
+from zkd.storage.treefile.reader import Node
+from zkd.storage.treefile.rows import Row, Rows
+from zkd.storage.treefile.schema import join
+from zkd.tree import acl as acls
+from zkd.tree import ephemeral, rewrite
+from zkd.tree.paths import parent_and_name
+from zkd.tree.settings import TreeSettings
+from zkd.tree.stat import AVERSION, CVERSION, CZXID, MZXID, VERSION, owner
+
+SKIP: Final = "skip"
+EPHEMERAL: Final = "ephemeral"
+OMITTED: Final = "omitted"
+UNREADABLE: Final = "unreadable"
+UNWRITABLE: Final = "unwritable"
+NOT_EMPTY: Final = "not_empty"
+OTHER_TYPE: Final = "type"
+"""The reasons for SKIP. With OTHER_TYPE, only the type of the znode is not restored."""
+UNDO_DATA: Final = "setData"
+UNDO_ACL: Final = "setAcl"
+UNDO_CREATE: Final = "create"
+UNDOABLE: Final = (UNDO_DATA, UNDO_ACL, UNDO_CREATE)
+"""The operations whose changes can be undone without other changes."""
+_CONTAINER_FLAGS: Final = 4
+_TTL_FLAGS: Final = 5
+
+
+@dataclass(frozen=True, slots=True)
+class User:
+    """`may`: whether an ACL grants permissions for a path. `may_read_deleted`: whether the user
+    may read a deleted znode that had this path and this ACL; None if the user sees no deleted
+    znodes, not even their names."""
+
+    may: Callable[[bytes | None, int, str], bool]
+    may_read_deleted: Callable[[str, bytes | None], bool] | None
+
+    def may_read(self, path: str, present: Node | None, past: Node | None) -> bool:
+        """Whether the user may read what is at a path now, and what was there."""
+        if present is not None and not self.may(present[2], Perm.READ, path):
+            return False
+        if past is None:
+            return True
+        if present is not None and _is_same_znode(present, past):
+            return self.may(past[2], Perm.READ, path)
+        return self.may_read_deleted is not None and self.may_read_deleted(path, past[2])
+
+
+class Step(NamedTuple):
+    """What happens to one znode. `detail`: for CHANGE "data", "acl" or "both", for SKIP the
+    reason."""
+
+    verb: str
+    path: str
+    detail: str | None = None
+
+
+class Write(NamedTuple):
+    """One request of a client."""
+
+    op: int
+    body: bytes
+    path: str
+
+
+@dataclass(slots=True)
+class UserPlan:
+    """`counters`: parts (zkd/tree/rewrite.py) that follow the writes. `seen`: the raw stat of each
+    existing znode that is written. `changes`: what the writes do to each znode."""
+
+    steps: list[Step] = field(default_factory=list)
+    writes: list[Write] = field(default_factory=list)
+    counters: list[bytes] = field(default_factory=list)
+    seen: dict[str, bytes] = field(default_factory=dict)
+    changes: list[Change] = field(default_factory=list)
+
+    def fingerprint(self, zxid: int) -> str:
+        """A text that is equal for two plans of a zxid only if they write the same over the same.
+        It depends on no value and no ACL, which the user could otherwise guess by it."""
+        written = [tuple(step) for step in self.steps if step.verb != SKIP]
+        stats = self.seen.values()
+        stamps = [stat[CZXID : MZXID + 8] + stat[AVERSION : AVERSION + 4] for stat in stats]
+        return hashlib.sha256(repr((zxid, written, stamps)).encode()).hexdigest()[:32]
+
+
+class Reducer:
+    """Makes one `UserPlan`. `leaves` is for the comparison of the two trees, whose result then
+    goes to `reduce`."""
+
+    def __init__(
+        self, user: User, present: Rows, past: Rows, settings: TreeSettings, top: str,
+        *, only_missing: bool, op: str | None = None, only: Container[str] | None = None,
+    ) -> None:  # fmt: skip
+        """`op`: one of UNDOABLE, or None to undo all operations. `only`: the znodes that may be
+        written, or None for all."""
+        self._only = only
+        self._op = op
+        self._user = user
+        self._present = present
+        self._past = past
+        self._settings = settings
+        self._only_missing = only_missing
+        self._plan = UserPlan()
+        self._listed = {parent_and_name(top)[0]}
+        """The znodes whose children the user may know."""
+        self._occupied: set[str] = set()
+        """The znodes that keep a child."""
+        self._acls: dict[str, bytes | None] = {}
+        """The ACLs that the writes so far have set."""
+        self._created: Counter[str] = Counter()
+        """The number of created children of each znode that is created or gets a child."""
+
+    def leaves(self, present: Row | None, past: Row | None) -> bool:
+        """Leaves alone what the user may not read, with all below it."""
+        row = present or past
+        assert row is not None
+        path = join(row[0], row[1])
+        parent = parent_and_name(path)[0]
+        now, then = (None if one is None else one[2:] for one in (present, past))
+        if parent in self._listed and self._user.may_read(path, now, then):
+            self._listed.add(path)
+            if now is not None and then is not None and self._has_other_type(now, then):
+                self._skip(path, OTHER_TYPE)
+            if self._op == UNDO_CREATE:
+                return past is not None
+            if self._op is not None:
+                return present is None or past is None
+            return self._only_missing and present is not None
+        if parent in self._listed and (now is not None or self._user.may_read_deleted is not None):
+            self._skip(path, UNREADABLE)
+        if present is not None:
+            self._occupied.add(parent)
+        return True
+
+    def reduce(self, plan: Plan, past_ephemerals: Iterable[str]) -> UserPlan:
+        """The user's part of a plan. `past_ephemerals`: the ephemeral znodes of the past tree."""
+        for path, group in groupby(plan.parts(), rewrite.path_of):
+            parts = list(group)
+            if self._only is not None and path not in self._only:
+                self._occupied.add(parent_and_name(path)[0])
+            elif parts[0][:1] == rewrite.CREATE:
+                if self._op is None:  # `leaves` is not asked about missing ancestors
+                    self._create(path)
+            elif parts[0][:1] == rewrite.DELETE:
+                self._delete(path)
+            else:
+                self._change(path, parts)
+        for path in plan.omitted:
+            if path in self._listed:  # `leaves` has not judged the descendants of a missing znode
+                self._skip(path, OMITTED)
+        for path in plan.ephemerals:
+            self._skip(path, EPHEMERAL)
+        for path in past_ephemerals if self._user.may_read_deleted and not self._op else ():
+            if parent_and_name(path)[0] in self._listed and self._present.node(path) is None:
+                self._skip(path, EPHEMERAL)
+        self._plan.counters += self._counters()
+        return self._plan
+
+    def _create(self, path: str) -> None:
+        parent, (data, stat, acl) = parent_and_name(path)[0], _node(self._past, path)
+        if not self._parent_grants(path, Perm.CREATE):
+            self._skip(path, UNWRITABLE)
+            return
+        op, tail = Op.CREATE, int_(0)
+        if self._kind(stat) == ephemeral.CONTAINER:
+            op, tail = Op.CREATE_CONTAINER, int_(_CONTAINER_FLAGS)
+        elif self._kind(stat) == ephemeral.TTL:
+            op, tail = Op.CREATE_TTL, int_(_TTL_FLAGS) + long(ephemeral.ttl_ms(owner(stat)))
+        body = string(path) + buffer(data) + acls.expand(acl) + tail
+        self._add(Step(CREATE, path), [Write(op, body, path)], None, (data, stat, acl))
+        self._acls[path] = acl
+        self._created.update({parent: 1, path: 0})
+
+    def _delete(self, path: str) -> None:
+        node = _node(self._present, path)
+        if path not in self._occupied and self._parent_grants(path, Perm.DELETE):
+            body = string(path) + int_(int_at(node[1], VERSION))
+            self._add(Step(DELETE, path), [Write(Op.DELETE, body, path)], node, None)
+            return
+        self._skip(path, NOT_EMPTY if path in self._occupied else UNWRITABLE)
+        self._occupied.add(parent_and_name(path)[0])
+
+    def _change(self, path: str, parts: list[bytes]) -> None:
+        """Data and ACL are restored together or not at all, because the ACL protects the data.
+        The undo of one operation restores only one of them."""
+        data, stat, acl = node = _node(self._present, path)
+        if self._op is not None:
+            kind = rewrite.SET_DATA if self._op == UNDO_DATA else rewrite.SET_ACL
+            parts = [part for part in parts if part[:1] == kind][-1:]
+        aversion, writes = int_at(stat, AVERSION), []
+        for part in parts:
+            if part[:1] == rewrite.SET_DATA and _value(part) != data:
+                is_allowed, data = self._user.may(acl, Perm.WRITE, path), _value(part)
+                body = string(path) + buffer(data) + int_(int_at(stat, VERSION))
+                writes.append(Write(Op.SET_DATA, body, path))
+            elif part[:1] == rewrite.SET_ACL and _value(part) != acl:
+                is_allowed, acl = self._user.may(acl, Perm.ADMIN, path), _value(part)
+                body = string(path) + acls.expand(acl) + int_(aversion)
+                writes.append(Write(Op.SET_ACL, body, path))
+                aversion = wrap_int(aversion + 1)
+            else:
+                continue
+            if not is_allowed:
+                self._skip(path, UNWRITABLE)
+                return
+        if ops := {write.op for write in writes}:
+            detail = "both" if len(ops) > 1 else "data" if Op.SET_DATA in ops else "acl"
+            self._add(Step(CHANGE, path, detail), writes, node, (data, stat, acl))
+            self._acls[path] = acl
+
+    def _counters(self) -> Iterator[bytes]:
+        """The counters that the creates leave behind their past values. A container without
+        children keeps its counter, because the server removes a used container that is empty."""
+        for path, created in self._created.items():
+            stat, now = _node(self._past, path)[1], self._present.node(path)
+            reached = wrap_int(created + (0 if now is None else int_at(now[1], CVERSION)))
+            is_unused = not created and self._kind(stat) == ephemeral.CONTAINER
+            if rewrite.is_ahead(int_at(stat, CVERSION), reached) and not is_unused:
+                yield rewrite.set_counter(path, int_at(stat, CVERSION))
+
+    def _parent_grants(self, path: str, perms: int) -> bool:
+        """Whether the parent can have children after the writes so far, and grants `perms`."""
+        parent = parent_and_name(path)[0]
+        if parent not in self._acls:
+            node = self._present.node(parent)
+            if node is None or self._kind(node[1]) == ephemeral.NORMAL:
+                return False
+            self._acls[parent] = node[2]
+        return self._user.may(self._acls[parent], perms, path)
+
+    def _has_other_type(self, now: Node, then: Node) -> bool:
+        is_whole = not self._only_missing and self._op is None
+        is_compared = is_whole and self._kind(now[1]) != ephemeral.NORMAL
+        return is_compared and owner(now[1]) != owner(then[1])
+
+    def _kind(self, stat: bytes) -> int:
+        return ephemeral.kind(owner(stat), self._settings)
+
+    def _add(
+        self, step: Step, writes: list[Write], before: Node | None, after: Node | None
+    ) -> None:
+        self._plan.steps.append(step)
+        self._plan.writes += writes
+        self._plan.changes.append(Change(step.path, before, after))
+        if before is not None:
+            self._plan.seen[step.path] = before[1]
+
+    def _skip(self, path: str, reason: str) -> None:
+        self._plan.steps.append(Step(SKIP, path, reason))
+
+
+def _is_same_znode(one: Node, other: Node) -> bool:
+    return one[1][CZXID:MZXID] == other[1][CZXID:MZXID]
+
+
+def _node(tree: Rows, path: str) -> Node:
+    node = tree.node(path)
+    assert node is not None, "a plan names only znodes of its trees"
+    return node
+
+
+def _value(part: bytes) -> bytes | None:
+    """The data of a SET_DATA, or the ACL of a SET_ACL."""
+    reader = Reader(part, 1)
+    reader.skip()
+    return reader.buffer()

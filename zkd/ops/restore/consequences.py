@@ -1,0 +1,205 @@
+"""What a restore does besides its writes: the ACLs that it widens, and the limits that it exceeds.
+
+A restore brings back an ACL from before a user was removed, and old znodes beside new ones. Its
+plan names both, for the command and for the console. Reads only the present tree.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from zkd.base.escape import printable
+from zkd.base.jute.protocol import Perm
+from zkd.base.omitted import is_omitted
+from zkd.config.gate import letters
+from zkd.ops.snapshots.current import CurrentTree
+from zkd.storage.treefile.reader import Node
+from zkd.storage.treefile.rows import subtree
+from zkd.storage.treefile.schema import join
+from zkd.tree import acl as acls
+from zkd.tree import quota
+from zkd.tree.acl_change import gained
+from zkd.tree.paths import QUOTA, parent_and_name
+from zkd.tree.stat import data_length
+from zkd.tree.tenant_usage import SubtreeCount
+from zkd.tree.tenants import Tenant
+
+HARD_QUOTA: Final = "hard_quota"
+SOFT_QUOTA: Final = "soft_quota"
+TENANT: Final = "tenant"
+ZNODES: Final = "znodes"
+BYTES: Final = "bytes"
+METADATA: Final = "metadata"
+
+
+@dataclass(frozen=True, slots=True)
+class Gain:
+    """The permissions that an identity gains. A digest's hash is masked."""
+
+    scheme: str | None
+    id: str | None
+    perms: str
+
+    def __str__(self) -> str:
+        return f"{printable(f'{self.scheme}:{self.id}')} gains {self.perms}"
+
+
+@dataclass(frozen=True, slots=True)
+class WidenedAcl:
+    """An existing znode that admits more than before."""
+
+    path: str
+    gains: tuple[Gain, ...]
+
+    def __str__(self) -> str:
+        return f"the ACL of {printable(self.path)} is widened: {', '.join(map(str, self.gains))}"
+
+
+@dataclass(frozen=True, slots=True)
+class ExceededLimit:
+    """`name`: the path of a quota, or a tenant. `unit`: ZNODES, BYTES or METADATA."""
+
+    kind: str
+    name: str
+    unit: str
+    limit: int
+    usage: int
+
+    def __str__(self) -> str:
+        name = printable(self.name)
+        what = f"the {self.kind.replace('_', ' ')} of {name}"
+        what = f"the limit tenant.{name}.{self.unit}" if self.kind == TENANT else what
+        unit = "bytes in a path or an ACL" if self.unit == METADATA else self.unit
+        return f"{what} is exceeded: {self.usage:,} of {self.limit:,} {unit}"
+
+
+class Change(NamedTuple):
+    """One znode before and after a step of a restore; None where it does not exist."""
+
+    path: str
+    before: Node | None
+    after: Node | None
+
+    @property
+    def growth(self) -> tuple[int, int]:
+        """The added znodes and bytes. An omitted value is never written."""
+        before, after = (len((node and node[0]) or b"") for node in (self.before, self.after))
+        is_kept = self.after is not None and is_omitted(self.after[0])
+        return (self.before is None) - (self.after is None), 0 if is_kept else after - before
+
+    @property
+    def metadata(self) -> int:
+        """The bytes of a new path or a longer ACL, as `TenantBook.refusal` takes them."""
+        size = 0 if self.after is None else len(self.after[2] or b"")
+        if self.before is None:
+            return max(size, len(self.path.encode()))
+        return size if size > len(self.before[2] or b"") else 0
+
+
+@lru_cache(maxsize=1024)
+def gains(old: bytes | None, new: bytes | None, perms: int = Perm.ALL) -> tuple[Gain, ...]:
+    """Who has one of `perms` under the new ACL, and not under the old one."""
+    found = acls.encode(gained(acls.parse(old), acls.parse(new)))
+    entries = (one for one in acls.parse(acls.redact(found)) if one[0] & perms)
+    return tuple(Gain(scheme, id_, letters(own & perms)) for own, scheme, id_ in entries)
+
+
+@dataclass(slots=True)
+class _Growth:
+    """Znodes and bytes that are added: at the end, and at most on the way."""
+
+    total: tuple[int, int] = (0, 0)
+    peak: tuple[int, int] = (0, 0)
+    metadata: int = 0
+
+    def add(self, change: Change) -> None:
+        znodes, size = change.growth
+        self.total = self.total[0] + znodes, self.total[1] + size
+        self.peak = max(self.peak[0], self.total[0]), max(self.peak[1], self.total[1])
+        self.metadata = max(self.metadata, change.metadata)
+
+
+def exceeded_limits(
+    changes: Callable[[str], Iterable[Change]],
+    present: CurrentTree,
+    tenants: Sequence[Tenant],
+    *,
+    at_peak: bool = False,
+) -> list[ExceededLimit]:
+    """The limits that the changes exceed, or exceed further. `changes` yields those whose paths
+    begin with a text, in their order. `at_peak`: a limit also counts on the way to the end.
+    Raises RowDamaged, also for znodes that do not change."""
+    stored = {join(*row[:2]): row[2] for row in subtree(present, QUOTA)}
+    restored = {one.path: one.after and one.after[0] for one in changes(QUOTA)}
+    old, new = _quotas(stored), _quotas(stored | restored)
+    owners = {path: tenant for tenant in tenants for path in tenant.paths}
+    by_quota: dict[str, _Growth] = defaultdict(_Growth)
+    by_tenant: dict[Tenant, _Growth] = defaultdict(_Growth)
+    for change in changes("") if new or owners else ():
+        above = list(_upwards(change.path))
+        if prefix := next((path for path in above if path in new), None):
+            by_quota[prefix].add(change)
+        if tenant := next((owners[path] for path in above if path in owners), None):
+            by_tenant[tenant].add(change)
+    found = []
+    for prefix, limits in new.items():
+        added = by_quota[prefix].peak if at_peak else by_quota[prefix].total
+        is_new = limits != old.get(prefix)
+        if is_new or max(added) > 0:
+            counted = quota.parse(stored.get(quota.stats_path(prefix)))
+            used = (counted.get("count", 0), counted.get("bytes", 0))
+            used = used if counted else _usage(present, prefix)
+            pairs = (limits.count_hard, limits.count), (limits.size_hard, limits.size)
+            for unit, (hard, soft), now, more in zip(
+                (ZNODES, BYTES), pairs, used, added, strict=True
+            ):
+                kind, limit = (HARD_QUOTA, hard) if hard > -1 else (SOFT_QUOTA, soft)
+                if (is_new or more > 0) and -1 < limit < now + more:
+                    found.append(ExceededLimit(kind, prefix, unit, limit, now + more))
+    for tenant, growth in by_tenant.items():
+        found += _of_tenant(present, tenant, growth.peak if at_peak else growth.total)
+        if 0 < (limit := tenant.metadata_bytes) < growth.metadata:
+            found.append(ExceededLimit(TENANT, tenant.name, METADATA, limit, growth.metadata))
+    return found
+
+
+def _of_tenant(
+    present: CurrentTree, tenant: Tenant, added: tuple[int, int]
+) -> Iterator[ExceededLimit]:
+    limits = tenant.znodes, tenant.data_bytes
+    if any(limits) and max(added) > 0:
+        used = map(sum, zip(*(_usage(present, path) for path in tenant.paths), strict=True))
+        for unit, limit, now, more in zip((ZNODES, BYTES), limits, used, added, strict=True):
+            if more > 0 and 0 < limit < now + more:
+                yield ExceededLimit(TENANT, tenant.name, unit, limit, now + more)
+
+
+def _quotas(values: dict[str, bytes | None]) -> dict[str, quota.QuotaLimits]:
+    """The limits by subtree, from the data of the znodes below /zookeeper/quota."""
+    places = ((*parent_and_name(path), data) for path, data in values.items())
+    return {
+        prefix: quota.QuotaLimits.parse(data)
+        for parent, name, data in places
+        if name == quota.LIMITS_NODE and data and (prefix := quota.subtree_of(parent))
+    }
+
+
+def _upwards(path: str) -> Iterator[str]:
+    while path:
+        yield path
+        path = path.rpartition("/")[0]
+
+
+def _usage(present: CurrentTree, top: str) -> tuple[int, int]:
+    """The znodes and bytes of a subtree."""
+    count = SubtreeCount(top)
+    for path, node in present.changed.items():
+        if f"{path}/".startswith(f"{top}/"):
+            count.changed[path] = -1 if node is None else data_length(node[1])
+    count.run(present.reader)
+    assert count.result is not None
+    return count.result

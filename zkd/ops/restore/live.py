@@ -1,0 +1,382 @@
+"""Restores a past tree or subtree into a running server or ensemble with ordinary transactions.
+
+What differs is listed in a temporary file first, and then written. So a plan can be shown, nothing
+is written if a part cannot be, and the server's tree is read for a short time only. A second pass
+gives their data to the znodes that clients have created in the meantime, and to those that a new
+child has saved from replacement. What else clients write during the restore stays.
+"""
+
+from __future__ import annotations
+
+import shlex
+import tempfile
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import int_at
+from zkd.base.omitted import is_omitted
+from zkd.config import Config
+from zkd.config.derived import tree_settings
+from zkd.ops.archive.omitted_files import has_omitted
+from zkd.ops.archive.recording import base_of
+from zkd.ops.archive.replay import no_such_znode
+from zkd.ops.local import rewriting
+from zkd.ops.local.histories import server_history
+from zkd.ops.local.processes import committed_of, folder_of_server, may_be_member
+from zkd.ops.local.server_files import arguments_for
+from zkd.ops.local.tenants import tenants_at
+from zkd.ops.local.trusted import HEADER_BYTES
+from zkd.ops.restore.consequences import Change, ExceededLimit, WidenedAcl, exceeded_limits, gains
+from zkd.ops.restore.past import PastTree, require_same_ensemble
+from zkd.ops.snapshots.current import CurrentTree, open_current
+from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.errors import RowDamaged
+from zkd.storage.repair.check import Progress
+from zkd.storage.repair.recovery import explained
+from zkd.storage.snapshots.difference import Difference, Leaves
+from zkd.storage.treefile.rows import Row, Rows
+from zkd.storage.treefile.schema import join
+from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.tree import ephemeral, rewrite
+from zkd.tree.paths import ROOT, parent_and_name
+from zkd.tree.settings import TreeSettings
+from zkd.tree.stat import CVERSION, CZXID, MZXID, VERSION, num_children, owner
+
+CREATE: Final = "create"
+CHANGE: Final = "change"
+DELETE: Final = "delete"
+_VERBS: Final = {rewrite.CREATE: CREATE, rewrite.DELETE: DELETE, rewrite.DELETE_EPHEMERAL: DELETE}
+PROGRESS_PARTS: Final = 500
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The server and the subtree that are restored, and the options of `zkd restore`.
+    `keeps_types`: see `Difference`; such a restore needs no second pass. `is_sent`: false if the
+    plan only describes the replacement of a stopped server's files. `only_znode`: the znode `below`
+    is restored without its descendants."""
+
+    server: Config
+    below: str
+    only_missing: bool
+    other_ensemble: bool
+    delete_ephemerals: bool
+    keeps_types: bool = False
+    is_sent: bool = True
+    only_znode: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """Writes in a file. `counts`: znodes by CREATE, CHANGE and DELETE. `size`: the number of parts.
+    `replaced`: the znodes that are deleted and created again because of their kind.
+    `ephemerals`: the live ones that are in the way, and their sessions. `omitted`: the znodes that
+    are not restored, because the history omits their values. Only `first_plan` fills in `widened`,
+    `exceeded` and `damage`, which is the reason if the limits could not be checked."""
+
+    file: Path
+    counts: Counter[str]
+    size: int
+    replaced: frozenset[str]
+    ephemerals: dict[str, int]
+    omitted: list[str]
+    widened: Sequence[WidenedAcl] = ()
+    exceeded: Sequence[ExceededLimit] = ()
+    damage: str | None = None
+
+    def parts(self) -> Iterator[bytes]:
+        """The writes in their order (zkd/tree/rewrite.py)."""
+        with self.file.open("rb") as file:
+            while length := file.read(4):
+                yield file.read(int.from_bytes(length, "big"))
+
+    def steps(self) -> Iterator[tuple[str, str]]:
+        """What happens to each znode, and its path."""
+        last = None
+        for part in self.parts():
+            path = rewrite.path_of(part)
+            if path != last or part[:1] == rewrite.CREATE:
+                yield _VERBS.get(part[:1], CHANGE), path
+            last = path
+
+
+@dataclass(frozen=True, slots=True)
+class Preview:
+    """What a restore would do. `refusal`: a reason to refuse it that lies in the server's present
+    state. The last two fields apply only when a stopped server's data is replaced."""
+
+    past: PastTree
+    request: Request
+    plan: Plan
+    refusal: str | None
+    sessions_expire: bool = False
+    rejected_by_members: bool = False
+
+
+@contextmanager
+def present_tree(server: Config, committed: int | None) -> Iterator[CurrentTree]:
+    """A server's tree. `committed`: up to where the log of a member is. Raises OperatorError."""
+    upto = MAX_ZXID if committed is None else committed
+    with leaving_no_trace(), explained(server.data_dir, "see `zkd check`"):
+        tree = open_current(server.data_dir, server.data_log_dir, tree_settings(server), upto=upto)
+    with closing(tree):
+        yield tree
+
+
+@dataclass(frozen=True, slots=True)
+class LiveRestore:
+    """A restore that is planned and has written nothing yet. `began` is the server's zxid, and
+    `way_back` the command that returns to it; None if the plan only creates znodes."""
+
+    past: PastTree
+    request: Request
+    session: rewriting.Session
+    began: int
+    plan: Plan
+    way_back: str | None
+
+    def carry_out(self, progress: Progress) -> Counter[str]:
+        """Write both passes, and return their `Plan.counts`. Raises OperatorError."""
+        request, plan = self.request, self.plan
+        self._write(plan, progress)
+        if not plan.size or request.only_missing or request.only_znode:
+            return plan.counts
+        leaves = _not_left_over(plan, self.began)
+        request = replace(request, keeps_types=True)  # what clients have created keeps its type
+        with ExitStack() as stack:
+            with present_tree(request.server, self.session.zxid) as present:
+                rest = stack.enter_context(planned(present, self.past.reader, request, leaves))
+            self._write(rest, progress)
+        return plan.counts + rest.counts
+
+    def _write(self, plan: Plan, progress: Progress) -> None:
+        def counted() -> Iterator[bytes]:
+            for done, part in enumerate(plan.parts()):
+                if done % PROGRESS_PARTS == 0:
+                    progress("writes", done, plan.size)
+                yield part
+
+        server = self.request.server
+        parts = _with_removable_parents(counted(), self.past.reader, server)
+        rewriting.write(self.session, parts, server.jute_maxbuffer)
+
+
+def _with_removable_parents(parts: Iterable[bytes], past: Rows, server: Config) -> Iterator[bytes]:
+    """Add the creation of containers and TTL znodes just before their children. The server may have
+    removed them since the plan, because they were empty. A create ignores an existing znode, so the
+    first child is followed by its parent's counter, for a parent that is not the planned one."""
+    settings = tree_settings(server)
+
+    def creates(path: str) -> Iterator[bytes]:
+        node = past.node(path)
+        if node is None or is_omitted(node[0]):
+            return
+        data, stat, acl = node
+        if ephemeral.kind(owner(stat), settings) not in (ephemeral.CONTAINER, ephemeral.TTL):
+            return
+        yield from creates(above := parent_and_name(path)[0])
+        counter = int_at(parent[1], CVERSION) if (parent := past.node(above)) else 0
+        version = int_at(stat, VERSION)
+        part = rewrite.create(
+            path, data, acl, raw_owner=owner(stat), version=version, parents_counter=counter
+        )
+        # The rest of a shortened part would change an existing znode.
+        yield (
+            part
+            if len(part) + HEADER_BYTES <= server.jute_maxbuffer
+            else rewrite.shortened(part)[0]
+        )
+
+    last = ROOT
+    for part in parts:
+        parent = parent_and_name(rewrite.path_of(part))[0] if part[:1] == rewrite.CREATE else last
+        if parent == last:
+            yield part
+            continue
+        yield from creates(last := parent)
+        yield part
+        if (node := past.node(parent)) is not None:
+            yield rewrite.set_counter(parent, int_at(node[1], CVERSION))
+
+
+@contextmanager
+def prepared(past: PastTree, request: Request) -> Iterator[LiveRestore]:
+    """Open a session with the server, and plan the restore. Raises OperatorError."""
+    with closing(rewriting.Session(folder_of_server(request.server))) as session:
+        began = session.zxid
+        with first_plan(past, request, began) as plan:
+            way_back = _way_back(request, began) if plan.counts.keys() - {CREATE} else None
+            yield LiveRestore(past, request, session, began, plan, way_back)
+
+
+@contextmanager
+def previewed(past: PastTree, request: Request) -> Iterator[Preview]:
+    """Plan the restore, also if the server could not take it now. Raises OperatorError."""
+    committed = committed_of(request.server)
+    with first_plan(past, request, committed) as plan:
+        yield Preview(past, request, plan, _refusal(request.server, committed))
+
+
+@contextmanager
+def first_plan(past: PastTree, request: Request, committed: int | None) -> Iterator[Plan]:
+    """Plan the first pass against the server's tree, which is closed again before the plan is
+    used. Raises OperatorError."""
+    if past.reader.node(request.below) is None:
+        raise no_such_znode(request.below, past.reader.zxid)
+    settings = tree_settings(request.server)
+    leaves = partial(_existing, settings) if request.only_missing else None
+    leaves = partial(_other_than, request.below) if request.only_znode else leaves
+    with ExitStack() as stack:
+        with present_tree(request.server, committed) as present:
+            if not request.other_ensemble:
+                require_same_ensemble(past, request.server, present, present.node_count)
+            _require_no_ephemeral_above(request.below, present, settings)
+            plan = stack.enter_context(planned(present, past.reader, request, leaves))
+            plan = _with_consequences(plan, present, past.reader, request.server)
+        yield plan
+
+
+def _with_consequences(plan: Plan, present: CurrentTree, past: Rows, server: Config) -> Plan:
+    def changes(prefix: str) -> Iterator[Change]:
+        for verb, path in plan.steps():
+            if path.startswith(prefix):
+                before = None if verb == CREATE else present.node(path)
+                yield Change(path, before, None if verb == DELETE else past.node(path))
+
+    widened = []
+    for verb, path in plan.steps():
+        if verb == CHANGE or (verb == CREATE and plan.replaced):
+            now, then = present.node(path), past.node(path)
+            if now and then and (found := gains(now[2], then[2])):
+                widened.append(WidenedAcl(path, found))
+    try:
+        exceeded = exceeded_limits(changes, present, server.tenants)
+    except RowDamaged as error:  # in znodes that the restore does not need
+        return replace(plan, widened=widened, damage=error.what)
+    return replace(plan, widened=widened, exceeded=exceeded)
+
+
+@contextmanager
+def planned(present: Rows, past: Rows, request: Request, leaves: Leaves | None) -> Iterator[Plan]:
+    """List the writes that make the requested subtree equal to the past one. Raises
+    OperatorError."""
+    server = request.server
+    with tempfile.TemporaryDirectory(prefix="zkd-") as folder:
+        scratch = Path(folder)
+        difference = Difference(
+            present,
+            past,
+            tree_settings(server),
+            scratch / "gone",
+            request.below,
+            leaves,
+            delete_ephemerals=request.delete_ephemerals,
+            keeps_types=request.keeps_types,
+        )
+        size = 0
+        with (scratch / "plan").open("wb") as file:
+            for part in difference.parts():
+                if request.is_sent:  # nothing is written if one part cannot be
+                    rewriting.fitted(part, server.jute_maxbuffer)
+                file.write(len(part).to_bytes(4, "big") + part)
+                size += 1
+        plan = Plan(
+            scratch / "plan",
+            Counter(),
+            size,
+            frozenset(difference.replaced),
+            difference.ephemerals,
+            difference.omitted,
+        )
+        plan.counts.update(verb for verb, _ in plan.steps())
+        yield plan
+
+
+def _require_no_ephemeral_above(path: str, present: Rows, settings: TreeSettings) -> None:
+    while path != ROOT:
+        node = present.node(path := parent_and_name(path)[0])
+        if node is not None and ephemeral.kind(owner(node[1]), settings) == ephemeral.NORMAL:
+            what = "this ancestor is now ephemeral, so it cannot have children"
+            raise OperatorError(what, path, "stop its client, or delete it")
+
+
+def _existing(settings: TreeSettings, present: Row | None, wanted: Row | None) -> bool:
+    """Leaves alone every znode that exists. The comparison itself keeps and reports an ephemeral
+    that is in the way of children."""
+    if present is not None and wanted is not None and num_children(wanted[3]):
+        return ephemeral.kind(owner(present[3]), settings) != ephemeral.NORMAL
+    return present is not None
+
+
+def _other_than(path: str, present: Row | None, wanted: Row | None) -> bool:
+    """Leaves alone every znode except this one."""
+    return wanted is None or join(wanted[0], wanted[1]) != path
+
+
+def _not_left_over(first: Plan, began: int) -> Leaves:
+    """What the second pass leaves alone, after a first one that began at this zxid."""
+
+    def leaves(present: Row | None, wanted: Row | None) -> bool:
+        if wanted is None or present is None:
+            return True
+        path = join(wanted[0], wanted[1])
+        above = (path[:at] for at in range(len(path) + 1) if path[at : at + 1] in ("/", ""))
+        is_replaced = bool(first.replaced) and not first.replaced.isdisjoint(above)
+        created, changed = (int.from_bytes(present[3][at : at + 8]) for at in (CZXID, MZXID))
+        if is_replaced and changed <= began:  # a new child has prevented its deletion
+            return False
+        return created <= began or changed != created
+
+    return leaves
+
+
+def _refusal(server: Config, committed: int | None) -> str | None:
+    """Why a restore could not write to a server now; None if it could. `committed`: see
+    `committed_of`. Asking the leader of a member takes a session, which changes no znode."""
+    try:
+        sockets = folder_of_server(server)
+        if committed is not None:
+            rewriting.Session(sockets).close()
+        elif may_be_member(server):
+            return "this member is not serving; see `zkd status`"
+    except OperatorError as error:
+        advice = error.mend.removesuffix(rewriting.AGAIN).removesuffix(", then ")
+        return f"{error.what}; {advice}" if advice else error.what
+    return None
+
+
+def has_unknown_tenants(server: Config) -> bool:
+    """Whether a running server limits tenants whose subtrees are unknown without its CONFIG."""
+    if server.source is None:
+        with suppress(OperatorError):
+            rows = tenants_at(folder_of_server(server))
+            return any(row.znodes_limit or row.bytes_limit for row in rows)
+    return False
+
+
+def _way_back(request: Request, zxid: int) -> str:
+    """The command that brings back the state of a zxid. If the history cannot, a snapshot is taken
+    for it."""
+    server = request.server
+    if request.only_znode:  # a restore of the path would also revert the znodes below it
+        again = ["--path", request.below, "--undo"]
+        return shlex.join(["zkd", "restore", *arguments_for(server), *again])
+    with server_history(server) as history:
+        present = history.timelines[-1]
+        base = base_of(present)
+        source = []
+        omits = server.history_omit or has_omitted(server.data_dir)
+        if base is not None and not omits and base.zxid <= zxid:
+            several = len(history.timelines) > 1
+            source = ["--at", hex(zxid), *["--timeline", present.name] * several]
+    if not source or not server.history_retain:
+        source = [str(take(server, DEFAULT_FORMAT, None, committed=zxid, by_hand=True).path)]
+    what = ["--live"] if request.below == ROOT else ["--path", request.below]
+    return shlex.join(["zkd", "restore", *source, *arguments_for(server), *what])

@@ -1,0 +1,173 @@
+"""The source of `zkd restore`: a tree from a history, a backup or a snapshot."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
+from zkd.config import Config
+from zkd.config.derived import tree_settings
+from zkd.ops.archive.history import History, Moment, Point, time_text, timeline_text
+from zkd.ops.archive.lineage import comparable, share_a_znode
+from zkd.ops.archive.names import ManifestFile, parse
+from zkd.ops.archive.replay import tree_at
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.backup.destination import configured_store
+from zkd.ops.client.target import Target
+from zkd.ops.local.histories import backup_history, history_store, server_history
+from zkd.ops.local.server_files import is_configuration
+from zkd.ops.snapshots.reading import opened_snapshot
+from zkd.storage import identity
+from zkd.storage.repair.check import Progress
+from zkd.storage.repair.recovery import explained
+from zkd.storage.snapshots.renewal import line_of, related
+from zkd.storage.snapshots.snapshot import ensemble_of
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.rows import Rows
+from zkd.storage.treefile.schema import EMPTY_NODES
+
+
+@dataclass(frozen=True, slots=True)
+class PastTree:
+    """A tree in a temporary file. `where`: what it was made of. `time_ms`: of its last transaction.
+    `timeline`: the name of its timeline. Both are None where they are not known. `passed_over`: a
+    description of each timeline that may end later, by name. `is_own`: it comes from a timeline of
+    the server that is to get it.
+
+    `ensemble`, `highest_zxid` and `given_up` are what a history knows for the identity of restored
+    data: `ensemble.renewed(highest_zxid, given_up)`."""
+
+    reader: TreeReader
+    where: str
+    time_ms: int | None = None
+    timeline: str | None = None
+    ensemble: EnsembleIdentity = field(default_factory=EnsembleIdentity)
+    highest_zxid: int = 0
+    given_up: tuple[EnsembleIdentity, ...] = ()
+    passed_over: Mapping[str, str] = field(default_factory=dict)
+    is_own: bool = False
+
+    def __str__(self) -> str:
+        parts = [f"0x{self.reader.zxid:x}"]
+        if self.time_ms is not None:
+            parts.append(time_text(self.time_ms))
+        if self.timeline is not None:
+            parts.append(f"timeline {self.timeline}")
+        if self.timeline is not None or self.ensemble.known:
+            parts.append(f"ensemble ID {self.ensemble.known or 'unknown'}")
+        return ", ".join(parts)
+
+    def remarks(self) -> list[str]:
+        """The lines that say what else there was to choose from."""
+        return [f"skipped timeline {printable(one)}" for one in self.passed_over.values()]
+
+    def chosen(self) -> dict[str, Any]:
+        """What was chosen, for JSON."""
+        return {
+            "time": None if self.time_ms is None else time_text(self.time_ms),
+            "timeline": self.timeline,
+            "ensemble_id": self.ensemble.known or None,
+            "passed_over": list(self.passed_over),
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreSource:
+    """What is restored. `path` is the argument SOURCE. Without it the source is the history of the
+    server that is restored, or with `from_backup` its backup."""
+
+    path: Path | None
+    from_backup: bool
+    moment: Moment | None
+    timeline: str | None
+
+    @property
+    def snapshot(self) -> Path | None:
+        """The path if the source is one file. A directory that is neither a backup nor asked for a
+        moment counts as one, for the error that names the file in it."""
+        path = self.path
+        if path is None or self.from_backup:
+            return None
+        if not path.is_dir():
+            return None if is_configuration(path) else path
+        is_history = self.moment is not None or any(parse(one.name) for one in path.iterdir())
+        return None if is_history else path
+
+    @contextmanager
+    def opened(
+        self, server: Config, below: str, progress: Progress, *, partial: bool = False
+    ) -> Iterator[PastTree]:
+        """Open the tree with the settings of the server that is to get it. Only the subtree `below`
+        is right. `partial`: it may have placeholders for omitted values. Raises OperatorError."""
+        with ExitStack() as stack:
+            if (path := self.snapshot) is not None:
+                mend = "use another snapshot, in zkd or apache format"
+                stack.enter_context(explained(path, mend))
+                reader = stack.enter_context(opened_snapshot(path, server))
+                past = PastTree(reader, str(path), ensemble=ensemble_of(path, reader))
+            else:
+                with self._history(server) as history:
+                    point = history.find(self.moment or Moment(), self.timeline)
+                    tree = tree_at(point, tree_settings(server), below, progress, partial=partial)
+                    past = _described(stack.enter_context(tree), history, point, server)
+            yield past
+
+    def _history(self, server: Config) -> AbstractContextManager[History]:
+        if self.path is not None:
+            return Target(given=str(self.path)).history(from_backup=self.from_backup)
+        if self.from_backup:
+            return nullcontext(backup_history(configured_store(server)))
+        return server_history(server)
+
+
+def _described(reader: TreeReader, history: History, point: Point, server: Config) -> PastTree:
+    """Add to the tree of a point what the history knows of it."""
+    present = history.timelines[-1]
+    is_own = isinstance(present, ServerTimeline) and present.data_dir == server.data_dir
+    ours = identity.if_sound(server.data_dir)
+    is_related = related(point.ensemble, ours)
+    if is_related is False:  # an emptied directory keeps the history of its earlier ensemble
+        is_own = is_own and not line_of(point.ensemble).isdisjoint(ours.copy_of)
+    elif is_related is None:
+        recorded = history_store(server).path
+        own = (
+            one for one in history.timelines if (recorded / ManifestFile(one.name).name).exists()
+        )
+        is_own = is_own or any(comparable(one, point.timeline) for one in own)
+    return PastTree(
+        reader,
+        history.where,
+        point.time_ms(),
+        point.timeline.name,
+        history.identity_at(point),
+        history.highest_zxid(),
+        tuple(history.given_up(point)),
+        {one.name: timeline_text(one) for one in history.passed_over(point)},
+        is_own,
+    )
+
+
+def require_same_ensemble(past: PastTree, server: Config, present: Rows, nodes: int) -> None:
+    """Raises OperatorError if a tree comes from another ensemble than the server's, whose tree is
+    `present` and has `nodes` znodes. The identities decide; where one is missing, the trees do. A
+    server without znodes of clients takes any tree."""
+    if nodes <= EMPTY_NODES or past.is_own:
+        return
+    own = identity.if_sound(server.data_dir)
+    is_related = related(past.ensemble, own)
+    if is_related or (is_related is None and share_a_znode(past.reader, present)):
+        return
+    what = f"this data is from another ensemble: its ensemble ID is {past.ensemble}, not {own}"
+    if is_related is None:
+        what = "this data seems to be from another ensemble: the trees have no znode in common"
+    mend = (
+        "nothing was changed; check the source and the target, and add --other-ensemble if this is "
+        "intended"
+    )
+    raise OperatorError(what, past.where, mend)

@@ -1,0 +1,215 @@
+"""A server's current tree for snapshot formats: the tree file at zxid T plus the log after T.
+
+A running server's tree on disk lags behind what its clients have seen; the log does not. What the
+log changes above T is kept in memory, which the server's own flushing bounds. Read beside the
+running server, without a lock: one read transaction on the tree, short ones on the log.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+from zkd.base.errors import OperatorError
+from zkd.config import Config
+from zkd.ops.snapshots.trees import TreeSource
+from zkd.plugins.api import SnapshotNode, SnapshotSource
+from zkd.storage import database
+from zkd.storage.errors import DiskFull, LogCorrupt
+from zkd.storage.files import find_log
+from zkd.storage.treefile.generation import NodeRow
+from zkd.storage.treefile.reader import Node, TreeReader, open_tree
+from zkd.storage.treefile.rows import Row
+from zkd.storage.treefile.schema import join, split
+from zkd.storage.treefile.stored_settings import is_member
+from zkd.storage.txnlog.log import MAX_ZXID, LogReader
+from zkd.tree import effects as fx
+from zkd.tree.effects import Effect
+from zkd.tree.settings import TreeSettings
+from zkd.tree.state import TreeState
+
+CACHE_BYTES: Final = 8 << 20
+ATTEMPTS: Final = 3
+"""Between opening the tree and reading the log the server may have purged what lies between."""
+PROGRESS_NODES: Final = 1000
+
+Progress = Callable[[int, int], None]
+"""(nodes read, of about how many)"""
+
+
+def quiet(done: int, total: int) -> None:
+    """Report no progress."""
+
+
+class CurrentTree(SnapshotSource):
+    """The tree after the last of `rows` (zxid, body), which are those above `reader`'s.
+
+    Raises apsw errors for a damaged file. `close` closes the reader.
+    """
+
+    def __init__(
+        self,
+        reader: TreeReader,
+        rows: Iterable[tuple[int, bytes]],
+        settings: TreeSettings,
+        progress: Progress = quiet,
+    ) -> None:
+        self.reader = reader
+        self._progress = progress
+        self.changed: dict[str, Node | None] = {}
+        """The znodes that differ from those of `reader`; None for a deleted one."""
+        state = TreeState(reader, cache_bytes=CACHE_BYTES, settings=settings)
+        for _, body in rows:
+            for effect in state.apply(body):
+                self._install(effect)
+        self.zxid = state.zxid
+        self.digest = state.digest if reader.digest and settings.digest_enabled else None
+        self.node_count = state.node_count
+        self._sessions = dict(state.sessions)
+
+    def _install(self, effect: Effect) -> None:
+        kind = effect[0]
+        if kind in (fx.SESSION, fx.CLOSED):
+            return
+        path = effect[1]
+        if kind == fx.DELETED:
+            self.changed[path] = None
+            return
+        stat: bytes = effect[2]
+        if kind == fx.CREATED:
+            self.changed[path] = (effect[3], stat, effect[4])
+            return
+        old = self.node(path)
+        assert old is not None, f"{path} was changed, but does not exist"
+        data, _, acl = old
+        if kind in (fx.CHANGED, fx.QUOTA):
+            data = effect[3]
+        elif kind == fx.ACL:
+            acl = effect[3]
+        self.changed[path] = (data, stat, acl)
+
+    def node(self, path: str) -> Node | None:
+        """Data, raw stat and ACL of a znode; None if there is none."""
+        return self.changed[path] if path in self.changed else self.reader.node(path)
+
+    def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
+        """As `TreeReader.scan`; the number of rows may differ from `limit`, but is 0 only at the
+        end."""
+        while True:
+            rows = self.reader.scan(after, limit)
+            begin = bisect_right(self._keys, after)
+            end = bisect_right(self._keys, rows[-1][:2]) if len(rows) == limit else None
+            found = [row for row in rows if join(row[0], row[1]) not in self.changed]
+            for key in self._keys[begin:end]:
+                if (node := self.changed[join(*key)]) is not None:
+                    found.append((*key, *node))
+            if found or end is None:
+                return sorted(found, key=lambda row: row[:2])
+            after = rows[-1][:2]
+
+    @cached_property
+    def _keys(self) -> list[tuple[str, str]]:
+        """Parent and name of each changed znode, sorted."""
+        return sorted(map(split, self.changed))
+
+    def sessions(self) -> Mapping[int, int]:
+        return self._sessions
+
+    def nodes(self) -> Iterator[SnapshotNode]:
+        for done, node in enumerate(self._nodes()):
+            if done % PROGRESS_NODES == 0:
+                self._progress(done, self.node_count)
+            yield node
+        self._progress(self.node_count, self.node_count)
+
+    def rows(self) -> Iterator[NodeRow]:
+        """The znodes as tuples of path, data, raw stat and ACL."""
+        return ((one.path, one.data, one.stat, one.acl) for one in self.nodes())
+
+    def _nodes(self) -> Iterator[SnapshotNode]:
+        """The znodes in the order of the tree's file: by parent, then by name."""
+        waiting = sorted(self.changed, key=split, reverse=True)
+        for node in TreeSource(self.reader).nodes():
+            while waiting and split(waiting[-1]) < split(node.path):
+                yield from self._now(waiting.pop())
+            if waiting and waiting[-1] == node.path:
+                yield from self._now(waiting.pop())
+            else:
+                yield node
+        while waiting:
+            yield from self._now(waiting.pop())
+
+    def _now(self, path: str) -> Iterator[SnapshotNode]:
+        """A changed znode, if it still exists."""
+        now = self.changed[path]
+        if now is not None:
+            yield SnapshotNode(path, *now)
+
+    def acls(self) -> set[bytes | None]:
+        changed = {node[2] for node in self.changed.values() if node is not None}
+        return {None, *self.reader.acl_lists(), *changed}
+
+    def close(self) -> None:
+        """End the read transaction."""
+        self.reader.close()
+
+
+def open_current(
+    data_dir: Path,
+    log_dir: Path,
+    settings: TreeSettings,
+    *,
+    upto: int = MAX_ZXID,
+    progress: Progress = quiet,
+) -> CurrentTree:
+    """The tree of the server, running or not, that has these directories.
+
+    `upto`: what the log holds above the tree is committed up to there; without it all of it is, if
+    the server is alone, and nothing is known of it otherwise. Raises OperatorError (LogCorrupt is
+    one), apsw errors.
+    """
+    with closing(LogReader(find_log(log_dir))) as log:
+        for attempt in range(1, ATTEMPTS + 1):
+            reader = open_tree(data_dir, log_dir, cache_bytes=CACHE_BYTES)
+            try:
+                end = min(upto, log.last())  # a busy server may write faster than this reads
+                if upto == MAX_ZXID and is_member(reader.db):
+                    end = reader.zxid
+                rows = log.read(reader.zxid, end)
+                return CurrentTree(reader, rows, settings, progress)
+            except LogCorrupt as corrupt:
+                reader.close()
+                if attempt == ATTEMPTS or log.meta().purged_to <= corrupt.good:
+                    raise
+            except BaseException:
+                reader.close()
+                raise
+        raise AssertionError("unreachable")
+
+
+def require_data(server: Config) -> None:
+    """Raises OperatorError if no server has ever written to these directories."""
+    if find_log(server.data_log_dir).exists():
+        return
+    mend = "specify the server's configuration file or its dataDir"
+    if (server.data_dir / "version-2").is_dir():
+        mend = "this is the dataDir of an Apache ZooKeeper server: its data is in version-2"
+    raise OperatorError("no zkd server data found", str(server.data_log_dir), mend)
+
+
+@contextmanager
+def reading_tree(where: Path) -> Iterator[None]:
+    """Raise the errors of a damaged tree as OperatorError."""
+    try:
+        yield
+    except (apsw.Error, UnicodeDecodeError) as error:
+        if database.is_full(error):
+            raise DiskFull(str(where)) from error
+        what = f"the tree cannot be read: {error}"
+        raise OperatorError(what, str(where), "see `zkd check`") from error

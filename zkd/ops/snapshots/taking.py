@@ -1,0 +1,336 @@
+"""Writes a snapshot in a plugin's format, for `zkd snapshot`, the schedule and the admin server.
+
+It reads by itself, beside the server. The file is written under another name, read back and
+checked, and gets its own name last, so that whatever has the name is whole.
+
+Old snapshots in dataDir/snapshots are removed by `purge`, which the server calls every
+autopurge.purgeInterval and after each snapshot of a schedule. A snapshot that was taken by hand
+has an empty file `.NAME.by-hand` beside it: it is removed later
+(zkd/storage/snapshots/retention.py).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import os
+import re
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from zkd.base.errors import OperatorError
+from zkd.base.system import ownership, rights
+from zkd.base.system.files import sync_file, sync_folder
+from zkd.base.system.ownership import give_to_owner, make_folder
+from zkd.config import Config
+from zkd.config.derived import tree_settings
+from zkd.ops.snapshots.current import (
+    CurrentTree,
+    Progress,
+    open_current,
+    quiet,
+    reading_tree,
+    require_data,
+)
+from zkd.plugins import loader
+from zkd.plugins.api import SnapshotFormat
+from zkd.storage import identity
+from zkd.storage.files import SNAPSHOTS_NAME
+from zkd.storage.snapshots.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous
+from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
+
+FOLDER: Final = SNAPSHOTS_NAME
+"""In dataDir."""
+DEFAULT_FORMAT: Final = "zkd"
+NICENESS: Final = 10
+"""The low priority of commands that copy or verify a tree beside a running server."""
+SYNC_EVERY_S: Final = 0.05
+TEMPORARY: Final = ".tmp"
+_UNFINISHED: Final = re.compile(r"snapshot\..*-\d+" + re.escape(TEMPORARY))
+
+
+@dataclass(frozen=True, slots=True)
+class Taken:
+    """What was done. `fresh`: false if the snapshot of this zxid was there already, and is sound.
+    `removed`: older ones. Sizes in bytes, times in seconds."""
+
+    path: Path
+    format: str
+    zxid: int
+    nodes: int
+    size: int
+    seconds: float
+    fresh: bool = True
+    removed: tuple[Path, ...] = ()
+
+    def as_object(self) -> dict[str, Any]:
+        return {
+            "path": str(self.path),
+            "format": self.format,
+            "zxid": f"0x{self.zxid:x}",
+            "nodes": self.nodes,
+            "bytes": self.size,
+            "seconds": round(self.seconds, 3),
+            "fresh": self.fresh,
+            "removed": [str(path) for path in self.removed],
+        }
+
+
+@rights.private()
+def take(
+    config: Config,
+    name: str,
+    output: Path | None,
+    *,
+    committed: int | None = None,
+    by_hand: bool = False,
+    scheduled: bool = False,
+    progress: Progress = quiet,
+) -> Taken:
+    """Write a snapshot to `output`, by default into dataDir/snapshots. Raises OperatorError.
+
+    `committed` is the last committed zxid. Without it a standalone server's whole log is read, and
+    only a member's tree. `by_hand` keeps the snapshot longer; `scheduled` purges old ones."""
+    began = time.monotonic()
+    form = _format(config, name)
+    if output is not None:
+        _check_output(output)
+    require_data(config)
+    with reading_tree(config.data_dir):
+        tree = open_current(
+            config.data_dir,
+            config.data_log_dir,
+            tree_settings(config),
+            upto=committed if committed is not None else MAX_ZXID if config.standalone else 0,
+            progress=progress,
+        )
+        with contextlib.closing(tree):
+            tree.ensemble = identity.if_sound(config.data_dir).text()
+            path, fresh = _write(config, form, tree, output)
+    removed: tuple[Path, ...] = ()
+    if output is None:
+        if by_hand:
+            by_hand_mark(path).touch()
+        if scheduled:
+            removed = purge(config, [form], path)
+        give_to_owner(config.data_dir)
+    seconds = time.monotonic() - began
+    size = path.stat().st_size
+    return Taken(path, name, tree.zxid, tree.node_count, size, seconds, fresh, removed)
+
+
+def _check_output(output: Path) -> None:
+    if output.exists():
+        raise OperatorError(
+            "this file already exists", str(output), "specify another name, or move it away"
+        )
+    if not output.parent.is_dir():
+        raise OperatorError(
+            "this directory does not exist", str(output.parent), "create it, or mount it"
+        )
+
+
+def _format(config: Config, name: str) -> SnapshotFormat:
+    """The format of this name, from the plugins that are installed."""
+    plugins = loader.load(config.raw, "snapshot")
+    formats = {one.item.name: one.item for one in reversed(plugins.snapshots)}
+    if name in formats:
+        return formats[name]
+    refusals = "; ".join(f"{one.source} was rejected: {one.reason}" for one in plugins.refused)
+    raise OperatorError(
+        f"no plugin provides the snapshot format {name!r}" + (f" ({refusals})" if refusals else ""),
+        "--format, or snapshot.format",
+        "available formats: " + (", ".join(sorted(formats)) or "none"),
+    )
+
+
+def _write(
+    config: Config, form: SnapshotFormat, tree: CurrentTree, output: Path | None
+) -> tuple[Path, bool]:
+    """Write, check, publish; the file, and whether it is new."""
+    path = output or config.data_dir / FOLDER / f"snapshot.{tree.zxid:x}{form.suffix}"
+    temporary = path.with_name(f"{path.name}-{os.getpid()}{TEMPORARY}")
+    claim = contextlib.ExitStack()
+    try:
+        if output is None:
+            make_folder(path.parent)
+            remove_interrupted(path.parent)
+            if path.exists():
+                _verify(form, path, tree.zxid)
+                os.utime(path)  # it is the state of this moment, too
+                return path, False
+        claim.enter_context(claimed(temporary))
+        with _smoothly(temporary):
+            form.write(tree, temporary)
+        _verify(form, temporary, tree.zxid)
+        _publish(temporary, path)
+    except (OperatorError, apsw.CorruptError):
+        raise
+    except FileExistsError as error:
+        raise OperatorError(
+            "this file already exists", str(path), "specify another name"
+        ) from error
+    except (OSError, apsw.CantOpenError, apsw.FullError) as error:
+        raise OperatorError(
+            f"the snapshot cannot be written: {getattr(error, 'strerror', None) or error}",
+            str(path),
+            ownership.mend(path.parent)
+            or "check that the directory exists, that this user can write to it, and that the disk "
+            "is not full",
+        ) from error
+    except Exception as error:
+        raise OperatorError(
+            f"format {form.name} failed: {type(error).__name__}: {error}",
+            str(path),
+            "see the documentation of its plugin (`zkd plugins` shows which plugin)",
+        ) from error
+    finally:
+        with claim, contextlib.suppress(OSError):
+            for left in _parts(temporary):
+                left.unlink(missing_ok=True)
+    return path, True
+
+
+def _publish(temporary: Path, path: Path) -> None:
+    """Give the file its name. Raises FileExistsError if that has been taken meanwhile."""
+    try:
+        os.link(temporary, path)
+    except FileExistsError:
+        raise
+    except OSError:  # a file system without links
+        if path.exists():
+            raise FileExistsError(path) from None
+        temporary.rename(path)
+    sync_folder(path.parent)
+
+
+def _parts(path: Path) -> Iterator[Path]:
+    """A temporary file, and what its format has beside it."""
+    found = path.parent.glob(glob.escape(path.name) + "*")
+    return (one for one in found if one.name != path.name + LOCK_SUFFIX)
+
+
+def _verify(form: SnapshotFormat, path: Path, zxid: int) -> None:
+    try:
+        found = form.verify(path)
+    except ValueError as error:
+        raise OperatorError(
+            f"the snapshot is damaged: {error}", str(path), "check the tree with `zkd check`"
+        ) from error
+    if found != zxid:
+        raise OperatorError(f"the snapshot's zxid is 0x{found:x}, not 0x{zxid:x}", str(path), "")
+
+
+# -- old ones --------------------------------------------------------------------------------------
+
+
+def whole_snapshots(data_dir: Path) -> list[Path]:
+    """All snapshots in dataDir/snapshots, without what is being written or was interrupted."""
+    return [path for path in (data_dir / FOLDER).glob("snapshot.*") if TEMPORARY not in path.name]
+
+
+def purge(
+    config: Config, forms: Iterable[SnapshotFormat] | None = None, taken: Path | None = None
+) -> tuple[Path, ...]:
+    """Remove old snapshots from dataDir/snapshots, those of each format by themselves, as the
+    configuration says. `forms`: all that plugins know, if it is None. `taken`: stays in any case;
+    beside those of an earlier server it may have the lowest zxid."""
+    old = _old_snapshots(config, forms) if config.purge else []
+    gone = tuple(path for path in old if path != taken)
+    for path in gone:
+        _remove(path)
+    return gone
+
+
+def purge_by_hand(config: Config, count: int | None, *, plan: bool) -> dict[Path, int]:
+    """Remove old snapshots even if the server's purging is off, and return the size of each in
+    bytes. With `plan` nothing is removed. Raises OperatorError."""
+    require_data(config)
+    sizes = {}
+    for path in _old_snapshots(config, count=count):
+        with contextlib.suppress(FileNotFoundError):  # the server has just removed it
+            sizes[path] = path.stat().st_size
+        if not plan:
+            _remove(path)
+    return sizes
+
+
+def _remove(path: Path) -> None:
+    path.unlink(missing_ok=True)
+    by_hand_mark(path).unlink(missing_ok=True)
+
+
+def _old_snapshots(
+    config: Config, forms: Iterable[SnapshotFormat] | None = None, count: int | None = None
+) -> list[Path]:
+    """The snapshots that `purge` removes; with `count`, all but that number of each format."""
+    folder = config.data_dir / FOLDER
+    if not folder.is_dir():
+        return []
+    if forms is None:
+        plugins = loader.load(config.raw, "snapshot")
+        forms = {one.item.name: one.item for one in plugins.snapshots}.values()
+    there = {form.name: _whole(folder, form) for form in forms}
+    free = os.statvfs(folder)
+    own = sum(path.stat().st_size for path in folder.iterdir() if path.is_file())
+    room = config.snapshot_keep_share * (free.f_bavail * free.f_frsize + own)
+    rule = RetentionRule(
+        newest=config.autopurge_snap_retain_count,
+        hourly=config.snapshot_keep_hourly,
+        daily=config.snapshot_keep_daily,
+        weekly=config.snapshot_keep_weekly,
+        by_hand_s=config.snapshot_keep_manual / 1000,
+        room=room / max(1, sum(map(bool, there.values()))),
+    )
+    if count is not None:
+        rule = RetentionRule(count, hourly=0, daily=0, weekly=0, by_hand_s=0, room=rule.room)
+    return [one.path for found in there.values() for one in superfluous(found, rule)]
+
+
+def _whole(folder: Path, form: SnapshotFormat) -> list[KeptSnapshot]:
+    """The snapshots of a format, compressed or not. Empty files and other names are left out."""
+    plain = re.escape(re.sub(r"\.(gz|snappy)$", "", form.suffix))
+    pattern = re.compile(rf"snapshot\.([0-9a-f]{{1,16}}){plain}(\.gz|\.snappy)?")
+    found = []
+    for path in folder.iterdir():
+        match = pattern.fullmatch(path.name)
+        with contextlib.suppress(FileNotFoundError):  # another process has removed it
+            if match is not None and (at := path.stat()).st_size:
+                by_hand = by_hand_mark(path).exists()
+                found.append(
+                    KeptSnapshot(path, int(match[1], 16), at.st_mtime, at.st_size, by_hand)
+                )
+    return found
+
+
+def remove_interrupted(folder: Path) -> None:
+    """Remove what a snapshot that was killed has left."""
+    remove_abandoned(folder, _UNFINISHED)
+
+
+@contextlib.contextmanager
+def _smoothly(path: Path) -> Iterator[None]:
+    """Bring what is written to the disk all the time: one large fsync at the end would make the
+    server's own wait."""
+    over = threading.Event()
+
+    def sync() -> None:
+        while not over.wait(SYNC_EVERY_S):
+            for part in _parts(path):
+                with contextlib.suppress(OSError):
+                    sync_file(part)
+
+    thread = threading.Thread(target=sync, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        over.set()
+        thread.join()

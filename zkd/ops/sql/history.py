@@ -1,0 +1,106 @@
+"""The view `history`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from zkd.base.jute.changes import CLOSED, EXPIRED, MULTI, REAPED
+from zkd.config import Config
+from zkd.ops.archive.changes import HistoryEntry
+from zkd.ops.archive.history import History, Moment
+from zkd.ops.local.authors import with_authors
+from zkd.ops.sql.conditions import Condition, bounds, equal_text, in_ms, prefix
+from zkd.ops.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View, text_of, time_of
+from zkd.storage.treefile.schema import signed
+
+Row = tuple[HistoryEntry, int]
+"""A change, and its number among the changes of its znode in its transaction."""
+
+
+def _address(row: Row) -> str | None:
+    return None if row[0].caller is None else row[0].caller.address
+
+
+def _identity(row: Row) -> str | None:
+    return None if row[0].caller is None else row[0].caller.identity or None
+
+
+def _session(row: Row) -> int | None:
+    return signed(row[0].session) or None
+
+
+def _data(row: Row) -> bytes | None:
+    return None if row[0].omitted else row[0].data
+
+
+VIEW: Final = View(
+    "history",
+    "One row for each change of a znode, as far back as the history reaches.",
+    [
+        Column("time", TIME, "when it was made", lambda row: time_of(row[0].time_ms), 1e6),
+        Column("time_ms", INTEGER, "the same in ms since 1970", lambda row: row[0].time_ms, 1e6),
+        Column("zxid", HEX, "its transaction", lambda row: row[0].zxid, 1e6),
+        Column(
+            "op",
+            TEXT,
+            "create, delete, setData, setAcl or reconfig",
+            lambda row: row[0].op,
+            choices=("create", "delete", "setData", "setAcl", "reconfig"),
+        ),
+        Column("path", TEXT, "the znode", lambda row: row[0].path, 1e7),
+        Column("step", INTEGER, "1, or more if a multi changed it again", lambda row: row[1]),
+        Column(
+            "cause",
+            TEXT,
+            "multi, session closed, session expired, container or TTL; else NULL",
+            lambda row: row[0].cause or None,
+            choices=(MULTI, CLOSED, EXPIRED, REAPED),
+        ),
+        Column("session", HEX, "the session; NULL for the server itself", _session),
+        Column("address", TEXT, "HOST:PORT of the client, if it is known", _address),
+        Column("identity", TEXT, "the client's logins, if any are known", _identity),
+        Column("version", INTEGER, "the new version of data or ACL", lambda row: row[0].version),
+        Column("size", INTEGER, "bytes of the new data", lambda row: row[0].size),
+        Column("data", BLOB, "the new data", _data),
+        Column("text", TEXT, "the new data if it is UTF-8", lambda row: text_of(_data(row))),
+        Column(
+            "omitted",
+            INTEGER,
+            "1 if history.omit left out the data; data and text are then NULL",
+            lambda row: int(row[0].omitted),
+        ),
+    ],
+    "zxid, time_ms, path, step",
+    1e8,
+)
+"""The costs are high because every search reads whole files: in a join it should come first."""
+
+
+def rows(
+    history: History,
+    server: Config | None,
+    late: set[str],
+    conditions: Sequence[Condition],
+    used: frozenset[str],
+) -> Iterator[Row]:
+    """At least the changes that meet the conditions, the oldest first. `server` is asked for
+    missing authors; it is None for a backup. All searches of a command share `late`."""
+    zxids = bounds(conditions, "zxid")
+    times = bounds([*conditions, *in_ms(conditions, "time", "time_ms")], "time_ms")
+    since, until = map(Moment, zxids, times)
+    path = equal_text(conditions, "path")
+    top = prefix(conditions, "path").rpartition("/")[0] or "/"
+    steps: Counter[str] = Counter()
+    zxid = None
+    changes: Iterable[HistoryEntry]
+    changes = history.changes(path or top, recursive=not path, since=since, until=until)
+    if server is not None and used & {"address", "identity"}:
+        changes = with_authors(changes, server, late)
+    for change in changes:
+        if change.zxid != zxid:
+            zxid = change.zxid
+            steps.clear()
+        steps[change.path] += 1
+        yield change, steps[change.path]

@@ -1,0 +1,80 @@
+"""The view `sessions`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from zkd.ops.archive.callers import Callers
+from zkd.ops.sql.conditions import Condition, equal_number
+from zkd.ops.sql.tables import HEX, INTEGER, TEXT, TIME, Column, View, time_of
+from zkd.ops.sql.tree import TreeIndex
+
+
+class Session(NamedTuple):
+    """A row. The fields from `address` on are None without a known connection."""
+
+    id: int
+    timeout_ms: int
+    ephemerals: int
+    address: str | None = None
+    connected: str | None = None
+    identity: str | None = None
+    server: int | None = None
+    user: str | None = None
+    watches: int | None = None
+    requests: int | None = None
+
+
+FIELDS: Final = ("address", "timeout_ms", "user", "watches", "received")
+"""What the view needs of each connection (zkd/ops/local/views.py)."""
+VIEW: Final = View(
+    "sessions",
+    "One row for each session of the ensemble.",
+    [
+        Column("id", HEX, "the session's id", lambda row: row.id, 1),
+        Column("timeout_ms", INTEGER, "its timeout", lambda row: row.timeout_ms),
+        Column("ephemerals", INTEGER, "number of its ephemerals", lambda row: row.ephemerals),
+        Column("address", TEXT, "HOST:PORT of its client", lambda row: row.address),
+        Column("connected", TIME, "when that client connected", lambda row: row.connected),
+        Column("identity", TEXT, "its logins at its last write", lambda row: row.identity),
+        Column("server", INTEGER, "the client's member; 0 if standalone", lambda row: row.server),
+        Column("user", TEXT, "the client's present users", lambda row: row.user),
+        Column("watches", INTEGER, "number of its watches", lambda row: row.watches),
+        Column("requests", INTEGER, "packets on this connection", lambda row: row.requests),
+    ],
+    "id",
+    1e3,
+)
+
+
+class Sessions:
+    """The sessions of a tree, and the local ones, which only their connections show."""
+
+    def __init__(
+        self, tree: TreeIndex, connections: Mapping[int, Mapping[str, Any]], callers: Callers
+    ) -> None:
+        """`connections`: by session, each with FIELDS as far as they are known."""
+        self._tree = tree
+        self._connections = connections
+        self._identities = {(one.session, one.address): one.identity for one in sorted(callers)}
+        self._timeouts = {sid: int(one["timeout_ms"]) for sid, one in connections.items()}
+        self._timeouts.update(tree.sessions)
+
+    def rows(self, conditions: Sequence[Condition], _: frozenset[str]) -> Iterator[Session]:
+        """At least the sessions that meet the conditions."""
+        wanted = equal_number(conditions, "id")
+        for session in sorted(self._timeouts) if wanted is None else [wanted]:
+            if session in self._timeouts:
+                yield self._row(session)
+
+    def _row(self, session: int) -> Session:
+        known = (session, self._timeouts[session], self._tree.ephemeral_counts[session])
+        connection = self._connections.get(session)
+        if connection is None:
+            return Session(*known)
+        address = connection["address"]
+        identity = self._identities.get((session, address)) or None
+        more = map(connection.get, ("server", "user", "watches", "received"))
+        bare = address.replace("[", "").replace("]", "")  # this column has no brackets for IPv6
+        return Session(*known, bare, time_of(connection["established_ms"]), identity, *more)

@@ -1,0 +1,139 @@
+"""The bytes of replies and events (docs/development/client-protocol.md 4 to 8 and 12)."""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Any, Final
+
+from librt.strings import BytesWriter, write_i32_be, write_i64_be
+
+from zkd.base.bus.txns import EFFECTS, ERR, RESULTS, ZXID
+from zkd.base.jute.codec import int_, utf8
+from zkd.base.jute.names import OP_LABELS
+from zkd.base.jute.protocol import Op
+from zkd.tree.effects import CHANGED, CREATED
+from zkd.tree.settings import TreeSettings
+from zkd.tree.stat import client_stat
+
+_CONNECT: Final = Struct(">iiiqi")
+_EVENT: Final = Struct(">iiqiiii")
+_MULTI: Final = Struct(">i?i")
+MULTI_END: Final = _MULTI.pack(-1, True, -1)
+NULL: Final = b"\xff\xff\xff\xff"
+SYNC_CONNECTED: Final = 3
+CREATES_WITH_STAT: Final = frozenset({Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL})
+LAST_OPERATIONS: Final[dict[int, str]] = OP_LABELS | {
+    Op.CREATE2: "CREA", Op.CREATE_TTL: "CREA", Op.CREATE_CONTAINER: "CREA",
+    Op.DELETE_CONTAINER: "DELE",
+}  # fmt: skip
+"""What `cons` calls the operations, as Apache ZooKeeper does (FinalRequestProcessor.java)."""
+
+
+def begin(out: BytesWriter, size: int, xid: int, zxid: int, err: int) -> None:
+    """Write length and ReplyHeader of a reply whose body has size bytes."""
+    write_i32_be(out, 16 + size)
+    write_i32_be(out, xid)
+    write_i64_be(out, zxid)
+    write_i32_be(out, err)
+
+
+def header(size: int, xid: int, zxid: int, err: int) -> bytes:
+    """The same by itself."""
+    out = BytesWriter()
+    begin(out, size, xid, zxid, err)
+    return out.getvalue()
+
+
+def connect_response(
+    timeout_ms: int, session: int, password: bytes, with_read_only: bool, read_only: bool = False
+) -> bytes:
+    """A framed ConnectResponse; the readOnly byte only for those who sent one."""
+    body = _CONNECT.pack(37 if with_read_only else 36, 0, timeout_ms, session, 16) + password
+    return body + bytes((read_only,)) if with_read_only else body
+
+
+def string(text: str) -> bytes:
+    """A ustring."""
+    raw = utf8(text)
+    return int_(len(raw)) + raw
+
+
+def strings(texts: list[str]) -> bytes:
+    """A vector of ustrings."""
+    out = BytesWriter()
+    write_i32_be(out, len(texts))
+    for text in texts:
+        raw = text.encode("utf-8")
+        write_i32_be(out, len(raw))
+        out.write(raw)
+    return out.getvalue()
+
+
+def buffer(data: bytes | None) -> bytes:
+    """A buffer; None is null."""
+    return NULL if data is None else int_(len(data)) + data
+
+
+def data_reply(data: bytes | None, stat: bytes) -> bytes:
+    """The body of a reply to getData."""
+    return NULL + stat if data is None else b"".join((int_(len(data)), data, stat))
+
+
+def event(kind: int, path: str, zxid: int) -> bytes:
+    """A framed watch notification (xid -1)."""
+    raw = utf8(path)
+    return _EVENT.pack(28 + len(raw), -1, zxid, 0, kind, SYNC_CONNECTED, len(raw)) + raw
+
+
+def of_write(op: int, xid: int, txn: tuple[Any, ...], settings: TreeSettings) -> bytes:
+    """The framed reply to a write whose transaction has been applied."""
+    zxid: int = txn[ZXID]
+    err: int = txn[ERR]
+    effects: list[tuple[Any, ...]] = txn[EFFECTS]
+    results = txn[RESULTS]
+    if results is not None and op == Op.MULTI:
+        body = _multi(results, effects, settings)
+    elif err:
+        return header(0, xid, zxid, err)
+    elif op == Op.SET_DATA or op == Op.SET_ACL:
+        body = client_stat(effects[0][2], settings)
+    elif op == Op.CREATE:
+        body = string(effects[0][1])
+    elif op in CREATES_WITH_STAT:
+        body = string(effects[0][1]) + client_stat(effects[0][2], settings)
+    elif op == Op.RECONFIG:
+        body = data_reply(effects[0][3], client_stat(effects[0][2], settings))
+    else:
+        body = b""
+    out = BytesWriter()
+    begin(out, len(body), xid, zxid, 0)
+    out.write(body)
+    return out.getvalue()
+
+
+def _multi(results: list[int], effects: list[tuple[Any, ...]], settings: TreeSettings) -> bytes:
+    """MultiResponse: a header and a result for each operation. Creates and changes of data have
+    their effects in the same order."""
+    out = BytesWriter()
+    at = 0
+    for result in results:
+        done = result > 0
+        write_i32_be(out, result if done else Op.ERROR)
+        out.append(0)
+        write_i32_be(out, 0 if done else result)
+        if not done:
+            write_i32_be(out, result)
+        elif result != Op.DELETE and result != Op.CHECK:
+            effect = effects[at]
+            while effect[0] != CREATED and effect[0] != CHANGED:
+                at += 1
+                effect = effects[at]
+            at += 1
+            if result != Op.SET_DATA:
+                raw = utf8(effect[1])
+                write_i32_be(out, len(raw))
+                out.write(raw)
+            if result != Op.CREATE:
+                out.write(client_stat(effect[2], settings))
+    out.write(MULTI_END)
+    return out.getvalue()

@@ -1,0 +1,118 @@
+"""The replies and events that a front-end's clients have not read, and the limits on them.
+
+The requests of a client that does not read wait, but its events do not. A closed connection also
+keeps its socket and its bytes until the client has read them.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import sys
+import termios
+from typing import Final
+
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.client import Client
+
+OUT_LIMIT_BYTES: Final = 64 << 20
+"""The limit of one connection. If all together have more, the stalled ones are closed."""
+STALLED_S: Final = 5.0
+"""A connection is stalled if its client has read nothing for this long."""
+TOTAL_BYTES: Final = 128 << 20
+BEHIND_BYTES: Final = 1 << 20
+"""Above TOTAL_BYTES, the limit on what may wait behind a connection's current write. The write
+itself has none, because a thousand healthy clients may ask for a large znode at once."""
+LINGER_S: Final = 30.0
+"""How long a closed connection waits for a client that reads nothing."""
+
+
+class _Output:
+    """The unread bytes of one connection."""
+
+    def __init__(self) -> None:
+        self.writing = 0
+        """The bytes in the transport, at the last look."""
+        self.behind = bytearray()
+        """The bytes that follow. The transport would take about 700 bytes more for each write."""
+        self.in_kernel = 0
+        """The bytes in the socket, at the last tick. They change long before `writing` does."""
+        self.idle_s = 0.0
+
+    @property
+    def size(self) -> int:
+        return self.writing + len(self.behind)
+
+
+def _in_kernel(client: Client) -> int:
+    """The bytes in the client's socket that have not been acknowledged."""
+    sock = client.transport.get_extra_info("socket")
+    try:
+        queued = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)) if sock else b""
+    except (OSError, ValueError):  # the socket is closed
+        return 0
+    return int.from_bytes(queued, sys.byteorder)
+
+
+class Unread:
+    """The connections whose transports are full, or are closed and not empty."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._outputs: dict[Client, _Output] = {}
+
+    def add(self, client: Client) -> None:
+        """Count the bytes in the client's transport."""
+        self._measure(client)
+
+    def append(self, client: Client, data: bytes) -> None:
+        """Keep bytes for a client whose transport is full, or close it because of a limit."""
+        output = self._measure(client)
+        if output.size > OUT_LIMIT_BYTES:
+            self._abort(client, OUT_LIMIT_BYTES)
+        elif self.total > TOTAL_BYTES and len(output.behind) > BEHIND_BYTES:
+            self._abort(client, TOTAL_BYTES)
+        else:
+            output.behind += data
+            self.total += len(data)
+
+    def hand_over(self, client: Client) -> None:
+        """Forget the client, and give its transport what was kept."""
+        output = self._outputs.get(client)
+        self.remove(client)
+        if output is not None and output.behind:
+            client.transport.write(bytes(output.behind))
+
+    def remove(self, client: Client) -> None:
+        """Forget the client and what was kept for it."""
+        if (output := self._outputs.pop(client, None)) is not None:
+            self.total -= output.size
+
+    def tick(self, tick_s: float) -> None:
+        """End the connections that have stalled for too long, the largest first. Time is counted in
+        ticks, so that a stall of the server does not count against its clients."""
+        for client, output in self._outputs.items():
+            before, output.in_kernel = output.in_kernel, _in_kernel(client)
+            output.idle_s = 0.0 if output.in_kernel < before else output.idle_s + tick_s
+            self._measure(client)
+        for client, output in sorted(self._outputs.items(), key=lambda item: -item[1].size):
+            if (output.idle_s >= STALLED_S and self.total > OUT_LIMIT_BYTES) or (
+                output.idle_s >= LINGER_S and client.state == states.CLOSED
+            ):
+                self._abort(client, OUT_LIMIT_BYTES)
+
+    def _measure(self, client: Client) -> _Output:
+        output = self._outputs.get(client) or self._outputs.setdefault(client, _Output())
+        writing = client.transport.get_write_buffer_size()
+        if writing < output.writing:
+            output.idle_s = 0.0
+        self.total += writing - output.writing
+        output.writing = writing
+        return output
+
+    def _abort(self, client: Client, limit: int) -> None:
+        size, total = self._outputs[client].size, self.total
+        self.remove(client)
+        client.transport.abort()
+        if client.state != states.CLOSED:
+            client.refuse("client.slow", limit=limit, bytes=size, total=total)
+            self.remove(client)  # the transport reports its bytes until the loop has freed them

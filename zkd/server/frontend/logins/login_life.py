@@ -1,0 +1,322 @@
+"""The logins of a front-end's connections over time: renewal, recheck, end and revocation.
+
+Requests never look at a login. They see `Client.identities` and `Client.login_ends`, which this
+module sets. The rules and their arguments are in docs/development/logins.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.base.bus.messages import IDENTITIES
+from zkd.base.defects import DEFECTS
+from zkd.base.units import hexadecimal
+from zkd.plugins import logins as calls
+from zkd.plugins.api import AuthFailed, Disconnect, Expired, Identity, Login, Unavailable
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.flow.tenants import Tenants
+from zkd.server.frontend.logins import login_book
+from zkd.server.frontend.logins.login_book import Book, Entry, Retry
+from zkd.server.frontend.logins.login_queue import Call, CallQueue
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.writing.to_peer import ToPeer
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.plugins.auth import AuthRegistry
+    from zkd.telemetry.logs import Log
+
+BACKGROUND_THREADS: Final = {"recheck": 8, "retry": 1}
+"""The concurrent calls per scheme for which no client waits. Anyone can cause retries, so they must
+not delay a recheck."""
+TIMER_MAX_S: Final = 86_400.0
+"""A timer for a later end is set again after this time."""
+TIMER_MIN_S: Final = 0.001
+Owner = Client | Entry | Retry
+
+
+class Logins:
+    """The calls to auth providers and the logins of all connections of one front-end."""
+
+    def __init__(
+        self,
+        config: Config,
+        loop: asyncio.AbstractEventLoop,
+        log: Log,
+        auth: AuthRegistry,
+        to_peer: ToPeer,
+        tenants: Tenants,
+        metrics: FrontEndMetrics,
+        required: frozenset[str],
+    ) -> None:
+        """`required` are the schemes of which a client needs one."""
+        self.expired: dict[Client, bool] = {}
+        """The connections that have sent expired credentials, and whether their watches have been
+        refused since (login_required.py)."""
+        self._config = config
+        self._loop = loop
+        self._log = log
+        self._auth = auth
+        self._to_peer = to_peer
+        self._tenants = tenants
+        self._metrics = metrics
+        self._required = required
+        self._books: dict[Client, Book] = {}
+        self._queues: dict[tuple[str, str], CallQueue] = {}
+        self._retries: dict[Client, list[Retry]] = {}
+        self._next: dict[Owner, Callable[[], None]] = {}
+        """Cancels the call that a connection waits for, the next recheck, or the next retry."""
+        self._end_timers: dict[Client, asyncio.TimerHandle] = {}
+
+    def remove(self, client: Client) -> None:
+        """Forget a connection that has ended, with its timers and its queued calls."""
+        self._cancel(client)
+        self.expired.pop(client, None)
+        if book := self._books.pop(client, None):
+            for entry in book.entries:
+                self._cancel(entry)
+        for retry in self._retries.pop(client, ()):
+            self._cancel(retry)
+        if timer := self._end_timers.pop(client, None):
+            timer.cancel()
+
+    # -- calls ---------------------------------------------------------------------------------
+
+    def ask(
+        self, client: Client, scheme: str, work: Callable[[], object], done: Callable[[Any], None]
+    ) -> None:
+        """Run `work` in a thread of the scheme. `done` gets its result, AuthFailed or Disconnect,
+        unless the connection has ended."""
+        self._call(client, client, self._queue(scheme, "authenticate"), work, done)
+
+    def waits(self, client: Client) -> bool:
+        """Return whether the connection waits for the result of `ask`."""
+        return client in self._next
+
+    def count_unavailable(self, client: Client, scheme: str, why: Unavailable) -> None:
+        """Log and count a call in which the back end has not answered."""
+        self._metrics.auth_unavailable.add(scheme if self._auth.knows(scheme) else "unknown")
+        self._log.warning("auth.unavailable", client=client.peer, scheme=scheme, reason=str(why))
+
+    def _queue(self, scheme: str, method: str) -> CallQueue:
+        auth = self._auth
+        scheme = scheme if auth.knows(scheme) else ""
+        if (scheme, method) not in self._queues:
+            clients_wait = method not in BACKGROUND_THREADS
+            threads, width = auth.threads(scheme), calls.LOGINS_MAX
+            if not clients_wait:
+                width = BACKGROUND_THREADS[method]
+                threads = ThreadPoolExecutor(width, f"{method} {scheme}")
+            late = partial(auth.count_late, scheme, method)
+            self._queues[scheme, method] = CallQueue(
+                self._loop, threads, width, late, clients_wait=clients_wait
+            )
+        return self._queues[scheme, method]
+
+    def _call(
+        self,
+        client: Client,
+        owner: Owner,
+        queue: CallQueue,
+        work: Callable[[], object],
+        done: Callable[[Any], None],
+    ) -> None:
+        def returned(result: object) -> None:
+            del self._next[owner]
+            if client.state == states.CLOSED or client.login_is_over():
+                return  # a login that has ended is not extended: its timer closes the connection
+            if isinstance(result, BaseException) and not isinstance(
+                result, (AuthFailed, Disconnect)
+            ):
+                client.fail(result)
+                return
+            try:
+                done(result)
+            except DEFECTS as defect:
+                client.fail(defect)
+
+        self._cancel(owner)
+        call = Call(work, returned, self._config.auth_timeout / 1000)
+        self._next[owner] = partial(queue.drop, call)
+        queue.add(call)
+
+    def _cancel(self, owner: Owner) -> None:
+        if cancel := self._next.pop(owner, None):
+            cancel()
+
+    # -- identities ----------------------------------------------------------------------------
+
+    def proven(self, client: Client) -> bool:
+        """Return whether the client has an identity of a scheme that the server requires."""
+        return any(scheme in self._required for scheme, _ in client.identities)
+
+    def lasting(self, client: Client) -> tuple[Identity, ...]:
+        """Return the identities that the client has for the life of its connection."""
+        book = self._books.get(client)
+        return client.identities if book is None else book.lasting
+
+    def set_lasting(self, client: Client, identities: tuple[Identity, ...]) -> None:
+        """Replace the result of `lasting`. May close the connection."""
+        if book := self._books.get(client):
+            book.lasting = identities
+            identities = book.identities()
+        self._identify(client, identities)
+
+    def grant(self, client: Client, scheme: str, login: Login, asked: float) -> None:
+        """Give the client a login that it asked for at `asked`. May close the connection."""
+        if login.state is calls.PLAIN:
+            lasting = dict.fromkeys((*self.lasting(client), *login.identities))
+            self.set_lasting(client, tuple(lasting))
+            return
+        book = self._books.setdefault(client, Book(client.identities))
+        entry = book.add(Entry(scheme, self._user(login), login, _end_of(login)))
+        if len(book.entries) > login_book.LOGINS_MAX:
+            client.refuse("auth.too_many", logins=len(book.entries), limit=login_book.LOGINS_MAX)
+        elif entry is not None:
+            self._follow(client, entry, asked)
+
+    def _user(self, login: Login) -> Identity | None:
+        users = self._auth.without_groups(login.identities[:1])
+        return users[0] if users else None
+
+    def _follow(self, client: Client, entry: Entry, asked: float) -> None:
+        """Set the timers and the identities after a login has changed."""
+        self._plan_recheck(client, entry, asked)
+        self._plan_end(client)
+        self._identify(client, self._books[client].identities())
+
+    def _identify(self, client: Client, identities: tuple[Identity, ...]) -> None:
+        if identities == client.identities:
+            return
+        if login_book.too_long(identities):
+            client.refuse("auth.too_many", identities=len(identities))
+            return
+        client.identities = identities
+        self._to_peer.ask(client, 0, IDENTITIES, identities)
+        if self._tenants.on and not self._tenants.identify(client, len(self._config.servers)):
+            client.refuse("tenant.watches")
+
+    # -- the end -------------------------------------------------------------------------------
+
+    def _plan_end(self, client: Client) -> None:
+        if timer := self._end_timers.pop(client, None):
+            timer.cancel()
+        first = self._books[client].first_to_end()
+        client.login_ends = 0.0 if first is None else first.ends
+        if first is not None:
+            delay_s = min(max(first.ends - time.monotonic(), TIMER_MIN_S), TIMER_MAX_S)
+            self._end_timers[client] = self._loop.call_later(
+                delay_s, self._end_is_due, client, first
+            )
+
+    def _end_is_due(self, client: Client, entry: Entry) -> None:
+        if client.login_is_over():
+            self._end(client, entry)
+        else:
+            self._plan_end(client)
+
+    def _end(self, client: Client, entry: Entry, revoked: str | None = None) -> None:
+        """Close the connection of a login that has expired, or that is revoked for a reason."""
+        who: dict[str, Any] = {
+            "client": client.peer,
+            "session": hexadecimal(client.session),
+            "scheme": entry.scheme,
+            "user": self._auth.users(entry.login.identities[:1]) or "",
+        }
+        if revoked is None:
+            self._metrics.logins_ended.add(entry.scheme)
+            self._log.info("login.ended", **who)
+        else:
+            self._metrics.logins_revoked.add(entry.scheme)
+            self._log.warning("login.revoked", **who, reason=revoked)
+        client.login_ends = time.monotonic()  # for its writes that wait for the throttle
+        client.close("the login has ended" if revoked is None else "the login was revoked")
+
+    # -- rechecks ------------------------------------------------------------------------------
+
+    def _plan_recheck(self, client: Client, entry: Entry, since: float) -> None:
+        self._cancel(entry)
+        if entry.login.recheck_s is not None:
+            due = login_book.recheck_at(since, entry.login.recheck_s, random.random())
+            delay_s = max(due - time.monotonic(), TIMER_MIN_S)
+            timer = self._loop.call_later(delay_s, self._recheck, client, entry)
+            self._next[entry] = timer.cancel
+
+    def _recheck(self, client: Client, entry: Entry) -> None:
+        timeout_s = self._config.auth_timeout / 1000
+        work = partial(self._auth.recheck, entry.scheme, entry.login, timeout_s)
+        done = partial(self._rechecked, client, entry, time.monotonic())
+        self._call(client, entry, self._queue(entry.scheme, "recheck"), work, done)
+
+    def _rechecked(
+        self, client: Client, entry: Entry, asked: float, result: Login | AuthFailed | Disconnect
+    ) -> None:
+        if isinstance(result, Unavailable):
+            self.count_unavailable(client, entry.scheme, result)
+            self._plan_recheck(client, entry, time.monotonic())
+        elif isinstance(result, Expired):
+            self._end(client, entry)
+        elif not isinstance(result, Login):
+            self._end(client, entry, revoked=str(result))
+        elif self._user(result) != entry.user:
+            self._end(client, entry, revoked="the recheck returned another user")
+        else:
+            was_proven = self.proven(client)
+            entry.update(result, _end_of(result))
+            self._follow(client, entry, asked)
+            if client.state != states.CLOSED and self.proven(client) != was_proven:
+                self._end(client, entry, revoked="the recheck changed a required identity")
+
+    # -- retries -------------------------------------------------------------------------------
+
+    def retry_later(self, client: Client, scheme: str, data: bytes, interval_s: float) -> None:
+        """Try credentials again that have given the client no identity."""
+        retries = self._retries.setdefault(client, [])
+        is_known = any((one.scheme, one.data) == (scheme, data) for one in retries)
+        if not is_known and len(retries) < login_book.RETRIES_MAX:
+            retries.append(Retry(scheme, data))
+            self._plan_retry(client, retries[-1], interval_s)
+
+    def _plan_retry(self, client: Client, retry: Retry, interval_s: float) -> None:
+        delay_s = max(login_book.recheck_at(0.0, interval_s, random.random()), TIMER_MIN_S)
+        timer = self._loop.call_later(delay_s, self._retry, client, retry, interval_s)
+        self._next[retry] = timer.cancel
+
+    def _retry(self, client: Client, retry: Retry, interval_s: float) -> None:
+        timeout_s = self._config.auth_timeout / 1000
+        origin = replace(client.origin, is_retry=True)
+        work = partial(self._auth.login, retry.scheme, retry.data, origin, timeout_s)
+        done = partial(self._retried, client, retry, interval_s, time.monotonic())
+        self._call(client, retry, self._queue(retry.scheme, "retry"), work, done)
+
+    def _retried(
+        self,
+        client: Client,
+        retry: Retry,
+        interval_s: float,
+        asked: float,
+        result: Login | AuthFailed | Disconnect,
+    ) -> None:
+        if isinstance(result, Unavailable):
+            self._plan_retry(client, retry, interval_s)
+        elif isinstance(result, Expired) and result.retry_s is not None:
+            self._plan_retry(client, retry, result.retry_s)
+        elif isinstance(result, Login) and not set(result.identities) <= set(client.identities):
+            self._log.info("login.valid", client=client.peer, scheme=retry.scheme)
+            client.close("the client has to log in again")
+        else:
+            self._retries[client].remove(retry)
+            if isinstance(result, Login):
+                self.grant(client, retry.scheme, result, asked)
+
+
+def _end_of(login: Login) -> float:
+    return login_book.monotonic_end(login, time.time(), time.monotonic())

@@ -1,0 +1,198 @@
+"""Compact storage of getData replies: many in one object, looked up by request.
+
+A reply that is an object of its own takes twice the memory of a short value. Here replies lie one
+behind the other in buckets, the newest first; the request's hash chooses the bucket:
+
+    check   path bytes  reply bytes  path  reply
+    int32   int16       int16
+
+`check` is a part of the hash. Of a znode that has not changed since its creation, which most are,
+the reply is its czxid, its ctime and its data; any other reply is whole, and its length negative.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from librt.strings import (
+    BytesWriter,
+    read_i16_be,
+    read_i32_be,
+    read_i64_be,
+    write_i16_be,
+    write_i32_be,
+    write_i64_be,
+)
+
+from zkd.base.jute.protocol import Op
+from zkd.tree.stat import CTIME, CZXID, STAT_BYTES
+
+REPLY_MAX: Final = 600
+"""Longer replies are not taken: they gain little."""
+PATH_MAX: Final = 1000
+"""Bytes of a path; replies for longer paths are not taken either."""
+BUCKET_BYTES: Final = 1400
+"""So full is a bucket when all memory is used."""
+BUCKET_COST: Final = 80
+"""Bytes of memory that a bucket takes beside what is in it."""
+HEAD_BYTES: Final = 8
+REQUEST_HEAD: Final = 8
+"""Opcode and length of the path come before the path, one byte for the watch behind it."""
+SHORT_BYTES: Final = 16
+"""czxid and ctime."""
+
+
+def path_bytes(request: bytes) -> int:
+    """The length of the path if this is a getData without a watch that can be taken, else 0."""
+    size = len(request) - REQUEST_HEAD - 1
+    if not 0 < size <= PATH_MAX or request[-1] != 0:
+        return 0
+    if read_i32_be(request, 0) != Op.GET_DATA or read_i32_be(request, 4) != size:
+        return 0
+    return size
+
+
+def unchanged(czxid: int, ctime: int, data: bytes) -> bytes:
+    """The reply for a znode as it was created, without children and without an owner."""
+    out = BytesWriter()
+    write_i32_be(out, len(data))
+    out.write(data)
+    write_i64_be(out, czxid)
+    write_i64_be(out, czxid)
+    write_i64_be(out, ctime)
+    write_i64_be(out, ctime)
+    write_i64_be(out, 0)  # version, cversion
+    write_i32_be(out, 0)  # aversion
+    write_i64_be(out, 0)  # ephemeralOwner
+    write_i32_be(out, len(data))
+    write_i32_be(out, 0)  # numChildren
+    write_i64_be(out, czxid)
+    return out.getvalue()
+
+
+class PackedReplies:
+    """The packed replies of one front-end. The caller keeps `bytes` within its limit."""
+
+    def __init__(self, limit: int) -> None:
+        """`limit`: how many bytes of memory there may be at most."""
+        self._count = max(1, limit // BUCKET_BYTES)
+        self._buckets: list[bytes] = []
+        """Empty before the first reply."""
+        self._next = 0
+        """Of the bucket that lets a reply go next."""
+        self.bytes = 0
+        """An estimate of the memory that all replies take."""
+
+    def get(self, request: bytes) -> bytes | None:
+        """The reply, or None."""
+        size = path_bytes(request)
+        if size == 0 or not self._buckets:
+            return None
+        hashed = hash(request)
+        bucket = self._buckets[hashed % self._count]
+        at = _find(bucket, request, hashed >> 32 & 0x7FFFFFFF)
+        return None if at < 0 else _reply(bucket, at)
+
+    def add(self, request: bytes, reply: bytes) -> bool:
+        """Take a reply to a request that has none here; False if it is not of the kind."""
+        size = path_bytes(request)
+        if size == 0 or not 4 + STAT_BYTES <= len(reply) <= REPLY_MAX:
+            return False
+        if not self._buckets:
+            self._buckets = [b""] * self._count
+            self.bytes = BUCKET_COST * self._count
+        hashed = hash(request)
+        place = hashed % self._count
+        out = BytesWriter()
+        write_i32_be(out, hashed >> 32 & 0x7FFFFFFF)
+        write_i16_be(out, size)
+        stat = len(reply) - STAT_BYTES
+        czxid: int = read_i64_be(reply, stat + CZXID)
+        ctime: int = read_i64_be(reply, stat + CTIME)
+        data = reply[4:stat]
+        path = request[REQUEST_HEAD:-1]
+        if unchanged(czxid, ctime, data) == reply:
+            write_i16_be(out, SHORT_BYTES + len(data))
+            out.write(path)
+            write_i64_be(out, czxid)
+            write_i64_be(out, ctime)
+            out.write(data)
+        else:
+            write_i16_be(out, -len(reply))
+            out.write(path)
+            out.write(reply)
+        entry = out.getvalue()
+        self.bytes += len(entry)
+        self._buckets[place] = entry + self._buckets[place]
+        return True
+
+    def drop(self, request: bytes) -> bytes | None:
+        """Forget a reply; returns it, or None if there was none."""
+        size = path_bytes(request)
+        if size == 0 or not self._buckets:
+            return None
+        hashed = hash(request)
+        place = hashed % self._count
+        bucket = self._buckets[place]
+        at = _find(bucket, request, hashed >> 32 & 0x7FFFFFFF)
+        if at < 0:
+            return None
+        reply = _reply(bucket, at)
+        end = _end(bucket, at)
+        self.bytes -= end - at
+        self._buckets[place] = bucket[:at] + bucket[end:]
+        return reply
+
+    def shrink(self) -> bool:
+        """Let the oldest reply of one bucket go, the buckets in turn; False if there is none."""
+        for _ in range(len(self._buckets)):
+            place = self._next
+            self._next = (place + 1) % self._count
+            bucket = self._buckets[place]
+            if bucket:
+                last = at = 0
+                while at < len(bucket):
+                    last = at
+                    at = _end(bucket, at)
+                self.bytes -= len(bucket) - last
+                self._buckets[place] = bucket[:last]
+                return True
+        return False
+
+    def clear(self) -> None:
+        """Forget everything."""
+        self._buckets = []
+        self.bytes = 0
+
+
+def _end(bucket: bytes, at: int) -> int:
+    """Where the reply that begins at `at` ends."""
+    path: int = read_i16_be(bucket, at + 4)
+    size: int = read_i16_be(bucket, at + 6)
+    return at + HEAD_BYTES + path + (size if size > 0 else -size)
+
+
+def _find(bucket: bytes, request: bytes, check: int) -> int:
+    """Where the reply to a request begins, -1 if it is not there."""
+    at = 0
+    end = len(bucket)
+    while at < end:
+        found: int = read_i32_be(bucket, at)
+        if found == check:
+            size: int = read_i16_be(bucket, at + 4)
+            path = at + HEAD_BYTES
+            if bucket[path : path + size] == request[REQUEST_HEAD:-1]:
+                return at
+        at = _end(bucket, at)
+    return -1
+
+
+def _reply(bucket: bytes, at: int) -> bytes:
+    """The reply that begins at `at`, as a client gets it."""
+    path: int = read_i16_be(bucket, at + 4)
+    size: int = read_i16_be(bucket, at + 6)
+    body = at + HEAD_BYTES + path
+    if size < 0:
+        return bucket[body : body - size]
+    data = bucket[body + SHORT_BYTES : body + size]
+    return unchanged(read_i64_be(bucket, body), read_i64_be(bucket, body + 8), data)

@@ -1,0 +1,1 @@
+"""A front-end's metrics, audit events, traces and replies to queries."""

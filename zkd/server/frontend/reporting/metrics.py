@@ -1,0 +1,113 @@
+"""A front-end's metrics other than the request metrics (request_metrics.py)."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import TYPE_CHECKING
+
+from zkd.telemetry.metrics.loop_stalls import Stalls
+from zkd.telemetry.metrics.registry import Metrics
+from zkd.telemetry.status.answers import DEFAULT_TRACE_MASK
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.plugins.guard import Faults
+    from zkd.storage.errors import RowDamaged
+    from zkd.telemetry.logs import Log
+
+
+class FrontEndMetrics:
+    """The metric objects of one front-end."""
+
+    def __init__(self, name: str, config: Config, log: Log) -> None:
+        """`name`: of the process."""
+        self.registry = registry = Metrics(name)
+        self.rejected = registry.counter("connection_rejected")
+        self.connect_requests = registry.counter("connection_request_count")
+        self.dropped = registry.counter("connection_drop_count")
+        self.shed = registry.counter("zkd_connections_shed_total")
+        self.sessionless = registry.counter("sessionless_connections_expired")
+        self.auth_failed = registry.counter("auth_failed_count")
+        self.auth_failed_by = registry.counter_set("zkd_auth_failed_total")
+        self.auth_expired = registry.counter_set("zkd_auth_expired_total")
+        self.auth_unavailable = registry.counter_set("zkd_auth_unavailable_total")
+        self.logins_ended = registry.counter_set("zkd_logins_ended_total")
+        self.logins_revoked = registry.counter_set("zkd_logins_revoked_total")
+        self.ensemble_auth = {
+            what: registry.counter(f"ensemble_auth_{what}") for what in ("success", "fail", "skip")
+        }
+        self.throttle_waits = registry.counter("request_throttle_wait_count")
+        self.throttled_ops = registry.counter("throttled_ops")
+        self._throttle_queue = registry.summary("request_throttle_queue_time_ms")
+        self._stale = registry.counter("stale_requests")
+        self.stale_dropped = registry.counter("stale_requests_dropped")
+        self.plain = {
+            True: registry.counter("non_mtls_local_conn_count"),
+            False: registry.counter("non_mtls_remote_conn_count"),
+        }
+        """Connections without TLS; by whether they come from this machine."""
+        self.stale_replies = registry.counter("stale_replies")
+        self.token_deficit = registry.summary("connection_token_deficit")
+        self.queued_buffer = registry.summary("netty_queued_buffer_capacity")
+        self.not_serving = registry.counter("cnxn_closed_without_zk_server_running")
+        self.unconfirmed = registry.counter("zkd_connections_unconfirmed_total")
+        self.resumed = registry.counter("zkd_connections_resumed_total")
+        self.not_resumed = registry.counter("zkd_connections_not_resumed_total")
+        self.cut_off = registry.counter("zkd_connections_cut_off_total")
+        self.refused = registry.counter_set("zkd_requests_refused_total")
+        self.denied = registry.counter_set("zkd_acl_denied_total")
+        self._stalls = Stalls(registry, config, log)
+        self.fired = {
+            kind: registry.summary(f"node_{what}_watch_count")
+            for kind, what in enumerate(("created", "deleted", "changed", "children"), 1)
+        }
+        """Type of event -> watches that it fired each time."""
+        self.lag = 0
+        """How many transactions another front-end had applied at the last tick, and this one had
+        not."""
+        self._delivery = registry.histogram("zkd_watch_delivery_seconds")
+        self._interruption = registry.histogram("zkd_watch_interruption_seconds")
+        self._interrupted_at = -math.inf
+        """When this server's clients were last sent away for want of a leader."""
+        self._damages = registry.counter("zkd_tree_damage_total")
+        self.trace_mask = DEFAULT_TRACE_MASK
+        self._config = config
+        self._log = log
+
+    def throttled(self, waited_ms: int, *, stale: bool) -> None:
+        """A request has waited in the throttle's line."""
+        self._throttle_queue.add(waited_ms)
+        if stale:
+            self._stale.value += 1
+
+    def damaged(self, fault: RowDamaged) -> None:
+        """Something in the tree's file is damaged: log and count it."""
+        self._damages.value += 1
+        self._log.error(
+            "tree.damaged", per=fault.what, what=fault.what, where=fault.where, mend=fault.mend
+        )
+
+    def count_faults(self, faults: Faults) -> None:
+        """Count what the plugins of this process do wrong."""
+        faults.feed(self.registry.counter_set("zkd_plugin_faults_total").add)
+
+    def watch_events(self, events: int, since: float) -> None:
+        """Events have gone to their sockets; their commits were heard of at `since`."""
+        self._delivery.add_many(time.monotonic() - since, events)
+
+    def interrupted(self) -> None:
+        """Nobody leads: watchers hear of later changes when they are connected again."""
+        self._interrupted_at = time.monotonic()
+
+    def missed_events(self, events: int) -> None:
+        """A client is back with its watches, and gets the events that it has missed. If no session
+        can have lived since the last election, that was not the reason."""
+        waited_s = time.monotonic() - self._interrupted_at
+        if events and waited_s * 1000 < self._config.max_session_timeout:
+            self._interruption.add_many(waited_s, events)
+
+    def tick(self, late_s: float, lag: int) -> None:
+        """A few times a second: the loop has come so late to its tick. `lag`: see there."""
+        self.lag = lag
+        self._stalls.late(late_s)

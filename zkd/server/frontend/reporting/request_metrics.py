@@ -1,0 +1,483 @@
+"""A front-end's request metrics: counts and latencies by operation, client and path.
+
+For each request only `Counters` (counters.py) are changed. The rest is sampled: some buffers that a
+socket gave are looked at between two ticks (zkd/telemetry/metrics/shares.py). A few requests of
+such a buffer, and the time until all of it was answered, stand for all reads since the last look.
+So totals are exact, and with few requests the parts are, too.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections import OrderedDict, deque
+from collections.abc import Callable, Sequence
+from itertools import compress
+from operator import mul
+from random import random
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.base.bus.messages import CLIENT_SESSION, NEW_SESSION
+from zkd.base.jute.codec import Malformed, Reader
+from zkd.base.jute.messages import REQUESTS
+from zkd.base.jute.names import OP_LABELS
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.records import MultiHeader
+from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.connections.clients import Clients
+from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.reporting.picks import picked_frames
+from zkd.telemetry.metrics.shares import Pace, Shares, path_pick
+from zkd.telemetry.metrics.top_keys import TopKeys, TopKeysLog, shortened
+from zkd.tree.errors import ClientRefusal
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.plugins.api import Identity
+    from zkd.plugins.auth import AuthRegistry
+    from zkd.telemetry.logs import Log
+    from zkd.telemetry.metrics.registry import Metrics
+
+STAT_BYTES: Final = 68
+NEVER: Final = 1 << 60
+LAST_MAX: Final = 200
+"""How many of the requests that were looked at are kept (`zkd requests`), or
+messageTracker.BufferSize."""
+PATH_MAX: Final = 1024
+LEFT_MAX: Final = 10_000
+"""How many sessions' addresses are kept after their connections have ended."""
+LATENCIES_MAX: Final = 500
+"""How many latencies of one kind of write are counted one by one between two ticks."""
+USERS_MAX: Final = 1000
+MANY_WATCHES: Final = 1000
+WATCHED_KEPT_S: Final = 10.0
+RANKS: Final = {"ip": 0, "digest": 1}
+"""How little an identity of these schemes says of a client; identities of other schemes were
+proved."""
+CLAIMING: Final = frozenset("=,@/")
+"""What names of certificates and principals hold."""
+CHILDREN: Final = frozenset({Op.GET_CHILDREN, Op.GET_CHILDREN2})
+PREPARED: Final = frozenset({Op.GET_DATA, Op.EXISTS, *CHILDREN})
+"""What can be answered from prepared bytes."""
+WITH_PATH: Final = PREPARED | {
+    Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.DELETE, Op.SET_DATA, Op.GET_ACL,
+    Op.SET_ACL, Op.SYNC, Op.ADD_WATCH, Op.CHECK_WATCHES, Op.REMOVE_WATCHES, Op.GET_EPHEMERALS,
+    Op.GET_ALL_CHILDREN_NUMBER,
+}  # fmt: skip
+"""Requests that begin with a path."""
+NAMES: Final[dict[int, str]] = {
+    Op.CREATE: "create", Op.CREATE2: "create", Op.CREATE_CONTAINER: "create",
+    Op.CREATE_TTL: "create", Op.DELETE: "delete", Op.DELETE_CONTAINER: "delete",
+    Op.EXISTS: "exists", Op.GET_DATA: "get_data", Op.SET_DATA: "set_data", Op.GET_ACL: "get_acl",
+    Op.SET_ACL: "set_acl", Op.GET_CHILDREN: "get_children", Op.GET_CHILDREN2: "get_children",
+    Op.SYNC: "sync", Op.PING: "ping", Op.CHECK: "check", Op.MULTI: "multi",
+    Op.MULTI_READ: "multi_read", Op.RECONFIG: "reconfig", Op.CHECK_WATCHES: "check_watches",
+    Op.REMOVE_WATCHES: "remove_watches", Op.SET_WATCHES: "set_watches",
+    Op.SET_WATCHES2: "set_watches", Op.ADD_WATCH: "add_watch", Op.GET_EPHEMERALS: "get_ephemerals",
+    Op.GET_ALL_CHILDREN_NUMBER: "get_all_children_number", Op.WHO_AM_I: "who_am_i",
+    Op.CLOSE_SESSION: "close_session", NEW_SESSION: "create_session",
+    CLIENT_SESSION: "create_session",
+}  # fmt: skip
+"""As `op_count_*` names operations (FinalRequestProcessor.java)."""
+MADE: Final[dict[int, int]] = {
+    op & 127: op
+    for op in (
+        *PREPARED, Op.PING, Op.GET_ACL, Op.MULTI_READ, Op.CHECK_WATCHES, Op.REMOVE_WATCHES,
+        Op.SET_WATCHES, Op.SET_WATCHES2, Op.ADD_WATCH, Op.GET_EPHEMERALS,
+        Op.GET_ALL_CHILDREN_NUMBER, Op.WHO_AM_I,
+    )
+} | {Op.GET_CHILDREN_PAGE & 127: Op.GET_CHILDREN}  # fmt: skip
+"""Index in `Counters.slow_reads` -> opcode."""
+MADE_OPS: Final = frozenset(MADE.values())
+
+
+class RequestMetrics:
+    """The request metrics of one front-end. `count` is called at each tick, `sample` when
+    `Counters.sample_at` is reached."""
+
+    def __init__(
+        self,
+        config: Config,
+        log: Log,
+        registry: Metrics,
+        counters: Counters,
+        auth: AuthRegistry,
+        clients: Clients,
+        replica: Replica,
+    ) -> None:
+        self._counters = counters
+        self._auth = auth
+        self._clients = clients
+        self._replica = replica
+        self._samples_all = config.message_tracker_enabled
+        self._samples = config.metrics_sampling or self._samples_all
+        self._pace = Pace()
+        self._before_tick = 0
+        """Packets that were received before this tick."""
+        self._begin_tick()
+        tracked = config.message_tracker_buffer_size
+        self.last: deque[tuple[Any, ...]] = deque(maxlen=max(LAST_MAX, tracked))
+        """What was looked at: time, address, session, opcode, beginning of the request, its size,
+        requests in the buffer, ms until they were answered, xid."""
+        self.left: OrderedDict[int, tuple[str, int]] = OrderedDict()
+        """Session -> address of clients whose connections have ended, the last one at the end. (In
+        a plain dict the first key is found behind the places of all that were removed.)"""
+        self._took_s: list[float] = []
+        """Of the buffers that were looked at since the last tick."""
+        self._counted = list(counters.slow_reads)
+        self._fast: dict[int, int] = {}
+        """Opcode -> requests answered from prepared bytes since the last tick, and"""
+        self._fast_op: int = Op.GET_DATA
+        """The value for the last one that was looked at."""
+        self._fast_seen = self._sampled_upto = 0
+        self._sampled = ("", 0)
+        """Path and size of the last read that was looked at."""
+        self._seen = 0
+        """Packets received that have been attributed to a session."""
+        self._depth = config.path_stats_max_depth
+        self.paths, self.sessions, self.users = TopKeys(config), TopKeys(config), TopKeys(config)
+        self._path_shares = Shares(self.paths)
+        self._session_shares, self._user_shares = Shares(self.sessions, 1), Shares(self.users, 1)
+        self._users: dict[Any, str] = {}
+        self._read = registry.summary("readlatency")
+        self._read_final = registry.summary("read_final_proc_time_ms")
+        self._issued = registry.summary("reads_issued_from_session_queue")
+        self._turned = registry.summary("read_commit_proc_issued")
+        self._update = registry.summary("updatelatency")
+        self._waited = registry.summary("read_commitproc_time_ms")
+        self._in_line = registry.summary("requests_in_session_queue")
+        self._behind = registry.summary("reads_after_write_in_session_queue")
+        self._seconds = registry.histogram_set("zkd_request_seconds")
+        self._reads_by = registry.summary_set("read_per_namespace")
+        registry.gauge_set("zkd_top_path_reads", lambda: self.paths.top(time.monotonic()))
+        registry.gauge_set("zkd_top_session_requests", lambda: self.sessions.top(time.monotonic()))
+        registry.gauge_set("zkd_top_user_requests", lambda: self.users.top(time.monotonic()))
+        registry.gauge_set("zkd_top_path_reads_rate", lambda: self.paths.rates(time.monotonic()))
+        registry.gauge_set("zkd_top_user_requests_rate", lambda: self.users.rates(time.monotonic()))
+        registry.gauge_set(
+            "zkd_top_session_requests_rate", lambda: self.sessions.rates(time.monotonic())
+        )
+        self._watched: tuple[float, dict[str, int]] = (0.0, {})
+        """Until when the list of the most watched paths is used, and that list."""
+        registry.gauge_set(
+            "zkd_top_path_watches", lambda: self._most_watched(config.path_stats_top_path_max)
+        )
+        self._sizes = registry.sizes("client_response_size")
+        self._busiest = TopKeysLog(config, log, reads=self.paths)
+        self._by_name = {
+            name: registry.counter(f"op_count_{name}") for name in dict.fromkeys(NAMES.values())
+        }
+        self._all = registry.counter("op_count_total")
+        self._hits = registry.counter("response_packet_cache_hits")
+        self._misses = registry.counter("response_packet_cache_misses")
+        self._list_hits = registry.counter("response_packet_get_children_cache_hits")
+        self._list_misses = registry.counter("response_packet_get_children_cache_misses")
+
+    # -- counted each tick ---------------------------------------------------------------------
+
+    def count(self, late_s: float = 0.0) -> None:
+        """Count what has been gathered. `late_s`: how late the loop came to its tick."""
+        reads = self._fresh_reads()
+        for op, times in reads.items():
+            self._count_op(op, times)
+        self._count_waits(reads)
+        reads.pop(Op.PING, None)
+        if self._samples:
+            self._attribute(time.monotonic())
+        if any(reads.values()):
+            self._turned.add(sum(reads.values()))
+            self._count_reads(reads, late_s)
+        counters = self._counters
+        if counters.done_ops:
+            ops, counters.done_ops = counters.done_ops, []
+            done_ms, counters.done_ms = counters.done_ms, []
+            kinds = set(ops)
+            for op in kinds:
+                mine = list(compress(done_ms, map(op.__eq__, ops))) if len(kinds) > 1 else done_ms
+                self._count_writes(op, mine)
+            refused, counters.refused_ops = counters.refused_ops, []
+            for op in refused:
+                if op in NAMES:
+                    self._count_op(op, -1)
+        if counters.reply_sizes:
+            self._sizes.add_all(counters.reply_sizes)
+            counters.reply_sizes = []
+
+    def tick(self, late_s: float) -> None:
+        """A few times a second: the loop has come so late to its tick."""
+        self.count(late_s)
+        self._begin_tick()
+        self._busiest.look(time.monotonic())
+
+    def _begin_tick(self) -> None:
+        self._pace.begin()
+        self._before_tick = self._counters.packets_received
+        self._counters.sample_at = 0 if self._samples else NEVER
+
+    def latency(self) -> tuple[int, int, int, int]:
+        """Count, sum, least and greatest in ms, over reads and writes."""
+        self.count()
+        fed = [one for one in (self._read, self._update) if one.count]
+        if not fed:
+            return 0, 0, 0, 0
+        count, total = sum(one.count for one in fed), sum(one.total for one in fed)
+        return count, total, min(one.min for one in fed), max(one.max for one in fed)
+
+    def _most_watched(self, most: int) -> dict[str, int]:
+        """The most watched paths. Finding them among many takes milliseconds, so it is done only
+        once in WATCHED_KEPT_S then."""
+        now, watches = time.monotonic(), self._replica.watches
+        is_many = watches.count > MANY_WATCHES
+        if not is_many or now >= self._watched[0]:
+            self._watched = now + WATCHED_KEPT_S * is_many, watches.busiest(most)
+        return self._watched[1]
+
+    def word_received(self) -> None:
+        """A four-letter command counts as a packet, and as no client's request."""
+        self._counters.packets_received += 1
+        self._seen += 1
+        self._counters.bytes_received += 4
+
+    def reset(self) -> None:
+        """Count packets and bytes from 0 again."""
+        self.count()
+        counters = self._counters
+        counters.packets_received = self._seen = counters.bytes_received = counters.bytes_sent = 0
+        self._begin_tick()
+
+    def _fresh_reads(self) -> dict[int, int]:
+        """Opcode -> requests that were answered here since the last time."""
+        fresh: dict[int, int] = {}
+        made = list(self._counters.slow_reads)
+        if made != self._counted:
+            for place, op in MADE.items():
+                if times := made[place] - self._counted[place]:
+                    fresh[op] = times
+                    self._count_made(op, times)
+            self._counted = made
+        self._see_fast()
+        for op, times in self._fast.items():
+            (self._list_hits if op in CHILDREN else self._hits).value += times
+            fresh[op] = fresh.get(op, 0) + times
+        self._fast.clear()
+        return fresh
+
+    def _see_fast(self) -> None:
+        """Whatever was answered from prepared bytes was such as the last that was looked at."""
+        if fresh := self._counters.fast_reads - self._fast_seen:
+            self._fast_seen = self._counters.fast_reads
+            self._fast[self._fast_op] = self._fast.get(self._fast_op, 0) + fresh
+
+    def _count_op(self, op: int, times: int) -> None:
+        self._by_name[NAMES[op]].value += times
+        self._all.value += times
+
+    def _count_made(self, op: int, times: int) -> None:
+        if op in CHILDREN:
+            self._list_misses.value += times
+        elif op != Op.PING:
+            self._misses.value += times
+
+    def _count_waits(self, fresh: dict[int, int]) -> None:
+        """Reads that waited behind writes; they are taken out of `fresh`."""
+        waits, self._counters.waits = self._counters.waits, []
+        for op in {op for op, _, _ in waits} & NAMES.keys():
+            times = [count for one, count, _ in waits if one == op]
+            all_ms = [int(ms) for one, _, ms in waits if one == op]
+            self._read.add_batches(all_ms, times)
+            self._waited.add_batches(all_ms, times)
+            self._behind.add_all(times)
+            self._in_line.add_all([count + 1 for count in times])
+            count, total = sum(times), sum(map(mul, all_ms, times))
+            self._seconds.of(NAMES[op]).add_some([ms / 1000 for ms in all_ms], count, total / 1000)
+            fresh[op] = max(0, fresh.get(op, 0) - count)
+
+    def _count_reads(self, fresh: dict[int, int], late_s: float) -> None:
+        """The latencies that were measured, each for its share of the reads."""
+        took_s, self._took_s = sorted(self._took_s) or [0.0], []
+        for op, times in fresh.items():
+            if times:
+                some = [took + late_s for took in took_s[:times]]
+                total_s = sum(some) / len(some) * times
+                self._seconds.of(NAMES[op]).add_some(some, times, total_s)
+                all_ms = [int(one * 1000) for one in some]
+                known = (times, int(total_s * 1000), all_ms[0], all_ms[-1])
+                self._read.add_sum(*known, *all_ms)
+                self._read_final.add_sum(*known, *all_ms)
+
+    def _count_writes(self, op: int, latencies: list[float]) -> None:
+        if op not in NAMES:
+            return
+        count, total = len(latencies), sum(latencies)
+        self._count_op(op, count)
+        some = latencies[:: count // LATENCIES_MAX + 1]
+        self._seconds.of(NAMES[op]).add_some([ms / 1000 for ms in some], count, total / 1000)
+        known = (count, int(total), int(min(latencies)), int(max(latencies)))
+        (self._read if op == Op.SYNC else self._update).add_sum(*known, *map(int, some))
+
+    def _reads_but_pings(self) -> int:
+        """Requests that were answered here, from prepared bytes or not."""
+        slow = self._counters.slow_reads
+        return self._counters.fast_reads + sum(slow) - slow[Op.PING]
+
+    # -- sampled -------------------------------------------------------------------------------
+
+    def sample(self, client: Client, data: bytes, count: int) -> None:
+        """A buffer of `count` requests has been handled."""
+        picks = self._pace.picks(count)
+        if not self._samples_all:
+            received = self._counters.packets_received
+            self._counters.sample_at = received + self._pace.gap(received - self._before_tick)
+        now = time.monotonic()
+        took_s = now - client.heard
+        self._issued.add(count)
+        op, size = int.from_bytes(data[8:12], "big", signed=True), int.from_bytes(data[:4], "big")
+        head = data[8 : 8 + min(size, PATH_MAX)]
+        xid = int.from_bytes(data[4:8], "big", signed=True)
+        self.last.append(
+            (time.time(), client.address, client.session, op, head, size, count, took_s * 1000, xid)
+        )
+        self._session_shares.picked([(hex(client.session & (1 << 64) - 1),)], count)
+        self._user_shares.picked([(self._user(client),)], count)
+        if op in MADE_OPS:
+            self._took_s.append(took_s)
+            client.took_longer(took_s * 1000)
+        if op in PREPARED:
+            self._fast_op = op
+        self._pick_reads(data, picked_frames(data, count, picks, random()))
+        self._see_fast()
+        self._attribute(now)
+
+    def _pick_reads(self, data: bytes, positions: list[int]) -> None:
+        """Let the reads among the requests at these positions stand for the next unseen reads."""
+        reads: list[tuple[int, str]] = []
+        for pos in positions:
+            op = int.from_bytes(data[pos + 8 : pos + 12], "big", signed=True)
+            if op in MADE_OPS and op != Op.PING:
+                size = min(int.from_bytes(data[pos : pos + 4], "big") - 4, PATH_MAX)
+                reads.append((op, path_of(op, data[pos + 8 : pos + 8 + size])))
+        if reads:
+            self._path_shares.picked([path_pick(shortened(path, self._depth)) for _, path in reads])
+            op, path = reads[int(random() * len(reads))]
+            if path and op in PREPARED:
+                self._sampled = (path, self._size(op, path))
+
+    def last_requests(self) -> list[tuple[Any, ...]]:
+        """What was looked at last, the oldest first: Unix time, address, port, session, operation,
+        path, bytes, requests in its buffer, ms until they were answered or sent on, xid, and of a
+        multi the operation and path of its parts."""
+        return [
+            (
+                at, *address, session, OP_LABELS.get(op, "NA"), path_of(op, head), size, count, ms,
+                xid, parts_of(op, head),
+            )
+            for at, address, session, op, head, size, count, ms, xid in self.last
+        ]  # fmt: skip
+
+    def disconnected(self, client: Client) -> None:
+        """Keep where a session's client was, for who asks later what it did."""
+        if client.session:
+            self.left.pop(client.session, None)
+            self.left[client.session] = client.address[:2]
+            if len(self.left) > LEFT_MAX:
+                self.left.popitem(last=False)
+
+    def clients(self, sessions: list[int]) -> dict[int, tuple[str, int]]:
+        """Session -> address, of those that are or were connected here."""
+        living = self._clients.sessions
+        here = {one: living[one].address[:2] for one in sessions if one in living}
+        return {one: self.left[one] for one in sessions if one in self.left} | here
+
+    def owners(self, sessions: list[int]) -> dict[int, tuple[str, str]]:
+        """Session -> address and user, of those that are connected here. The user is empty for a
+        client that has not logged in."""
+        living = self._clients.sessions
+        users = {one: self._user(living[one]) for one in sessions if one in living}
+        return {
+            one: (living[one].peer, "" if user == living[one].address[0] else user)
+            for one, user in users.items()
+        }
+
+    def _user(self, client: Client) -> str:
+        """Whose requests a connection's are: see `user_of`."""
+        identities = client.identities
+        name = self._users.get(identities)
+        if name is None:
+            if len(self._users) > USERS_MAX:
+                self._users.clear()
+            users = self._auth.without_groups(identities)
+            name = user_of(users, self._auth.user_name) or client.address[0]
+            self._users[identities] = name
+        return name
+
+    def _size(self, op: int, path: str) -> int:
+        """What a read gives. (`DataTree.updateReadStat`)"""
+        view = self._replica.view
+        try:
+            node = view.get(path)
+        except ClientRefusal:
+            return 0
+        if node is None:
+            return 0
+        size = len(path) + STAT_BYTES
+        if op == Op.GET_DATA:
+            size += len(node.data or b"")
+        elif op in CHILDREN and (names := view.children(path)):
+            size += len(names) - 4 - 4 * int.from_bytes(names[:4], "big")
+        return size
+
+    def _attribute(self, now: float) -> None:
+        """All requests up to now that nobody looked at were such as the last picks."""
+        requests = self._counters.packets_received - self._seen
+        if requests:
+            self._seen = self._counters.packets_received
+            self._session_shares.divide(requests, now)
+            self._user_shares.divide(requests, now)
+        path, size = self._sampled
+        reads = self._reads_but_pings()
+        fresh = reads - self._sampled_upto
+        if fresh:
+            self._sampled_upto = reads
+            self._path_shares.divide(fresh, now)
+            if size and (namespace := path.split("/", 2)[1]):
+                self._reads_by.add_many(namespace, size, fresh)
+
+
+def user_of(
+    identities: Sequence[Identity], user_name: Callable[[str, str], str | None]
+) -> str | None:
+    """The whole name of the identity that says most: one that was proved, otherwise a digest user,
+    otherwise the address. Of several of one kind the last.
+
+    Clients choose the name of a digest user. One that could be the name of a certificate or of a
+    Kerberos principal gets its scheme in front.
+    """
+    names = [(scheme, user_name(scheme, own_id)) for scheme, own_id in identities]
+    known = [(scheme, name) for scheme, name in names if name and name.strip()]
+    if not known:
+        return None
+    scheme, name = max(enumerate(known), key=lambda one: (RANKS.get(one[1][0], 2), one[0]))[1]
+    return f"{scheme}:{name}" if scheme == "digest" and set(name) & CLAIMING else name
+
+
+def path_of(op: int, head: bytes) -> str:
+    """The path at the beginning of a request; "" if it has none, or none that is whole."""
+    size = int.from_bytes(head[4:8], "big", signed=True)
+    if op not in WITH_PATH or not 0 < size <= len(head) - 8:
+        return ""
+    path = head[8 : 8 + size].decode("utf-8", "replace")
+    return path if path[0] == "/" else ""
+
+
+def parts_of(op: int, head: bytes) -> list[tuple[str, str]]:
+    """(operation, path) of the parts of a multi, as many as are whole in its beginning."""
+    found: list[tuple[str, str]] = []
+    if op not in (Op.MULTI, Op.MULTI_READ):
+        return found
+    reader = Reader(head, 4)
+    with contextlib.suppress(Malformed):
+        while not (part := MultiHeader.decode(reader)).done and part.type in REQUESTS:
+            record: Any = REQUESTS[part.type].decode(reader)
+            found.append((OP_LABELS.get(part.type, "NA"), getattr(record, "path", "") or ""))
+    return found

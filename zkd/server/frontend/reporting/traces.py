@@ -1,0 +1,186 @@
+"""Chooses the requests that are traced, and hands their samples to the admin process.
+
+`Counters.traces` says how many may still be chosen. Of the requests that a client sends together,
+the first one is looked at. A read is usually answered by then, and its reply is in the client's
+queue. A write or a long read is noted, and becomes a sample when it is answered.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+import time
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from zkd.base.bus.messages import TRACES
+from zkd.base.bus.txns import EFFECTS, ERR, XID, ZXID
+from zkd.base.jute.protocol import Op
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.reporting.request_metrics import (
+    NAMES,
+    PATH_MAX,
+    parts_of,
+    path_of,
+    user_of,
+)
+from zkd.telemetry.traces.sample import Sample
+
+if TYPE_CHECKING:
+    from zkd.base.bus.sockets import Outbox
+    from zkd.config import Config
+    from zkd.plugins.auth import AuthRegistry
+    from zkd.telemetry.metrics.registry import Metrics
+
+SEND_AFTER_S: Final = 0.05
+"""The other processes forget the moments of a write after a few hundred later commits."""
+SLOW_MAX: Final = 50
+"""Slow requests are dropped while this many samples wait to be sent."""
+OPERATIONS: Final = {op: name for op, name in NAMES.items() if op not in (Op.PING, Op.SYNC)} | {
+    Op.GET_CHILDREN_PAGE: "get_children"
+}
+"""The names of the requests that are traced, by opcode."""
+REQUEST: Final = struct.Struct(">iii")
+"""Length, xid, opcode."""
+REPLY: Final = struct.Struct(">iiqi")
+"""Length, xid, zxid, error."""
+
+
+class Chosen(NamedTuple):
+    """What is kept of a traced request until it is answered."""
+
+    xid: int
+    path: str
+    size: int
+
+
+class Traces:
+    """The traces of one front-end."""
+
+    def __init__(
+        self,
+        config: Config,
+        loop: asyncio.AbstractEventLoop,
+        counters: Counters,
+        auth: AuthRegistry,
+        registry: Metrics,
+        admin: Callable[[], Outbox | None],
+    ) -> None:
+        """`admin` returns the way to the present admin process, if there is one."""
+        self._config = config
+        self._loop = loop
+        self._counters = counters
+        self._auth = auth
+        self._admin = admin
+        self._dropped = registry.counter_set("zkd_traces_dropped_total")
+        self._chosen: dict[Client, Chosen] = {}
+        self._samples: list[tuple[Any, ...]] = []
+        self._fraction = 0.0
+        """The part of one more trace that the rate has allowed so far."""
+        self._ticked = time.monotonic()
+
+    def tick(self, now: float) -> None:
+        """Allow the traces of the time since the last tick; unused ones are kept for a second."""
+        counters = self._counters
+        rate = self._config.trace_rate / self._config.frontends
+        allowed = counters.traces + self._fraction + rate * (now - self._ticked)
+        whole, self._fraction = divmod(min(allowed, max(1.0, rate)) if rate else 0.0, 1)
+        counters.traces, counters.tracing, self._ticked = int(whole), rate > 0, now
+        self._chosen = {
+            client: one for client, one in self._chosen.items() if _is_under_way(client, one.xid)
+        }
+
+    def choose(self, client: Client, data: bytes) -> None:
+        """Trace the first request in `data`, which has just been handled, if it is of a kind that
+        is traced."""
+        size, xid, op = REQUEST.unpack_from(data)
+        if op not in OPERATIONS or client in self._chosen:
+            return
+        reply = find_reply(client.out, xid)
+        if reply is None and not _is_under_way(client, xid):
+            return
+        self._counters.traces -= 1
+        head = data[8 : 8 + min(size, PATH_MAX)]
+        path = path_of(op, head) or next((path for _, path in parts_of(op, head)), "")
+        self._chosen[client] = Chosen(xid, path, size)
+        if reply is not None:
+            self.answered(client, xid, op, path, client.heard, reply)
+
+    def wrote(
+        self, client: Client, op: int, txn: tuple[Any, ...], arrived: float, size: int
+    ) -> None:
+        """A write has been answered with `size` bytes."""
+        if client in self._chosen or self._is_slow(time.monotonic() - arrived):
+            changed = txn[EFFECTS][0][1] if txn[EFFECTS] else ""
+            path = changed if isinstance(changed, str) else ""
+            reply = (txn[ZXID], txn[ERR], size)
+            self.answered(client, txn[XID], op, path, arrived, reply, is_write=True)
+
+    def answered(
+        self,
+        client: Client,
+        xid: int,
+        op: int,
+        path: str,
+        arrived: float,
+        reply: tuple[int, int, int],
+        is_write: bool = False,
+    ) -> None:
+        """Make a sample of a request if it was chosen or slow. `reply`: zxid, error and bytes."""
+        now = time.monotonic()
+        is_slow, size = self._is_slow(now - arrived), 0
+        chosen = self._chosen.get(client)
+        if chosen is not None and chosen.xid == xid:
+            del self._chosen[client]
+            path, size = chosen.path or path, chosen.size
+        elif not is_slow or op not in OPERATIONS:
+            return
+        elif len(self._samples) >= SLOW_MAX:
+            self._dropped.add("busy")
+            return
+        logins = [identity for identity in client.identities if identity[0] != "ip"]
+        user = user_of(self._auth.without_groups(logins), self._auth.user_name) or ""
+        zxid, error, reply_size = reply
+        sample = Sample(
+            OPERATIONS[op], path[:PATH_MAX], error, zxid, is_write, arrived, now, client.session,
+            client.address[0], client.address[1], user[:PATH_MAX], size, reply_size, is_slow,
+        )  # fmt: skip
+        if not self._samples:
+            self._loop.call_later(SEND_AFTER_S, self._send)
+        self._samples.append(tuple(sample))
+
+    def _is_slow(self, took_s: float) -> bool:
+        return 0 <= self._config.slow_request < took_s * 1000
+
+    def _send(self) -> None:
+        samples, self._samples = self._samples, []
+        if (admin := self._admin()) is not None:
+            admin.send((TRACES, samples))
+        else:
+            self._dropped.add("busy", len(samples))
+
+
+def _is_under_way(client: Client, xid: int) -> bool:
+    """Whether this request is a write that the peer has, or a long read that has begun."""
+    for entry in reversed(client.pending):
+        if entry[states.XID] == xid:
+            return bool(entry[states.STATE] != states.DEFERRED)
+    return False
+
+
+def find_reply(queued: Sequence[bytes], xid: int) -> tuple[int, int, int] | None:
+    """The zxid, error and bytes of the reply with this xid in a client's queue; None if it is not
+    there. A frame may span several pieces of the queue, but its header is within one."""
+    at = 0
+    for piece in queued:
+        while at + REPLY.size <= len(piece):
+            size, found, zxid, error = REPLY.unpack_from(piece, at)
+            if found == xid:
+                return zxid, error, size
+            at += 4 + size
+        at -= len(piece)
+        if at < 0:
+            break
+    return None

@@ -1,0 +1,1 @@
+"""The link to the peer: requests and session renewals go out, transactions and grants come in."""

@@ -1,0 +1,1 @@
+"""Apache ZooKeeper's snapshot and log formats."""

@@ -1,0 +1,130 @@
+"""The transactions that an Apache ZooKeeper server has logged since a snapshot.
+
+It writes one when it starts, and then every snapCount transactions, but none when it stops: what it
+has acknowledged since then is in the files `log.ZXID` of its dataLogDir alone. In `version-2` they
+lie beside the snapshots, unless dataLogDir is another directory.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from zkd.base.errors import OperatorError
+from zkd.storage.apache.apache_format import (
+    LOG_HEADER_BYTES,
+    EndsTooEarly,
+    FormatError,
+    has_record,
+    read_txn_log,
+    zxid_of,
+)
+
+FOLDER = "version-2"
+_OTHER_MEMBER = "use the directories of another member, or a copy of this file"
+TAIL_BYTES = 16 << 20
+"""How much is examined behind the last whole record of the log."""
+
+
+class LogDamaged(OperatorError):
+    """The log has a gap or a damaged record; the transactions before it are good."""
+
+
+def newest_snapshot(folder: Path) -> Path | None:
+    """Return the last snapshot that the server of this dataDir has written."""
+    found = [path for path in (folder / FOLDER).glob("snapshot.*") if zxid_of(path.name) >= 0]
+    return max(found, key=lambda path: zxid_of(path.name), default=None)
+
+
+def refuse_folders(data_dir: Path, log_dir: Path) -> None:
+    """Raises OperatorError if Apache ZooKeeper has its data in one of these."""
+    for folder in (data_dir, log_dir):
+        old = folder / FOLDER
+        if old.is_dir() and any(old.iterdir()):
+            source = shlex.join(map(str, dict.fromkeys((data_dir, log_dir))))
+            raise OperatorError(
+                "this directory contains Apache ZooKeeper data and no zkd data",
+                str(old),
+                "choose another dataDir; an ensemble member gets its data from the leader; for a "
+                f"standalone server, run: zkd import {source} --server CONFIG",
+            )
+
+
+def rows_above(snapshot: Path, zxid: int) -> Iterator[tuple[int, bytes]]:
+    """The transactions above the snapshot's zxid, (zxid, body as zkd logs it), from beside it.
+
+    None if it does not lie in a server's directory: then it is restored as it is. OperatorError if
+    it does and the log is elsewhere, or has a gap.
+    """
+    if snapshot.parent.name != FOLDER:
+        return
+    if not log_files(snapshot.parent, zxid):
+        raise OperatorError(
+            "the transactions that Apache ZooKeeper logged after this snapshot are not in the "
+            "same directory",
+            str(snapshot.parent),
+            f"run `zkd import {shlex.quote(str(snapshot.parent.parent))} DATALOGDIR`; to import "
+            "without them, copy the snapshot to a directory with another name",
+        )
+    yield from logged_above(snapshot.parent, zxid)
+
+
+def logged_above(
+    folder: Path, zxid: int, warn: Callable[[str], None] = lambda text: None
+) -> Iterator[tuple[int, bytes]]:
+    """(zxid, body) of the transactions above `zxid` in the log files of a directory.
+
+    `warn` is called if the last file ends with a part of a record. Raises LogDamaged.
+    """
+    last = zxid
+    logs = log_files(folder, zxid)
+    for path in logs:
+        end, last_in_file = LOG_HEADER_BYTES, _first(path) - 1
+        with path.open("rb") as file:
+            try:
+                for record in read_txn_log(file, str(path)):
+                    end, last_in_file = record.end, record.zxid
+                    if record.zxid > last:
+                        _require_next(record.zxid, last, path)
+                        last = record.zxid
+                        yield last, record.body
+            except EndsTooEarly:  # the server was killed while it wrote the header
+                continue
+            except FormatError as error:
+                raise LogDamaged(error.what, error.where, _OTHER_MEMBER) from error
+            file.seek(end)
+            tail = file.read(TAIL_BYTES) if path == logs[-1] else b""
+        if tail.count(0) == len(tail):
+            continue
+        if has_record(tail, last_in_file + 2):
+            what = (
+                f"transaction 0x{last_in_file + 1:x} is damaged, and later transactions follow it"
+            )
+            raise LogDamaged(what, f"{path}, byte {end}", _OTHER_MEMBER)
+        warn(f"{path} ends with an incomplete transaction at byte {end}, which was ignored")
+
+
+def _require_next(zxid: int, last: int, path: Path) -> None:
+    """The first transaction of an epoch has the counter 1."""
+    if zxid != last + 1 and not (zxid >> 32 > last >> 32 and zxid & 0xFFFFFFFF <= 1):
+        raise LogDamaged(
+            f"the transactions between 0x{last:x} and 0x{zxid:x} are missing",
+            str(path),
+            "use a newer snapshot, or restore the log files that were removed",
+        )
+
+
+def log_files(folder: Path, zxid: int) -> list[Path]:
+    """Return the log files in order, from the one that may hold the transaction after `zxid`."""
+    paths = folder.iterdir() if folder.is_dir() else ()  # glob would hide a PermissionError
+    found = sorted((_first(path), path) for path in paths if _first(path) >= 0)
+    begun = [index for index, (first, _) in enumerate(found) if first <= zxid + 1]
+    return [path for _, path in found[begun[-1] if begun else 0 :]]
+
+
+def _first(path: Path) -> int:
+    """The zxid with which a log file begins, by its name; -1 if it is not a log."""
+    found = re.fullmatch(r"log\.([0-9a-f]{1,16})", path.name)
+    return int(found[1], 16) if found else -1

@@ -1,0 +1,101 @@
+"""Writes an Apache ZooKeeper snapshot, from a file or from a leader, into a new tree file.
+
+Apache ZooKeeper keeps serving while it writes a snapshot, so the file is fuzzy: it has the tree at
+the zxid in its name, and some later changes. Two things in it may not fit its znodes: the list of
+ACLs, which was written before them, and the usage of quotas. Source: `DataTree.deserialize` of
+Apache ZooKeeper; docs/development/storage-formats.md 3.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from zkd.storage.apache.apache_format import SnapshotReader, open_snapshot, zxid_of
+from zkd.storage.treefile.generation import GenerationWriter, NodeRow
+from zkd.storage.treefile.schema import FRESH_NODES, split
+from zkd.tree import acl as acls
+from zkd.tree import quota
+from zkd.tree.settings import TreeSettings
+
+UNKNOWN_ACL: Final = acls.encode([(0, "digest", "unknown:unknown")])
+"""Stands for an ACL that was first used while the snapshot was written, until a transaction sets
+that ACL again. It grants nothing."""
+GROUP_NODES: Final = 500
+GROUP_BYTES: Final = 1 << 20
+
+_USAGE: Final = f"/{quota.STATS_NODE}"
+_COUNT: Final = (
+    "SELECT count(*), total(length(data)) FROM node WHERE parent = ?1"
+    " OR (parent > ?1 || '/' AND parent < ?1 || '0') OR (parent = ?2 AND name = ?3)"
+)
+
+
+def write_tree_file(
+    snapshot: Path | None,
+    folder: Path,
+    settings: TreeSettings,
+    *,
+    more_sessions: Iterable[tuple[int, int]] = (),
+    watched: Callable[[Iterable[NodeRow]], Iterable[NodeRow]] = iter,
+) -> Path:
+    """Write a tree file into `folder`, at the zxid in the snapshot's name; None is the empty tree.
+
+    `more_sessions` are (session, timeout in ms). `watched` wraps the znodes, for a progress bar.
+    Raises OperatorError and apsw errors.
+    """
+    writer = GenerationWriter(folder, 0, os.urandom(16), settings)
+    zxid = 0 if snapshot is None else zxid_of(snapshot.name)
+    try:
+        if snapshot is None:
+            writer.nodes(FRESH_NODES)
+        else:
+            with open_snapshot(snapshot) as file:
+                reader = SnapshotReader(file, str(snapshot), unknown_acl=UNKNOWN_ACL)
+                write_nodes(writer, watched(reader.nodes()))
+                writer.sessions(reader.sessions.items())
+        writer.sessions(more_sessions)
+        writer.finish(zxid)
+    except BaseException:
+        writer.abandon()
+        raise
+    return writer.path
+
+
+def write_nodes(writer: GenerationWriter, nodes: Iterable[NodeRow]) -> int:
+    """Write the znodes, with the usage of each quota counted from them; returns their number.
+
+    Raises OperatorError if a path occurs twice.
+    """
+    usages: list[tuple[str, str, bytes, bytes | None]] = []
+
+    def others() -> Iterator[NodeRow]:
+        for node in nodes:
+            path, _, raw, acl = node
+            subtree = path.endswith(_USAGE) and quota.subtree_of(path.removesuffix(_USAGE))
+            if subtree:
+                usages.append((subtree, path, raw, acl))
+            else:
+                yield node
+
+    count = sum(writer.nodes(group) for group in _groups(others()))
+    for subtree, path, raw, acl in usages:
+        row: Any = writer.db.execute(_COUNT, (subtree, *split(subtree))).fetchone()
+        writer.nodes([(path, quota.render({"count": row[0], "bytes": int(row[1])}), raw, acl)])
+    return count + len(usages)
+
+
+def _groups(nodes: Iterator[NodeRow]) -> Iterator[list[NodeRow]]:
+    """A few nodes, and not too many bytes, at a time."""
+    group: list[NodeRow] = []
+    size = 0
+    for node in nodes:
+        group.append(node)
+        size += len(node[1] or b"")
+        if len(group) >= GROUP_NODES or size >= GROUP_BYTES:
+            yield group
+            group, size = [], 0
+    if group:
+        yield group

@@ -1,0 +1,85 @@
+"""Consistency checks between a server's log, mark and tree, for startup and `zkd check`.
+
+    purged_to <= T <= end of the log         the log's rows above T are what the tree lacks
+    end >= what the mark claims              else something durable is missing
+    T >= the mark's tree_synced              else the tree's file was damaged, or copied earlier
+
+Pure: the values come from writers at a start, from readers while the server runs. A reader takes
+them in the order mark, meta, T, end: then a server that goes on meanwhile cannot break them.
+"""
+
+from __future__ import annotations
+
+from zkd.storage.files import MARK_NAME
+from zkd.storage.txnlog.log import LogMeta
+from zkd.storage.txnlog.mark import Claims
+
+GO_ON = "`zkd check --accept-log-end` continues from the end of the log"
+MEND_TREE = (
+    "`zkd restore SNAPSHOT --keep-log` rebuilds the tree and replays the log (docs/repair.md)"
+)
+MEND_OLD_TREE = (
+    f"{MEND_TREE}. In a copy of a running server's files, `zkd restore DATADIR/tree-N.db "
+    "--replace` continues from the tree without the log"
+)
+MEND_WAL = (
+    "run `cp DATADIR/tree-N.db ALONE.db`, then `zkd restore ALONE.db --keep-log`; if that is "
+    "refused, restore a snapshot (docs/backup.md)"
+)
+MEND_MEMBER = (
+    "If the other members are serving, `zkd init --empty CONFIG` lets this member sync from them"
+)
+MEND_INCOMPLETE = (
+    "no action is needed if the other members are serving: this member gets a snapshot from the "
+    'leader and does not vote until then. Otherwise see "A member has lost its log" in '
+    "docs/repair.md"
+)
+MEND_LOG = (
+    "run `zkd restore SNAPSHOT --replace`, where SNAPSHOT may be this server's own tree-N.db "
+    "(docs/repair.md)"
+)
+
+
+def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: Claims | None) -> str:
+    """Why the tree cannot be gone on with from this log; "" if it can."""
+    if tree_zxid < meta.purged_to:
+        return f"the tree is at 0x{tree_zxid:x}, but the log starts after 0x{meta.purged_to:x}"
+    if (
+        claims is not None
+        and claims.log_id == meta.id
+        and claims.generation == generation
+        and tree_zxid < claims.tree_synced
+    ):
+        return f"the tree is at 0x{tree_zxid:x}, but 0x{claims.tree_synced:x} was on disk"
+    return ""
+
+
+def was_copied_before_tree(meta: LogMeta, end: int, tree_zxid: int, claims: Claims | None) -> bool:
+    """Whether log and mark agree with each other, and the tree is later than both. A log that loses
+    its end leaves the mark ahead of it; a copy of a running server's files does not."""
+    agree = claims is not None and claims.cut == meta.cut and not missing(meta, end, 0, claims)[0]
+    return agree and tree_zxid > end
+
+
+def missing(meta: LogMeta, end: int, tree_zxid: int, claims: Claims | None) -> tuple[str, int]:
+    """What the log lacks of what was said to be durable: (reason, zxid), ("", 0) if nothing."""
+    if tree_zxid > end:
+        return f"the log ends at 0x{end:x}, before its own tree (0x{tree_zxid:x})", tree_zxid
+    if meta.incomplete_at == meta.cut:
+        return "the log may lack transactions that this server has acknowledged", end
+    if claims is None:
+        return "", 0
+    if claims.log_id != meta.id:
+        return f"{MARK_NAME} belongs to another log", claims.zxid
+    if claims.cut > meta.cut:
+        return "the last truncation is missing from the log", claims.zxid
+    if claims.cut == meta.cut and claims.zxid > end:
+        return f"the log ends at 0x{end:x}, but 0x{claims.zxid:x} was durable", claims.zxid
+    lost = (
+        claims.incarnation > meta.incarnation
+        or claims.accepted_epoch > meta.accepted_epoch
+        or claims.current_epoch > meta.current_epoch
+    )
+    if lost:
+        return "an epoch or incarnation that was durable is missing from the log", claims.zxid
+    return "", 0

@@ -1,0 +1,404 @@
+"""The full verification of `zkd check`, which also works while the server is running.
+
+Log, mark and tree: as at a start (agreement.py). The log: every row against the chain. The tree:
+SQLite's own structure, every node's parent, child count and data length, the indexes of owners,
+the counts, the checksum of every row and of the meta values (sums.py), and the digest over all
+nodes (which covers paths, data and stats of what does not lie below /zookeeper/).
+Each file is read in short transactions or one snapshot, memory does not grow with the tree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from zkd.base.errors import OperatorError
+from zkd.storage import database
+from zkd.storage.errors import LogCorrupt, RowDamaged, inaccessible
+from zkd.storage.files import TREES, find_log, find_mark
+from zkd.storage.repair.agreement import (
+    GO_ON,
+    MEND_LOG,
+    MEND_OLD_TREE,
+    MEND_TREE,
+    missing,
+    tree_fault,
+)
+from zkd.storage.treefile.reader import TreeReader, tree_path
+from zkd.storage.treefile.schema import OMITTED
+from zkd.storage.txnlog.log import LogMeta, LogReader, follows
+from zkd.storage.txnlog.mark import Claims, read_mark
+from zkd.tree import ephemeral, stat
+from zkd.tree.digest import MASK, node_digest
+from zkd.tree.settings import TreeSettings
+
+SLICE = 1000
+PER_KIND = 5
+"""How many findings of one kind are listed; the rest is counted."""
+
+
+@dataclass(frozen=True)
+class Finding:
+    """One thing that is wrong: in which file, what, and what to do."""
+
+    where: str
+    what: str
+    mend: str = ""
+
+
+EMPTY_LOG: Final = "the log is empty, but 0x{:x} was durable"
+REPLAYED: Final = (
+    "start the server: if the tree has no other damage, replaying the log brings it up to date"
+)
+STEPS_BETWEEN_REPORTS: Final = 1_000_000
+"""Steps of SQLite between two reports of progress while it checks the structure of a tree."""
+_OWNED: Final = "typeof(owner) = 'integer' AND typeof(path) = 'text'"
+_TYPES: Final = {
+    "node": "typeof(parent) = 'text' AND typeof(name) = 'text'",
+    "session": "typeof(id) = 'integer' AND typeof(timeout) = 'integer'",
+    "ephemeral": _OWNED,
+    "special": _OWNED,
+    OMITTED: "typeof(path) = 'text' AND typeof(size) = 'integer' AND size BETWEEN 0 AND 0x7FFFFFFF",
+}
+"""The condition that each row of a tree's table meets."""
+_NODE_VALUES: Final = (
+    f"typeof(stat) = 'blob' AND length(stat) = {stat.STAT_BYTES}"
+    " AND typeof(data) IN ('blob', 'null') AND typeof(acl) IN ('blob', 'null')"
+)
+
+Progress = Callable[[str, int, int], None]
+"""(what is being read, done, of how many)"""
+
+
+def _quiet(what: str, done: int, total: int) -> None:
+    return None
+
+
+def check(
+    data_dir: Path,
+    log_dir: Path,
+    settings: TreeSettings | None = None,
+    progress: Progress = _quiet,
+) -> list[Finding]:
+    """Everything that is wrong with the files of one server; empty if nothing is. Raises
+    OperatorError if a full disk or the permissions prevent the check."""
+    log_path = find_log(log_dir)
+    claims, _ = read_mark(find_mark(log_dir))
+    try:
+        log = LogReader(log_path)
+    except (apsw.Error, OperatorError, UnicodeDecodeError) as e:
+        return [_unreadable(log_path, e, MEND_LOG)]
+    findings: list[Finding] = []
+    meta: LogMeta | None = None
+    try:
+        meta = log.meta()
+        if meta.generation == 0 and (durable := last_durable(data_dir, claims)):
+            return [Finding(str(log_path), EMPTY_LOG.format(durable), MEND_LOG)]
+        path = tree_path(data_dir, meta.generation)
+        tree_zxid = _tree_zxid(path, meta)
+        if tree_zxid is not None:
+            findings += _check_agreement(log, meta, path, tree_zxid, claims)
+        findings += _check_log_beside(log, meta, tree_zxid, progress)
+    except OperatorError as e:
+        findings.append(Finding(str(log_path), e.what, MEND_LOG))
+    except (apsw.Error, UnicodeDecodeError) as e:
+        findings.append(_unreadable(log_path, e, MEND_LOG))
+    finally:
+        log.close()
+    if meta is not None:
+        for found in check_tree_file(path, meta.id, settings or TreeSettings(), progress):
+            findings.append(replace(found, mend=MEND_TREE))
+    return findings
+
+
+def last_durable(data_dir: Path, claims: Claims | None, vfs: str = "") -> int:
+    """The last zxid that the mark or a tree has, for a log that names no tree; 0 before the first
+    start has ended. Raises apsw.Error for a damaged tree."""
+    durable = claims.zxid if claims is not None else 0
+    for path in data_dir.glob(TREES):
+        if _has_tables(path, vfs):
+            with closing(TreeReader(path, vfs=vfs)) as reader:
+                durable = max(durable, reader.zxid)
+    return durable
+
+
+def _has_tables(path: Path, vfs: str) -> bool:
+    """Whether the first transaction of a tree was committed. Before that transaction a tree of
+    one page changes to WAL mode with a rollback journal, which a reader cannot roll back."""
+    if Path(f"{path}-journal").exists() and path.stat().st_size <= database.PAGE_BYTES:
+        return False
+    with closing(database.open_reader(path, 0, vfs)) as db:
+        return db.table_exists(None, "meta")
+
+
+def _unreadable(path: Path, error: Exception, mend: str = "") -> Finding:
+    """The finding for a file that cannot be read. Raises OperatorError if its content is not the
+    cause: a repair would then discard intact data."""
+    if isinstance(error, OperatorError):
+        return Finding(str(path), error.what, error.mend or mend)
+    if path.exists() and (refusal := inaccessible(path, error)):
+        raise refusal from error
+    return Finding(str(path), f"cannot be read: {error}", mend)
+
+
+def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
+    """T; None if the tree cannot be opened (`check_tree_file` says why)."""
+    if not path.exists():
+        return None
+    try:
+        with closing(TreeReader(path, tree_id=meta.id)) as reader:
+            return reader.zxid
+    except (apsw.Error, OperatorError, UnicodeDecodeError):
+        return None
+
+
+def _check_agreement(
+    log: LogReader, meta: LogMeta, path: Path, tree_zxid: int, claims: Claims | None
+) -> list[Finding]:
+    """What a start would refuse. The values were taken in the order that agreement.py wants."""
+    fault = tree_fault(meta, tree_zxid, meta.generation, claims)
+    if fault:
+        return [
+            Finding(str(path), fault, MEND_OLD_TREE if tree_zxid < meta.purged_to else REPLAYED)
+        ]
+    reason, _ = missing(meta, log.last(), tree_zxid, claims)
+    return [Finding(str(log.path), reason, GO_ON)] if reason else []
+
+
+def _check_log_beside(
+    log: LogReader, meta: LogMeta, tree_zxid: int | None, progress: Progress
+) -> list[Finding]:
+    """SQLite's structure, then `check_log`, begun again when the running server has removed the
+    rows being read."""
+    found = [Finding(str(log.path), text, MEND_LOG) for text in _structure(log.db)]
+    meta = log.meta()  # that took a while
+    while True:
+        try:
+            return found + check_log(log, meta, progress)
+        except LogCorrupt as e:
+            meta = log.meta()
+            if meta.purged_to <= e.good:
+                mend = GO_ON
+                if tree_zxid is not None and e.zxid <= tree_zxid:
+                    mend = (
+                        "the tree already contains this transaction, so the server can start "
+                        "without it; `zkd check --accept-log-end` removes the log up to this "
+                        "transaction"
+                    )
+                return [*found, Finding(str(log.path), e.what, mend)]
+
+
+def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[Finding]:
+    """Return the gaps in the log. Raises LogCorrupt at the first damaged row."""
+    where = str(log.path)
+    found = []
+    before, end = meta.purged_to, log.last()
+    total = end - before
+    for done, (zxid, _) in enumerate(log.read(before, end)):
+        if not follows(zxid, before):
+            found.append(Finding(where, f"0x{zxid:x} does not follow 0x{before:x}", MEND_LOG))
+        before = zxid
+        if done % SLICE == 0:
+            progress("log", done, total)
+    progress("log", total, total)
+    return found
+
+
+def _structure(db: apsw.Connection) -> list[str]:
+    rows: list[Any] = db.execute("PRAGMA integrity_check(10)").fetchall()
+    return [str(text) for (text,) in rows if text != "ok"]
+
+
+def check_tree_readable(data_dir: Path, log_dir: Path) -> list[Finding]:
+    """Whether SQLite can read all of the tree that the log names. Empty also for a log that cannot
+    be read, which is another matter."""
+    try:
+        with closing(LogReader(find_log(log_dir))) as log:
+            meta = log.meta()
+    except (apsw.Error, OperatorError, UnicodeDecodeError):
+        return []
+    path = tree_path(data_dir, meta.generation)
+    found = check_tree_file(path, meta.id, TreeSettings(), contents=False)
+    return [replace(finding, mend=MEND_TREE) for finding in found]
+
+
+def check_tree_file(
+    path: Path,
+    tree_id: bytes | None,
+    settings: TreeSettings,
+    progress: Progress = _quiet,
+    *,
+    contents: bool = True,
+) -> list[Finding]:
+    """One tree-N.db or snapshot, with everything in it, or its structure alone. Whether it is sound
+    does not depend on `settings`: a command may be given the directory alone."""
+    where = str(path)
+    if not path.exists():
+        return [Finding(where, "is missing")]
+    try:
+        reader = TreeReader(path, tree_id=tree_id)
+    except OperatorError as e:
+        return [Finding(where, e.what)]
+    except (apsw.Error, UnicodeDecodeError) as e:
+        return [_unreadable(path, e)]
+
+    def still_working() -> bool:
+        progress("tree", 0, reader.node_count)
+        return False
+
+    try:
+        reader.db.set_progress_handler(still_working, STEPS_BETWEEN_REPORTS)
+        texts = _structure(reader.db)
+        reader.db.set_progress_handler(None)
+        if contents and not texts:
+            texts = wrong_types(reader.db, values=False) or _TreeCheck(reader, progress).run()
+    except (apsw.Error, UnicodeDecodeError) as e:
+        texts = [_unreadable(path, e).what]
+    finally:
+        reader.close()
+    return [Finding(where, text) for text in texts]
+
+
+def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:
+    """A finding for each table of a tree that has a value of a wrong type, which SQLite allows.
+    `values`: whether the data, stats and ACLs of znodes are examined. Raises apsw errors."""
+    rules = _TYPES | {"node": f"{_TYPES['node']} AND {_NODE_VALUES}"} if values else _TYPES
+    return [
+        f"types: the table {table} has an invalid row"
+        for table, rule in rules.items()
+        if db.table_exists(None, table)
+        and db.execute(f"SELECT 1 FROM {table} WHERE NOT ({rule}) LIMIT 1").fetchall()
+    ]
+
+
+def _all_rows(reader: TreeReader) -> Iterator[tuple[str, Any, Any, Any, bool]]:
+    """As `TreeReader.nodes`, but whatever there is, and whether it agrees with its checksums."""
+    root = reader.unchecked("/")
+    if root is not None:
+        yield ("/", *root)
+    place = ("", "")
+    while rows := reader.scan_unchecked(place, SLICE):
+        for parent, name, data, raw, acl, whole in rows:
+            yield f"{parent}/{name}", data, raw, acl, whole
+        place = rows[-1][:2]
+
+
+def tree_digest(reader: TreeReader) -> int:
+    """The digest over all nodes, computed from nothing."""
+    return sum(node_digest(path, data, raw) for path, data, raw, _ in reader.nodes()) & MASK
+
+
+def _is_node(data: object, raw: object, acl: object) -> bool:
+    """Whether a row's values have the types and sizes of a node."""
+    return (
+        isinstance(data, bytes | None)
+        and isinstance(raw, bytes)
+        and len(raw) == stat.STAT_BYTES
+        and isinstance(acl, bytes | None)
+    )
+
+
+class _TreeCheck:
+    """The contents of one tree."""
+
+    def __init__(self, reader: TreeReader, progress: Progress) -> None:
+        self.reader = reader
+        self.progress = progress
+        self.texts: list[str] = []
+        self.kinds: dict[str, int] = {}
+
+    def say(self, kind: str, text: str) -> None:
+        count = self.kinds[kind] = self.kinds.get(kind, 0) + 1
+        if count <= PER_KIND:
+            self.texts.append(f"{kind}: {text}")
+
+    def run(self) -> list[str]:
+        self._nodes()
+        self._children()
+        self._owners()
+        try:
+            self.reader.sessions()
+        except RowDamaged as e:
+            self.say("checksum", e.what)
+        for kind, count in self.kinds.items():
+            if count > PER_KIND:
+                self.texts.append(f"{kind}: {count - PER_KIND} more")
+        return self.texts
+
+    def _nodes(self) -> None:
+        reader = self.reader
+        count = size = digest = 0
+        for path, data, raw, acl, intact in _all_rows(reader):
+            count += 1
+            if not _is_node(data, raw, acl):
+                self.say("types", f"{path} has invalid data, stat or ACL")
+                continue
+            if not intact:
+                self.say("checksum", f"{path} does not match its checksum")
+            size += len(path) + len(data or b"")
+            digest += node_digest(path, data, raw)
+            if stat.data_length(raw) != len(data or b""):
+                self.say("data length", f"the stat of {path} says {stat.data_length(raw)}")
+            self._owner(path, stat.owner(raw))
+            if count % SLICE == 0:
+                self.progress("tree", count, reader.node_count)
+        self.progress("tree", count, count)
+        if count + 1 != reader.node_count:
+            self.say("count", f"{count} znodes found, {reader.node_count - 1} recorded")
+        if size != reader.data_bytes:
+            self.say("bytes", f"{size} found, {reader.data_bytes} recorded")
+        if reader.digest and digest & MASK != reader.digest:
+            self.say("digest", f"stored {reader.digest:x}, computed {digest & MASK:x}")
+
+    def _owner(self, path: str, owner: int) -> None:
+        """Check that a table of owners lists the znode. For a negative owner other than a
+        container's, the writer's settings select the table (stored_settings.py)."""
+        if owner == 0:
+            return
+        tables = ["ephemeral"] if owner > 0 else ["special"]
+        if owner < 0 and owner != ephemeral.CONTAINER_OWNER:
+            tables.append("ephemeral")
+        finds = (f"SELECT 1 FROM {table} WHERE owner = ? AND path = ?" for table in tables)
+        if all(self.reader.db.execute(find, (owner, path)).fetchone() is None for find in finds):
+            self.say("owner index", f"lacks {path}, owned by 0x{owner & MASK:x}")
+
+    def _children(self) -> None:
+        """Every parent exists and knows how many children it has."""
+        reader = self.reader
+        rows: Any = reader.db.execute(
+            "SELECT parent, count(*) FROM node WHERE name <> '' GROUP BY parent"
+        )
+        for parent, count in rows:
+            node = reader.unchecked(parent)
+            if node is None:
+                self.say("parent", f"{parent} is missing")
+            elif _is_node(*node[:3]) and stat.num_children(node[1]) != count:
+                said = stat.num_children(node[1])
+                self.say("children", f"{parent or '/'} has {count}, but its stat says {said}")
+        total: Any = reader.db.execute(
+            "SELECT count(*) FROM node WHERE substr(stat, 57, 4) <> x'00000000'"
+        ).fetchone()
+        parents: Any = reader.db.execute(
+            "SELECT count(DISTINCT parent) FROM node WHERE name <> ''"
+        ).fetchone()
+        if total[0] != parents[0]:
+            self.say(
+                "children",
+                f"{total[0]} znodes have children according to their stat, but {parents[0]} "
+                "actually do",
+            )
+
+    def _owners(self) -> None:
+        """Nothing stands in an index that is not a node."""
+        rows: Any = self.reader.db.execute(
+            "SELECT owner, path FROM ephemeral UNION ALL SELECT owner, path FROM special"
+        )
+        for owner, path in rows:
+            node = self.reader.unchecked(path)
+            if node is None or not _is_node(*node[:3]) or stat.owner(node[1]) != owner:
+                self.say("owner index", f"lists a missing znode: {path} of 0x{owner & MASK:x}")

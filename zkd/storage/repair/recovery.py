@@ -1,0 +1,483 @@
+"""Startup recovery, which opens a server's log and tree or explains why it cannot.
+
+What must fit together is in agreement.py.
+
+The log is the root: it names the tree's generation. A first start makes the log (generation 0),
+then the tree, then names it: a crash between leaves nothing that could be taken for data.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import apsw
+
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
+from zkd.base.system.files import sync_folder
+from zkd.storage import database, identity
+from zkd.storage.errors import (
+    LogBehind,
+    LogCorrupt,
+    LogMissing,
+    TreeDamaged,
+    inaccessible,
+)
+from zkd.storage.files import (
+    END_SESSIONS_NAME,
+    IDENTITY_NAME,
+    LOG_NAME,
+    MARK_NAME,
+    PERMIT_NAME,
+    SAVED,
+    TREE_FILE,
+    UNPACKED,
+)
+from zkd.storage.repair.agreement import (
+    GO_ON,
+    MEND_LOG,
+    MEND_MEMBER,
+    MEND_OLD_TREE,
+    MEND_TREE,
+    MEND_WAL,
+    missing,
+    tree_fault,
+    was_copied_before_tree,
+)
+from zkd.storage.repair.check import EMPTY_LOG, check_tree_file, last_durable, tree_digest
+from zkd.storage.repair.lost_log import replace_lost_log
+from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.settings import StorageSettings
+from zkd.storage.snapshots.renewal import end_sessions_as_ordered, end_sessions_of
+from zkd.storage.treefile import schema, stored_settings
+from zkd.storage.treefile.migration import Migration, migrated
+from zkd.storage.treefile.reader import TreeReader, main_zxid, tree_path
+from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.txnlog.log import MAX_ZXID, LogWriter
+from zkd.storage.txnlog.logkeeper import WAL_START_BYTES
+from zkd.storage.txnlog.mark import Mark
+from zkd.tree.effects import Effect
+
+EffectsOf = Callable[[TreeReader], Callable[[bytes], list[Effect]]]
+"""Given the tree at T, returns what computes the effects of each transaction above T, in order."""
+Progress = Callable[[int, int], None]
+"""Called with (transactions replayed, transactions to replay), at most every PROGRESS_ROWS."""
+
+REPLAY_ROWS = 10_000
+"""Rows replayed between two flushes: bounds memory. A fuzzy tree is not flushed (`TreeWriter`)."""
+PROGRESS_ROWS = 256
+FORGET_ROWS = 1000
+GIVEN_UP_ROWS = 1000
+"""How many of the rows that are given up are listed."""
+
+
+@dataclass(frozen=True)
+class GivenUp:
+    """What the operator's word (`accept_log_end`) has cost."""
+
+    reason: str
+    end: int
+    """The log goes on above this zxid."""
+    promised: int
+    """The last zxid that was in the log or said to be durable; if it is not above `end`, no
+    transaction is lost."""
+    rows: tuple[tuple[int, bytes], ...]
+    """(zxid, body) of those above `end` that could still be read, the first GIVEN_UP_ROWS."""
+    forgotten: int = 0
+    """The log's rows up to here are gone, one of them was damaged; the tree holds what they did."""
+    snapshots: tuple[Path, ...] = ()
+    """Where those now are that hold transactions above `end`."""
+    renewed: bool = False
+    """The data has a renewed identity, and its sessions have ended (renewal.py)."""
+
+
+@dataclass
+class Opened:
+    """Open files after the checks, before replay."""
+
+    log: LogWriter
+    tree: TreeWriter
+    mark: Mark
+    created: bool
+    must_synchronise: str = ""
+    """Why this server may not vote before it is synchronised; empty if it may."""
+    notes: list[str] = field(default_factory=list)
+    """What the operator should know about these files."""
+    given_up: GivenUp | None = None
+    migration: Migration | None = None
+    """What has become of a tree of an earlier storage format."""
+    ends_sessions: bool = False
+    """`replay` has to end the sessions (renewal.py)."""
+
+
+@contextmanager
+def explained(path: Path, mend: str) -> Iterator[None]:
+    """SQLite's refusal to read a file, as an error for the operator."""
+    try:
+        yield
+    except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError, UnicodeDecodeError) as e:
+        raise TreeDamaged(f"the file is damaged: {e}", str(path), mend) from e
+    except (apsw.Error, OSError) as e:
+        if (refusal := inaccessible(path, e)) is None:
+            raise
+        raise refusal from e
+
+
+def open_files(
+    data_dir: Path,
+    log_dir: Path,
+    settings: StorageSettings,
+    migrating: Progress | None = None,
+    progress: Progress | None = None,
+) -> Opened:
+    """Open (or make) the files of a server whose directories are locked by the caller. `migrating`
+    receives the progress of copying a tree of an older storage format. `progress` is called while a
+    doubtful tree is checked."""
+    take_new_names(log_dir)
+    try:
+        return _open_files(data_dir, log_dir, settings, migrating, progress)
+    except (LogMissing, LogBehind, TreeDamaged) as refusal:
+        with explained(log_dir, MEND_LOG):
+            note = replace_lost_log(data_dir, log_dir, settings)
+        if not note:
+            if not settings.commit_on_append:
+                refusal.mend = f"{refusal.mend}. {MEND_MEMBER}"
+            raise
+    opened = _open_files(data_dir, log_dir, settings, migrating, progress)
+    opened.notes.insert(0, note)
+    return opened
+
+
+def _open_files(
+    data_dir: Path,
+    log_dir: Path,
+    settings: StorageSettings,
+    migrating: Progress | None,
+    progress: Progress | None,
+) -> Opened:
+    log_path = log_dir / LOG_NAME
+    created = not log_path.exists()
+    if created:
+        refuse_without_log(data_dir, log_dir, settings)
+        if not settings.autocreate:
+            (data_dir / PERMIT_NAME).unlink()
+        (data_dir / IDENTITY_NAME).unlink(missing_ok=True)  # it named the data that are gone
+    mark: Mark | None = None
+    log: LogWriter | None = None
+    tree: TreeWriter | None = None
+    try:
+        with explained(log_path, MEND_LOG):
+            log = LogWriter(
+                log_path,
+                cache_bytes=settings.log_cache_bytes,
+                vfs=settings.vfs,
+                force_sync=settings.force_sync,
+            )
+            mark = Mark(log_dir)
+            if log.meta.generation == 0:
+                created = True
+                _refuse_lost_log(log, mark, data_dir, settings.vfs)
+                _fresh_tree(log, data_dir, 1, settings)
+                log.replace(1, 0, None)
+                sync_folder(log_dir)
+            tree = _open_tree(log, data_dir, settings)
+            opened = Opened(log, tree, mark, created)
+            if not created:
+                _check_tree(opened, settings, progress)
+                _check_log(opened, settings, progress)
+            tree, opened.migration = migrated(log, tree, settings, migrating)
+            opened.tree = tree
+            if (data_dir / END_SESSIONS_NAME).exists():
+                if settings.commit_on_append:
+                    opened.ends_sessions = True
+                else:  # a member replays only what its leader has committed
+                    end_sessions_as_ordered(tree)
+            database.extend_wal(log_path, min(settings.log_wal_bytes, WAL_START_BYTES))
+        _remove_leftovers(data_dir, log_dir, log.meta.generation)
+    except BaseException:
+        for it in (tree, log, mark):
+            if it is not None:
+                it.close()
+        raise
+    return opened
+
+
+def refuse_without_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -> None:
+    """Raise OperatorError if a server without a log may not create one, for example because the
+    new log would hide other data. Changes nothing."""
+    trees = [p for p in data_dir.glob("*") if TREE_FILE.match(p.name)]
+    if trees:
+        raise LogMissing(
+            f"there is a tree ({trees[0].name}) but no {LOG_NAME}",
+            str(log_dir),
+            f"check whether dataLogDir has changed; if not, {MEND_LOG}",
+        )
+    saved = [*data_dir.glob(f"*{SAVED}"), *log_dir.glob(f"*{SAVED}")]
+    if saved:
+        raise OperatorError(
+            "the server stopped while it was rewriting its removed files here, so the files are "
+            "incomplete",
+            str(saved[0]),
+            "restore a snapshot (docs/repair.md)",
+        )
+    if any((folder / "version-2").is_dir() for folder in (data_dir, log_dir)):
+        from zkd.storage.apache.apache_log import (
+            refuse_folders,  # a throwaway server has no time for it
+        )
+
+        refuse_folders(data_dir, log_dir)
+    if not settings.autocreate and not (permit := data_dir / PERMIT_NAME).exists():
+        raise OperatorError(
+            "there is no data, and db.autocreate=false prevents starting without data",
+            str(data_dir),
+            f"restore the data; for a new server, create the file {permit}",
+        )
+
+
+def _refuse_lost_log(log: LogWriter, mark: Mark, data_dir: Path, vfs: str) -> None:
+    """The log names no tree: a first start was interrupted, or its -wal held all of it and is lost.
+    Raises LogBehind if anything was durable."""
+    durable = last_durable(data_dir, mark.claims, vfs)
+    if durable:
+        raise LogBehind(
+            EMPTY_LOG.format(durable), str(log.path), end=0, promised=durable, mend=MEND_LOG
+        )
+
+
+def _fresh_tree(log: LogWriter, data_dir: Path, generation: int, settings: StorageSettings) -> None:
+    """Make the file of a tree without transactions."""
+    path = tree_path(data_dir, generation)
+    for name in (path.name, path.name + "-wal", path.name + "-shm"):
+        (data_dir / name).unlink(missing_ok=True)
+    db = database.open_writer(path, synchronous="FULL", cache_bytes=0, vfs=settings.vfs)
+    with db:
+        schema.create_tree(db, log.meta.id, generation)
+        schema.fill_fresh(db)
+    db.close()
+    sync_folder(data_dir)
+
+
+def _open_tree(log: LogWriter, data_dir: Path, settings: StorageSettings) -> TreeWriter:
+    path = tree_path(data_dir, log.meta.generation)
+    if not path.exists() and settings.trust_empty and log.meta.purged_to == 0:
+        _fresh_tree(log, data_dir, log.meta.generation, settings)
+    if not path.exists():
+        raise TreeDamaged(
+            f"{log.path} refers to this tree, which does not exist"
+            + (", and no longer starts with the first transaction" if settings.trust_empty else ""),
+            str(path),
+            f"check whether dataDir has changed; if not, {MEND_TREE}",
+        )
+    main = main_zxid(path, settings.vfs)
+    with explained(path, MEND_TREE):
+        tree = TreeWriter(path, settings)
+    if tree.id != log.meta.id or tree.generation != log.meta.generation:
+        tree.close()
+        raise TreeDamaged(
+            f"this tree does not belong to {log.path}",
+            str(path),
+            f"use the tree and the log of the same server; failing that, {MEND_TREE}",
+        )
+    if main is not None and not tree.based <= main <= tree.zxid:
+        database.keep_wal(tree.db)  # a checkpoint would mix the two for good
+        tree.close()
+        raise TreeDamaged(
+            "this file and its -wal file do not match; they may have been copied while their "
+            "server was running",
+            str(path),
+            MEND_WAL,
+        )
+    return tree
+
+
+def _check_tree(opened: Opened, settings: StorageSettings, progress: Progress | None) -> None:
+    """Whether the log can continue from the tree. A tree that is older than the mark says was
+    copied earlier or has lost the end of its WAL: it is used only if all of it is sound."""
+    log, tree, claims = opened.log, opened.tree, opened.mark.claims
+    fault = tree_fault(log.meta, tree.zxid, tree.generation, claims)
+    if not fault or (settings.trust_empty and tree.zxid == log.meta.purged_to == 0):
+        return
+    if tree.zxid < log.meta.purged_to:
+        raise TreeDamaged(fault, str(tree.path), MEND_OLD_TREE)
+    if stored_settings.has_foreign_log(tree.db, tree.path.parent, log.path.parent):
+        mend = (
+            "this is a copy, but dataLogDir contains the log of the original: copy that directory "
+            "too"
+        )
+        raise TreeDamaged(fault, str(tree.path), mend)
+    _require_sound(opened, settings, fault, progress)
+    opened.notes.append(f"{fault}: the tree is intact, and the log brings it up to date")
+
+
+def _require_sound(
+    opened: Opened, settings: StorageSettings, fault: str, progress: Progress | None
+) -> None:
+    """Read the whole tree. Only the digest shows that its pages are all of one moment."""
+    tree, rows = opened.tree, max(1, opened.log.count(opened.tree.zxid))
+
+    def report(_what: str, _done: int, _total: int) -> None:
+        if progress is not None:
+            progress(0, rows)
+
+    if tree.zxid and not tree.digest:
+        raise TreeDamaged(f"{fault}, and it has no digest", str(tree.path), MEND_OLD_TREE)
+    for found in check_tree_file(tree.path, tree.id, settings.tree, report):
+        raise TreeDamaged(f"{fault}; {found.what}", str(tree.path), MEND_TREE)
+
+
+def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | None) -> None:
+    """Whether the log has all that was durable, and its rows above the tree are good."""
+    log, tree, claims = opened.log, opened.tree, opened.mark.claims
+    if claims is None:
+        opened.notes.append(
+            f"{MARK_NAME} has no valid content, so it is unknown whether transactions are missing "
+            "at the end of the log"
+        )
+    reason, promised = missing(log.meta, log.end, tree.zxid, claims)
+    if not reason:
+        reason, promised = _verify(opened)
+    if settings.accept_log_end:
+        _accept(opened, settings, reason, max(promised, log.end))
+    elif not reason:
+        return
+    elif not settings.commit_on_append:
+        log.mark_incomplete()  # the mark is about to be overwritten
+        opened.must_synchronise = f"{log.path}: {reason}"
+    elif _is_copy(opened, settings):
+        _require_sound(opened, settings, reason, progress)
+        data_dir = tree.path.parent
+        identity.write(data_dir, identity.read(data_dir).renewed(tree.zxid))
+        end_sessions_of(tree)
+        _accept(opened, settings, f"{reason}, as in a copy of a running server's files", promised)
+    else:
+        raise LogBehind(reason, str(log.path), end=log.end, promised=promised, mend=GO_ON)
+
+
+def _is_copy(opened: Opened, settings: StorageSettings) -> bool:
+    """Whether only a copy explains a tree that is ahead of its log. A dataLogDir of its own may be
+    an older volume, and with forceSync=no a power failure takes log and mark back together."""
+    log, tree = opened.log, opened.tree
+    return (
+        settings.force_sync
+        and log.path.parent.samefile(tree.path.parent)
+        and was_copied_before_tree(log.meta, log.end, tree.zxid, opened.mark.claims)
+    )
+
+
+def _verify(opened: Opened) -> tuple[str, int]:
+    """The chain above T; where it breaks is where the log is taken to end."""
+    try:
+        for _ in opened.log.verify(opened.tree.zxid):
+            pass
+    except LogCorrupt as e:
+        return e.what, opened.log.end
+    return "", 0
+
+
+def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: int) -> None:
+    """The operator's word: the log ends at its last good row, or at the tree."""
+    log, tree, claims = opened.log, opened.tree, opened.mark.claims
+    if not reason:
+        forgotten = _forget_damaged(log, tree.zxid)
+        opened.given_up = GivenUp("", log.end, log.end, (), forgotten)
+        return
+    good = tree.zxid
+    if tree.zxid <= log.end:
+        with suppress(LogCorrupt):
+            for zxid, _ in log.verify(tree.zxid):
+                good = zxid
+    rows = tuple(log.unchecked(good, GIVEN_UP_ROWS))
+    if settings.before_giving_up is not None:
+        settings.before_giving_up(good, promised)
+    log.give_up(good, tree.zxid, claims.cut if claims is not None else 0)
+    forgotten = _forget_damaged(log, tree.zxid)
+    opened.given_up = GivenUp(reason, good, promised, rows, forgotten)
+    opened.notes.append(f"{reason}: accepted, the log ends at 0x{good:x}")
+
+
+def _forget_damaged(log: LogWriter, tree_zxid: int) -> int:
+    """Remove the oldest rows, if one of those that the tree holds is damaged, up to the last such
+    one; its zxid, or 0."""
+    forgotten = 0
+    while True:
+        try:
+            for zxid, _ in log.verify(log.meta.purged_to):
+                if zxid >= tree_zxid:
+                    break
+            return forgotten
+        except LogCorrupt as e:
+            if e.zxid > tree_zxid:
+                return forgotten
+            forgotten = e.zxid
+            while log.meta.purged_to < e.zxid:
+                log.purge(e.zxid, FORGET_ROWS)
+
+
+def _remove_leftovers(data_dir: Path, log_dir: Path, generation: int) -> None:
+    """Trees of other generations, and what was decompressed or copied by a process that was
+    killed."""
+    for path in list(data_dir.glob(UNPACKED)):
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+    for path in {*data_dir.glob(f"*{SAVED}"), *log_dir.glob(f"*{SAVED}")}:
+        path.unlink()
+    for path in list(data_dir.iterdir()):
+        match = TREE_FILE.match(path.name)
+        if match and int(match[1]) != generation:
+            path.unlink()
+
+
+def replay(
+    opened: Opened,
+    effects_of: EffectsOf,
+    settings: StorageSettings,
+    progress: Progress | None,
+    upto: int = MAX_ZXID,
+) -> int:
+    """Bring the rows above T up to `upto` into the tree writer; how many there were."""
+    log, tree = opened.log, opened.tree
+    total = log.count(tree.zxid) - log.count(upto)
+    done = 0
+    while done < total:
+        with _reading(tree, settings) as reader:
+            done += _replay_some(opened, effects_of(reader), done, total, progress)
+        if done < total:
+            tree.flush()
+    failpoints.hit("recovery.replayed")
+    if opened.ends_sessions:
+        end_sessions_as_ordered(tree)
+    return total
+
+
+def renew_digest(tree: TreeWriter, settings: StorageSettings) -> None:
+    """Digests were off and are on again: the stored one, 0, says nothing. Reads the whole tree."""
+    if tree.digest or not settings.tree.digest_enabled:
+        return
+    with _reading(tree, settings) as reader:
+        digest = tree_digest(reader)
+    tree.set_digest(digest)
+
+
+def _reading(tree: TreeWriter, settings: StorageSettings) -> closing[TreeReader]:
+    return closing(TreeReader(tree.path, cache_bytes=settings.tree_cache_bytes, vfs=settings.vfs))
+
+
+def _replay_some(
+    opened: Opened,
+    apply: Callable[[bytes], list[Effect]],
+    done: int,
+    total: int,
+    progress: Progress | None,
+) -> int:
+    count = 0
+    for zxid, body in opened.log.verify(opened.tree.taken):
+        opened.tree.accumulate([(zxid, 0, 0, 0, 0, body, apply(body), None)])
+        count += 1
+        if progress is not None and (done + count) % PROGRESS_ROWS == 0:
+            progress(done + count, total)
+        if done + count == total or (count >= REPLAY_ROWS and not opened.tree.fuzzy):
+            break
+    return count

@@ -1,0 +1,68 @@
+"""Renaming of files from earlier versions to their current names.
+
+    log.db     (with its -wal and -shm)  ->  transactions.db
+    log.mark                             ->  transactions.mark
+
+A WAL holds transactions that are nowhere else, and SQLite finds it by the name of its database. So
+the files beside the database get their new names first, as second names of the same files. Then one
+rename moves the database, and the old names beside it go. Whenever the power fails, the database
+has its WAL and its mark under the name that it has then.
+
+Only for who has locked the directory: no process has the files open.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
+from zkd.base.system.files import sync_file, sync_folder
+from zkd.storage.files import BESIDE, LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME
+
+COMPANIONS = (
+    *((OLD_LOG_NAME + suffix, LOG_NAME + suffix) for suffix in BESIDE),
+    (OLD_MARK_NAME, MARK_NAME),
+)
+
+
+def take_new_names(folder: Path) -> None:
+    """Rename the log in dataLogDir, if it has its old name. OperatorError if there are two logs."""
+    old, new = folder / OLD_LOG_NAME, folder / LOG_NAME
+    if not old.exists():
+        if new.exists():
+            _remove_old(folder)
+        return
+    if new.exists():
+        raise OperatorError(
+            f"there are two logs: {OLD_LOG_NAME}, from an earlier version of zkd, and {LOG_NAME}",
+            str(folder),
+            "move the log that you do not want to another directory, together with its -wal file "
+            f"and its mark file ({OLD_MARK_NAME} or {MARK_NAME})",
+        )
+    for before, after in COMPANIONS:
+        (folder / after).unlink(missing_ok=True)  # of a renaming that was interrupted
+        if (folder / before).exists():
+            _name_too(folder / before, folder / after)
+    sync_folder(folder)
+    failpoints.hit("names.beside")
+    old.rename(new)
+    sync_folder(folder)
+    failpoints.hit("names.renamed")
+    _remove_old(folder)
+
+
+def _name_too(before: Path, after: Path) -> None:
+    """Give a file a second name; a copy where the file system knows no second names."""
+    try:
+        os.link(before, after)
+    except OSError:
+        shutil.copy2(before, after)
+        sync_file(after)
+
+
+def _remove_old(folder: Path) -> None:
+    for before, _ in COMPANIONS:
+        (folder / before).unlink(missing_ok=True)

@@ -1,0 +1,170 @@
+"""Recognition of a snapshot file's type by its first bytes.
+
+zkd reads three kinds: an SQLite file of its own, an Apache ZooKeeper snapshot, and either of them
+compressed with gzip or snappy. For everything else `recognise` says what it resembles, so that the
+error can name the mistake (a saved error page, a log file, an upload in text mode).
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from dataclasses import dataclass
+from pathlib import Path
+from struct import Struct
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.system import textfiles
+from zkd.storage.apache.snappy import HEADER_BYTES as SNAPPY_HEADER_BYTES
+from zkd.storage.apache.snappy import MAGIC as SNAPPY_MAGIC
+from zkd.storage.apache.snappy import SnappyError, decode_block
+
+HEAD_BYTES: Final = 64 << 10
+"""How many bytes `recognise` needs: a whole block of snappy-java is among them."""
+SQLITE_MAGIC: Final = b"SQLite format 3\0"
+SNAPSHOT_MAGIC: Final = b"ZKSN"
+SNAPSHOT_VERSION: Final = 2
+LOG_MAGIC: Final = b"ZKLG"
+GZIP_MAGIC: Final = b"\x1f\x8b"
+UTF8_MARK: Final = b"\xef\xbb\xbf"
+SHOWN_MAX: Final = 60
+"""Characters of a text that a message repeats."""
+
+_VERSION: Final = Struct(">i").unpack_from
+_PAGES: Final = Struct(">16xH6xII60xI").unpack_from
+"""Of an SQLite header: page size, change counter, pages, the counter for which `pages` holds."""
+_GZIP_WINDOW: Final = 31
+"""zlib's number for a stream with a gzip header."""
+_ARCHIVES: Final = (
+    (0, b"PK\x03\x04", "a zip archive"),
+    (0, b"\x28\xb5\x2f\xfd", "a zstd-compressed file"),
+    (0, b"\xfd7zXZ\0", "an xz-compressed file"),
+    (0, b"BZh", "a bzip2-compressed file"),
+    (0, b"\x04\x22\x4d\x18", "an lz4-compressed file"),
+    (257, b"ustar", "a tar archive"),
+)
+_ANOTHER: Final = "use a file that `zkd snapshot` or Apache ZooKeeper wrote"
+_UNPACK: Final = "unpack it and use the snapshot inside"
+_BINARY: Final = "copy or send the original unmodified (curl: --data-binary @FILE)"
+
+
+class NoSnapshot(OperatorError):
+    """A file is no snapshot, or only the beginning of one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Recognised:
+    """`apache`: whether the content is Apache ZooKeeper's, otherwise it is an SQLite file.
+    `packed`: compressed with gzip or snappy."""
+
+    apache: bool
+    packed: bool
+
+
+def recognise(head: bytes, where: str) -> Recognised:
+    """The kind of the snapshot that begins with `head`, which is the whole file or HEAD_BYTES of
+    it. Raises NoSnapshot, with `where` as its place."""
+    content, packing = _unpacked(head, where)
+    if content.startswith(SQLITE_MAGIC):
+        return Recognised(apache=False, packed=bool(packing))
+    if content.startswith(SNAPSHOT_MAGIC) and len(content) >= 8:
+        version = _VERSION(content, 4)[0]
+        if version == SNAPSHOT_VERSION:
+            return Recognised(apache=True, packed=bool(packing))
+        if SNAPSHOT_VERSION < version < 1000:
+            raise NoSnapshot(
+                f"this snapshot has a newer Apache ZooKeeper format ({version})",
+                where,
+                f"this version of zkd reads format {SNAPSHOT_VERSION}",
+            )
+    if not content:
+        raise NoSnapshot(f"this is not a snapshot: the file is empty{packing}", where, _ANOTHER)
+    if (SQLITE_MAGIC + SNAPSHOT_MAGIC).find(content) in (0, len(SQLITE_MAGIC)):
+        raise _cut_off(len(head), None, where)
+    resembles, mend = _resembles(content)
+    raise NoSnapshot(f"this is not a snapshot; it looks like {resembles}{packing}", where, mend)
+
+
+def look_at(path: Path) -> Recognised:
+    """`recognise` at a file; NoSnapshot also if an SQLite file is shorter than it says."""
+    with path.open("rb") as file:
+        head = file.read(HEAD_BYTES)
+    found = recognise(head, str(path))
+    if not found.apache and not found.packed and not path.with_name(path.name + "-wal").exists():
+        refuse_cut_off(head, path.stat().st_size, str(path))
+    return found
+
+
+def refuse_cut_off(head: bytes, size: int, where: str) -> None:
+    """Raises NoSnapshot for an SQLite file (without a WAL) that lacks its end."""
+    if len(head) < 100:
+        raise _cut_off(size, None, where)
+    page_bytes, changes, pages, valid_for = _PAGES(head)
+    wanted = pages * (65536 if page_bytes == 1 else page_bytes)
+    if changes == valid_for and size < wanted:
+        raise _cut_off(size, wanted, where)
+
+
+def _cut_off(size: int, wanted: int | None, where: str) -> NoSnapshot:
+    of = "" if wanted is None else f" of {wanted}"
+    return NoSnapshot(
+        f"this snapshot is incomplete: it has {size}{of} bytes", where, "copy or download it again"
+    )
+
+
+def _unpacked(head: bytes, where: str) -> tuple[bytes, str]:
+    """The first bytes of the content, and how a message names the compression ("" if there is
+    none)."""
+    if head.startswith(GZIP_MAGIC):
+        try:
+            return zlib.decompressobj(_GZIP_WINDOW).decompress(head, HEAD_BYTES), " (inside gzip)"
+        except zlib.error as error:
+            raise NoSnapshot(
+                f"this is a damaged gzip file: {error}", where, "copy or download it again"
+            ) from None
+    if head.startswith(SNAPPY_MAGIC):
+        size = int.from_bytes(head[SNAPPY_HEADER_BYTES : SNAPPY_HEADER_BYTES + 4], "big")
+        block = head[SNAPPY_HEADER_BYTES + 4 :][:size]
+        try:
+            if size and len(block) == size:
+                return decode_block(block), " (compressed with snappy)"
+        except SnappyError as error:
+            raise NoSnapshot(
+                f"this is a damaged snappy file: {error}", where, "copy or download it again"
+            ) from None
+        raise NoSnapshot("this snappy file is incomplete", where, "copy or download it again")
+    return head, ""
+
+
+def _resembles(content: bytes) -> tuple[str, str]:
+    """What something is that is no snapshot, and what to do about it."""
+    if content.startswith(LOG_MAGIC):
+        return (
+            "an Apache ZooKeeper transaction log",
+            "use the file snapshot.ZXID in the same directory; the log is read along with it",
+        )
+    if content.startswith(GZIP_MAGIC):
+        return "a gzip file", _UNPACK
+    for at, magic, name in _ARCHIVES:
+        if content.startswith(magic, at):
+            return name, _UNPACK
+    if content.removeprefix(UTF8_MARK).startswith((SNAPSHOT_MAGIC, SQLITE_MAGIC[:-1])):
+        return "a snapshot that was corrupted by a transfer in text mode", _BINARY
+    return _resembles_text(content)
+
+
+def _resembles_text(content: bytes) -> tuple[str, str]:
+    text = content.decode(textfiles.encoding_of(content), "replace").strip()
+    start = text[:1024].lower()
+    if "content-disposition: form-data" in start:
+        return (
+            "a multipart form, as sent by `curl -F`",
+            "send the file itself: curl --data-binary @FILE",
+        )
+    if start.startswith("<!doctype html") or "<html" in start:
+        return "an HTML page", _ANOTHER
+    line = text.split("\n", 1)[0].strip()[:SHOWN_MAX]
+    if not line or not re.fullmatch(r"[^\x00-\x08\x0e-\x1f\ufffd]+", text[:1024]):
+        return "binary data from another program", _ANOTHER
+    return f"text that starts with {line!a}", _ANOTHER

@@ -1,0 +1,198 @@
+"""The renewal that keeps fencing tokens valid when a stopped server discards newer data.
+
+The data gets a renewed identity, whose `floor` puts new transactions above every known zxid. Their
+sessions are marked as ended: the server that first orders transactions closes them before it does
+anything else. The marks change neither znodes nor the digest, so members that are restored from one
+source have equal trees, and a snapshot of the restored zxid remains valid.
+
+Sessions that only the log has can be marked only after the replay. So the file END_SESSIONS_NAME
+orders their end before the data can serve, and recovery.py carries the order out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+from zkd.base.ensemble_identity import EPOCH_JUMP, EPOCH_MAX, EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import INT
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.txn import HEADER, HEADER_BYTES
+from zkd.base.system.files import sync_file, sync_folder
+from zkd.storage import identity
+from zkd.storage.apache.apache_format import zxid_of
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.files import END_SESSIONS_NAME, IDENTITY_NAME, TREES, find_log, find_mark
+from zkd.storage.repair.aside import REPLACED, UNDONE, Folders, Move
+from zkd.storage.settings import StorageSettings
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.treefile.schema import PUT_SESSION, session_row
+from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.txnlog.log import LogReader
+from zkd.storage.txnlog.mark import read_mark
+from zkd.tree.ephemeral import ENDED_SESSION_MS
+
+NEW_IDENTITY: Final = f"restore-{IDENTITY_NAME}"
+"""In dataDir: the identity that becomes valid together with the restored files."""
+ZXID_MAX: Final = (EPOCH_MAX - 2 * EPOCH_JUMP << 32) - 1
+"""The highest zxid above which a server can continue."""
+_DAMAGE: Final = (apsw.Error, OperatorError, OSError, UnicodeDecodeError)
+
+
+@dataclass(frozen=True, slots=True)
+class Renewal:
+    """What a restore knows besides the server's own files.
+
+    `source`: the identity of the restored data, unless the snapshot has it. `highest_zxid`: the
+    highest zxid that a history, a backup or the operator knows. `given_up`: the identities of later
+    data there. `archived`: further identities there, of which only the source's successors and
+    predecessors are given up.
+    """
+
+    source: EnsembleIdentity = field(default_factory=EnsembleIdentity)
+    highest_zxid: int = 0
+    given_up: tuple[EnsembleIdentity, ...] = ()
+    archived: tuple[EnsembleIdentity, ...] = ()
+    keep_sessions: bool = False
+
+    def source_of(self, in_snapshot: EnsembleIdentity) -> EnsembleIdentity:
+        """The identity of the restored data."""
+        return in_snapshot if self.source == EnsembleIdentity() else self.source
+
+    def of_restore(self, source: EnsembleIdentity, folders: Folders, zxid: int) -> EnsembleIdentity:
+        """The identity of data that end at `zxid` and replace the data in `folders`. A fork that
+        takes data of its original stays a fork. Raises OperatorError."""
+        source = self.source_of(source)
+        highest = max(zxid, self.highest_zxid, highest_zxid(folders))
+        line = line_of(source)
+        kin = [one for one in self.archived if not line or line & line_of(one)]
+        present = identity.if_sound(folders.data)
+        if line.isdisjoint(present.copy_of):
+            renewed = source.renewed(highest, (*self.given_up, *kin, present))
+        else:
+            renewed = present.renewed(max(highest, source.floor << 32))
+        if renewed.floor >= EPOCH_MAX - 1:
+            raise OperatorError(
+                f"no epoch is left after zxid 0x{highest:x}",
+                str(folders.data),
+                "copy the znodes to a new server with `zkd subtree export` and `import`",
+            )
+        return renewed
+
+    def of_import(
+        self, folders: Folders, zxid: int, *, standalone: bool
+    ) -> EnsembleIdentity | None:
+        """The same for data of Apache ZooKeeper, which get no identity: a member has to join its
+        running ensemble. Only a standalone server that was ahead of them gets one."""
+        if standalone and max(self.highest_zxid, highest_zxid(folders)) > zxid:
+            return self.of_restore(EnsembleIdentity(), folders, zxid)
+        return None
+
+
+def line_of(ensemble: EnsembleIdentity) -> set[str]:
+    """The IDs that data has had over their restores and recoveries."""
+    return {ensemble.known, *ensemble.former} - {""}
+
+
+def related(one: EnsembleIdentity, other: EnsembleIdentity) -> bool | None:
+    """Whether restores and recoveries connect two identities; None if they do not say."""
+    lines = line_of(one), line_of(other)
+    if not lines[0].isdisjoint(lines[1]):
+        return True
+    if not (lines[0].isdisjoint(other.copy_of) and lines[1].isdisjoint(one.copy_of)):
+        return False
+    return False if all(lines) else None
+
+
+def highest_zxid(folders: Folders) -> int:
+    """The highest zxid that a server is known to have reached, by its files, its snapshots and the
+    files that were put aside. An epoch that it has accepted counts. Damaged files do not."""
+    names = ["", *folders.sets(REPLACED, UNDONE)]
+    places = [folder / name for folder in folders.all for name in names]
+    with leaving_no_trace():
+        return max((zxid for place in places for zxid in _zxids_in(place)), default=0)
+
+
+def _zxids_in(folder: Path) -> Iterator[int]:
+    yield from (zxid_of(path.name) for path in folder.glob("snapshot.*"))
+    claims, _ = read_mark(find_mark(folder))
+    if claims is not None:
+        yield from (claims.zxid, claims.accepted_epoch << 32)
+    if find_log(folder).exists():
+        with suppress(*_DAMAGE), closing(LogReader(find_log(folder))) as log:
+            yield from (log.last(), log.meta().accepted_epoch << 32)
+    for path in folder.glob(TREES):
+        with suppress(*_DAMAGE), closing(TreeReader(path)) as tree:
+            yield tree.zxid
+
+
+def identity_moves(data_dir: Path, new: EnsembleIdentity | None) -> tuple[list[Path], list[Move]]:
+    """Write the next identity beside the present one. Returns the file to put aside, if there is
+    one, and the move that makes the next identity valid. None leaves the data without one."""
+    present, fresh = data_dir / IDENTITY_NAME, data_dir / NEW_IDENTITY
+    aside = [present] if present.exists() else []
+    if new is None:
+        return aside, []
+    fresh.write_text(new.text() + "\n")
+    sync_file(fresh)
+    return aside, [Move(fresh, present, aside=False)]
+
+
+def order_end_of_sessions(path: Path) -> None:
+    """Create the file END_SESSIONS_NAME, or a draft of it, durably. Raises OSError."""
+    path.touch()
+    sync_file(path)
+    sync_folder(path.parent)
+
+
+def end_sessions_as_ordered(tree: TreeWriter) -> None:
+    """End the sessions of an open tree, with all that it has taken in, and remove the order."""
+    tree.flush()
+    end_sessions_of(tree)
+    (tree.path.parent / END_SESSIONS_NAME).unlink()
+    sync_folder(tree.path.parent)
+
+
+def end_sessions(data_dir: Path, log_dir: Path, settings: StorageSettings) -> None:
+    """Mark the sessions in the tree of a stopped server as ended. The caller has locked the
+    directories. Raises apsw errors, OSError and OperatorError."""
+    with closing(open_tree(data_dir, log_dir, cache_bytes=0)) as reader:
+        path = reader.path
+    end_sessions_in(path, settings)
+
+
+def end_sessions_in(path: Path, settings: StorageSettings) -> None:
+    """Mark the sessions in a tree file as ended, durably."""
+    with closing(TreeReader(path)) as reader:
+        has_sessions = bool(reader.sessions())
+    if has_sessions:
+        with closing(TreeWriter(path, settings)) as tree:
+            end_sessions_of(tree)
+
+
+def end_sessions_of(tree: TreeWriter) -> None:
+    """Mark the sessions in an open tree as ended, durably."""
+    with closing(TreeReader(tree.path)) as reader:
+        rows = [session_row(session, ENDED_SESSION_MS) for session in reader.sessions()]
+    before = tree.db.pragma("synchronous")
+    tree.db.pragma("synchronous", "FULL")
+    with tree.db:
+        tree.db.execute("DELETE FROM session")
+        tree.db.executemany(PUT_SESSION, rows)
+    tree.db.pragma("synchronous", before)
+
+
+def with_ended_sessions(rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
+    """Rows of a log, with the sessions that they create marked as ended."""
+    for zxid, body in rows:
+        if HEADER.unpack_from(body)[4] == Op.CREATE_SESSION:
+            rest = body[HEADER_BYTES + INT.size :]
+            yield zxid, body[:HEADER_BYTES] + INT.pack(ENDED_SESSION_MS) + rest
+        else:
+            yield zxid, body

@@ -1,0 +1,627 @@
+"""Creating the files of a stopped server from a snapshot, for `zkd restore`.
+
+Two ways. `KEEP_LOG`: the tree is written anew from the snapshot and this server's own log above
+it; nothing that the log holds is lost. That the two belong together is shown by the digests in the
+log's transactions. `REPLACE`: the server begins anew with the snapshot and an empty log of another
+id; all else is given up. To a snapshot in a directory of Apache ZooKeeper's belongs what that
+server has logged above it (apache_log.py), and to a tree-N.db what its own log has: it becomes the
+beginning of the new log. `REPLACE` also renews the identity and ends the sessions (renewal.py).
+
+Everything is written and checked beside what is there. Then one transaction, or moves that are all
+done or none (aside.py), make it valid, and what was there before goes into a directory
+`replaced-...`, never away. undo.py brings it back from there.
+"""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import apsw
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.base.jute import txn
+from zkd.base.jute.codec import Malformed
+from zkd.base.system.files import sync_file, sync_folder
+from zkd.base.system.ownership import give_to_owner, make_folder
+from zkd.storage import identity
+from zkd.storage.apache import apache_log
+from zkd.storage.apache.apache_format import is_snapshot, zxid_of
+from zkd.storage.apache.apache_tree import write_tree_file
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.engine import Engine
+from zkd.storage.errors import LogCorrupt
+from zkd.storage.files import (
+    END_SESSIONS_NAME,
+    LOG_NAME,
+    MARK_NAME,
+    SNAPSHOTS_NAME,
+    TREE_FILE,
+    Lock,
+    find_log,
+    with_beside,
+)
+from zkd.storage.repair.agreement import MEND_LOG
+from zkd.storage.repair.aside import (
+    REPLACED,
+    Folders,
+    Move,
+    folders_of,
+    move,
+    moves_aside,
+    take_back,
+)
+from zkd.storage.repair.check import Progress, check_tree_file
+from zkd.storage.repair.recovery import EffectsOf, Opened, explained, replay
+from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.settings import StorageSettings
+from zkd.storage.snapshots.renewal import (
+    NEW_IDENTITY,
+    Renewal,
+    end_sessions_in,
+    identity_moves,
+    related,
+    with_ended_sessions,
+)
+from zkd.storage.snapshots.retention import by_hand_mark
+from zkd.storage.snapshots.snapshot import ensemble_of, opened, require_related, restore_into
+from zkd.storage.treefile.generation import GenerationWriter, remove_tree
+from zkd.storage.treefile.reader import TreeReader, tree_path
+from zkd.storage.treefile.stored_settings import is_member
+from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.txnlog.log import LogReader, LogWriter
+from zkd.storage.txnlog.mark import Mark, read_mark
+from zkd.storage.txnlog.replay import REPLAY_CACHE_BYTES
+from zkd.tree.state import TreeState
+
+NEW_LOG = f"restore-{LOG_NAME}"
+DIGEST_ROWS = 1000
+"""How many rows are looked through for one with a digest."""
+FINDINGS_SHOWN = 5
+ROWS_A_COMMIT = 1000
+
+
+class ExistingData(Enum):
+    """What happens to data that is there already."""
+
+    REFUSE = "refuse"
+    KEEP_LOG = "keep-log"
+    REPLACE = "replace"
+
+
+@dataclass(frozen=True)
+class Restored:
+    """The result of a restore."""
+
+    snapshot_zxid: int
+    zxid: int
+    """Where the server goes on."""
+    nodes: int
+    """As `zk_znode_count` says."""
+    replayed: int
+    """Transactions of the log above the snapshot."""
+    moved: tuple[Path, ...]
+    """The directories that hold what was there before."""
+    refusal: OperatorError | None
+    """Why the server would still refuse to start (the log lacks something); None if it starts."""
+    ensemble: EnsembleIdentity | None = None
+    """The renewed identity; None if no later data was given up."""
+    source: EnsembleIdentity = field(default_factory=EnsembleIdentity)
+    """The identity that the snapshot has."""
+
+
+def restore(
+    snapshot: Path,
+    data_dir: Path,
+    log_dir: Path,
+    settings: StorageSettings,
+    *,
+    effects_of: EffectsOf,
+    progress: Progress,
+    existing: ExistingData = ExistingData.REFUSE,
+    before_replacing: Callable[[], None] = lambda: None,
+    renewal: Renewal | None = None,
+    other_ensemble: bool = False,
+) -> Restored:
+    """Make a server's files anew out of a snapshot. OperatorError: nothing was changed.
+    `before_replacing` is called when the snapshot is checked, while the old files are in place.
+    `other_ensemble` allows a snapshot of another ensemble."""
+    renewal = renewal or Renewal()
+    if snapshot.is_dir():
+        if find_log(snapshot).exists():
+            raise OperatorError(
+                "this is a directory with a server's files, not a snapshot",
+                str(snapshot),
+                f"if a restore created it, `zkd restore --undo {snapshot}` moves the files back; "
+                "otherwise specify the tree-N.db in it",
+            )
+        newest = apache_log.newest_snapshot(snapshot) or apache_log.newest_snapshot(snapshot.parent)
+        mend = "specify a file in it"
+        if newest:
+            mend = f"run `zkd import {shlex.quote(str(snapshot))}`, or specify the file: {newest}"
+        raise OperatorError("this is a directory, not a snapshot file", str(snapshot), mend)
+    if not snapshot.is_file():
+        raise OperatorError("there is no such snapshot", str(snapshot), "see `zkd snapshot`")
+    for folder in (data_dir, log_dir):
+        make_folder(folder)
+    with locked(data_dir, log_dir), ExitStack() as stack:
+        take_back(Folders(data_dir, log_dir))
+        take_new_names(log_dir)
+        _refuse(data_dir, log_dir, existing)
+        with explained(snapshot, "use another snapshot, in zkd or apache format"):
+            reader = stack.enter_context(_opened(snapshot, data_dir, settings))
+        stack.enter_context(writing(data_dir))
+        _check(reader.path, None, settings, progress, f"{snapshot} is damaged")
+        source = ensemble_of(snapshot, reader)
+        if existing is ExistingData.REPLACE and not other_ensemble:
+            require_related(source, str(snapshot), data_dir, log_dir, "--other-ensemble")
+        before_replacing()
+        job = Restore(reader, data_dir, log_dir, settings, effects_of, progress)
+        if existing is ExistingData.KEEP_LOG:
+            replayed = job.onto_log()
+        else:
+            foreign = is_snapshot(snapshot)
+            if foreign:
+                rows = apache_log.rows_above(snapshot, reader.zxid)
+            else:
+                rows = _rows_above(snapshot, reader, log_dir)
+            if is_in_apache_folder(snapshot):
+                standalone = settings.commit_on_append
+                imported = partial(renewal.of_import, job.folders, standalone=standalone)
+                replayed = job.anew(rows, fuzzy=True, identity_at=imported)
+            else:
+                if related(renewal.source_of(source), identity.if_sound(data_dir)) is False:
+                    job.unrelated = snapshot
+                renewed = partial(renewal.of_restore, source, job.folders)
+                ends = not renewal.keep_sessions
+                replayed = job.anew(rows, fuzzy=foreign, identity_at=renewed, ends_sessions=ends)
+    zxid, nodes, refusal = opened_once(data_dir, log_dir, job.settings, effects_of)
+    if refusal is not None:
+        zxid = reader.zxid
+    nodes = job.node_count if nodes is None else nodes
+    return Restored(reader.zxid, zxid, nodes, replayed, job.moved, refusal, job.ensemble, source)
+
+
+def require_restorable(job: Restore, name: str, existing: ExistingData) -> None:
+    """Make the checks that precede the writes of `restore`, and write nothing. `name` is the
+    snapshot's. Raises OperatorError."""
+    _refuse(job.data_dir, job.log_dir, existing)
+    _check(job.reader.path, None, job.settings, job.progress, f"{name} is damaged")
+    if existing is ExistingData.KEEP_LOG:
+        with leaving_no_trace():
+            job.fitting_log()
+
+
+def is_in_apache_folder(snapshot: Path) -> bool:
+    """Whether a snapshot comes with the log of Apache ZooKeeper. Its restore is a migration, as by
+    `zkd import`."""
+    in_folder = snapshot.parent.name == apache_log.FOLDER and zxid_of(snapshot.name) >= 0
+    return in_folder and is_snapshot(snapshot)
+
+
+@contextmanager
+def _opened(snapshot: Path, data_dir: Path, settings: StorageSettings) -> Iterator[TreeReader]:
+    """A snapshot to read from. One in Apache ZooKeeper's directory is at the zxid in its name,
+    where it was begun: the log has to be applied from there, not from the zxid at its end."""
+    if not is_in_apache_folder(snapshot):
+        with opened(snapshot, data_dir, settings.tree) as reader:
+            yield reader
+        return
+    with scratch_folder(data_dir) as scratch:
+        path = write_tree_file(snapshot, scratch, settings.tree)
+        with closing(TreeReader(path)) as reader:
+            yield reader
+
+
+@contextmanager
+def scratch_folder(data_dir: Path) -> Iterator[Path]:
+    """A temporary directory in a locked dataDir. Directories of killed processes are removed
+    first."""
+    for left in data_dir.glob("snapshot-*.tmp"):
+        shutil.rmtree(left, ignore_errors=True)
+    with tempfile.TemporaryDirectory(prefix="snapshot-", suffix=".tmp", dir=data_dir) as folder:
+        yield Path(folder)
+
+
+def opened_once(
+    data_dir: Path, log_dir: Path, settings: StorageSettings, effects_of: EffectsOf
+) -> tuple[int, int | None, OperatorError | None]:
+    """Bring what is only in the log into the tree, as a start would. The zxid and the number of
+    znodes (None if the tree lacks some: the disk is full, or a member has to ask the others), or
+    why a server refuses to start. What root has written belongs to the server's user."""
+    try:
+        engine = Engine(data_dir, log_dir, settings, effects_of=effects_of)
+        zxid = engine.durable
+        engine.close()
+        return zxid, engine.tree.node_count if engine.tree.zxid == zxid else None, None
+    except OperatorError as refusal:
+        return 0, None, refusal
+    finally:
+        for folder in {data_dir, log_dir}:
+            give_to_owner(folder)
+
+
+def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[tuple[int, bytes]]:
+    """What the log of a tree-N.db has above it, as far as it is good; nothing for another snapshot.
+
+    The log lies beside the tree, or in `log_dir`, or where a restore has put it there.
+    """
+    if not TREE_FILE.match(snapshot.name):
+        return
+    for folder in dict.fromkeys((snapshot.parent, log_dir, log_dir / snapshot.parent.name)):
+        path = find_log(folder)
+        if not path.exists():
+            continue
+        try:
+            log = LogReader(path)
+        except (apsw.Error, OperatorError):
+            continue
+        try:
+            if log.meta().id == reader.id:
+                yield from log.read(reader.zxid)
+                return
+        except (apsw.Error, OperatorError, UnicodeDecodeError):
+            return
+        finally:
+            log.close()
+
+
+def take_back_interrupted(data_dir: Path, log_dir: Path) -> None:
+    """Undo what a restore that was killed has moved. OperatorError if another process is using the
+    directories."""
+    with locked(data_dir, log_dir):
+        take_back(Folders(data_dir, log_dir))
+
+
+@contextmanager
+def locked(data_dir: Path, log_dir: Path) -> Iterator[None]:
+    """Keep servers away from both directories."""
+    with ExitStack() as locks:
+        locks.callback(Lock(data_dir).release)
+        if log_dir.resolve() != data_dir.resolve():
+            locks.callback(Lock(log_dir).release)
+        yield
+
+
+@contextmanager
+def writing(data_dir: Path) -> Iterator[None]:
+    """Errors of the disk as OperatorError."""
+    try:
+        yield
+    except (apsw.Error, OSError, UnicodeDecodeError) as e:
+        raise OperatorError(
+            f"the restored files could not be written: {e}",
+            str(data_dir),
+            "check that the disk has free space and that this user can write there",
+        ) from e
+
+
+def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
+    """OperatorError if there is data, and the operator has not said what to do with it."""
+    for folder in (data_dir, log_dir):
+        old = folder / "version-2"
+        if old.is_dir() and any(old.iterdir()):
+            raise OperatorError(
+                "this directory contains Apache ZooKeeper data", str(old), "choose another dataDir"
+            )
+    there = files_of(data_dir) + files_of(log_dir)
+    if there and existing is ExistingData.REFUSE:
+        raise OperatorError(
+            "this directory already contains server data",
+            str(there[0]),
+            "--keep-log rebuilds the tree from the snapshot and replays this server's log; "
+            "--replace replaces the data (the old data is moved aside)",
+        )
+
+
+def files_of(folder: Path) -> list[Path]:
+    """A server's data in a directory, the log's main file first, then what must go with it."""
+    log = with_beside(folder / LOG_NAME)
+    found = [
+        path for path in [*log, folder / MARK_NAME, folder / END_SESSIONS_NAME] if path.exists()
+    ]
+    return found + sorted(path for path in folder.iterdir() if TREE_FILE.match(path.name))
+
+
+def _check(
+    path: Path, tree_id: bytes | None, settings: StorageSettings, progress: Progress, text: str
+) -> None:
+    found = check_tree_file(path, tree_id, settings.tree, progress)
+    if found:
+        findings = "; ".join(finding.what for finding in found[:FINDINGS_SHOWN])
+        raise OperatorError(f"{text}: {findings}", str(path), "use another snapshot")
+
+
+class Restore:
+    """Writes the files of one restore. The directories are locked, and the snapshot is sound."""
+
+    def __init__(
+        self,
+        reader: TreeReader,
+        data_dir: Path,
+        log_dir: Path,
+        settings: StorageSettings,
+        effects_of: EffectsOf,
+        progress: Progress,
+    ) -> None:
+        self.reader = reader
+        self.data_dir, self.log_dir = data_dir, log_dir
+        self.settings = settings
+        self.effects_of = effects_of
+        self.progress = progress
+        self.folders = Folders(data_dir, log_dir)
+        self.moved: tuple[Path, ...] = ()
+        self.unrelated: Path | None = None
+        """The snapshot, if it belongs to another ensemble than the data that it replaces."""
+        self.node_count = reader.node_count
+        self.epochs = (0, 0)
+        """The accepted and the current epoch of a new log."""
+        self.ensemble: EnsembleIdentity | None = None
+        """The identity that a new log has got."""
+
+    def _write_tree(self, number: int, tree_id: bytes) -> Path:
+        writer = GenerationWriter(self.data_dir, number, tree_id, self.settings.tree)
+        try:
+            restore_into(writer, self.reader, self.progress)
+        except BaseException:
+            writer.abandon()
+            raise
+        return writer.path
+
+    # -- a new log -----------------------------------------------------------------------------
+
+    def anew(
+        self,
+        rows: Iterable[tuple[int, bytes]],
+        *,
+        fuzzy: bool,
+        identity_at: Callable[[int], EnsembleIdentity | None],
+        ends_sessions: bool = False,
+        epochs: tuple[int, int] = (0, 0),
+        verify: Callable[[Path, Path], None] = lambda tree, log: None,
+    ) -> int:
+        """REPLACE, or into directories without data. `rows`: the log above the snapshot; their
+        number. `fuzzy`: the snapshot may hold changes of these rows. `epochs`: the least accepted
+        and current one. `verify` gets the new tree and log, and raises if they must not become
+        valid. `identity_at` gets the zxid at which the new log ends, and returns the identity of
+        the data.
+
+        The next start brings them into the tree, as after a crash."""
+        old = [int(match[1]) for p in self.data_dir.iterdir() if (match := TREE_FILE.match(p.name))]
+        number = max(old, default=0) + 1
+        fresh = self.log_dir / NEW_LOG
+        remove_tree(fresh)
+        rows = self._readable(rows) if fuzzy else rows
+        rows = with_ended_sessions(rows) if ends_sessions else iter(rows)
+        try:
+            tree_id, count, end = self._write_log(fresh, number, rows, epochs)
+            self.ensemble = identity_at(end)
+            path = self._write_tree(number, tree_id)
+            if ends_sessions:
+                end_sessions_in(path, self.settings)
+            _check(path, tree_id, self.settings, self.progress, "the written data is damaged")
+            if count and fuzzy:
+                self._let_be_fuzzy(path, end)
+            verify(path, fresh)
+            there = dict.fromkeys(files_of(self.log_dir) + files_of(self.data_dir))
+            old_files = [p for p in there if not p.name.startswith(path.name)]
+            old_identity, new_identity = identity_moves(self.data_dir, self.ensemble)
+            new_log = Move(fresh, self.log_dir / LOG_NAME, aside=False)
+            self._put_aside([*old_files, *self._given_up(), *old_identity], *new_identity, new_log)
+        except BaseException:
+            (self.data_dir / NEW_IDENTITY).unlink(missing_ok=True)
+            if fresh.exists():  # otherwise it has become the server's log, which needs the tree
+                remove_tree(tree_path(self.data_dir, number))
+            remove_tree(fresh)
+            raise
+        return count
+
+    def _given_up(self) -> list[Path]:
+        """The snapshots of the data that `anew` gives up: all if the ensemble changes."""
+        if self.unrelated is None:
+            return later_snapshots(self.data_dir, self.reader.zxid)
+        return [p for p in later_snapshots(self.data_dir, -1) if not p.samefile(self.unrelated)]
+
+    def _readable(self, rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
+        """The rows of another server's log. Raises OperatorError at a row that no start could
+        apply. Whether a row can be read does not depend on the tree, so each batch begins with the
+        snapshot, and memory does not grow with the log."""
+        for number, (zxid, body) in enumerate(rows):
+            if number % ROWS_A_COMMIT == 0:
+                apply = self.effects_of(self.reader)
+            try:
+                apply(body)
+            except Malformed as error:
+                what = f"transaction 0x{zxid:x} cannot be read: {error}"
+                mend = "use the directories of another member; see `zkd log dump`"
+                raise OperatorError(what, "the log of the snapshot", mend) from error
+            yield zxid, body
+
+    def _put_aside(self, files: Iterable[Path], *more: Move) -> None:
+        moves = moves_aside(files, self.folders.new_set(REPLACED))
+        move(self.folders, [*moves, *more], self.reader.zxid)
+        self.moved = folders_of(moves)
+
+    def _let_be_fuzzy(self, path: Path, end: int) -> None:
+        """Apache ZooKeeper goes on while it writes: its snapshot may hold later changes already."""
+        with closing(TreeWriter(path, self.settings)) as tree:
+            tree.set_fuzzy(end)
+
+    def _write_log(
+        self, path: Path, number: int, rows: Iterator[tuple[int, bytes]], least: tuple[int, int]
+    ) -> tuple[bytes, int, int]:
+        """A log of `rows`, that goes on above the snapshot: its id, their number, its end."""
+        claims, _ = read_mark(self.log_dir / MARK_NAME)
+        epoch = self.reader.zxid >> 32
+        epochs = (max(epoch, least[0]), max(epoch, least[1]))
+        if claims is not None:
+            epochs = (max(epochs[0], claims.accepted_epoch), max(epochs[1], claims.current_epoch))
+        with closing(LogWriter(path, cache_bytes=self.settings.log_cache_bytes)) as log:
+            log.replace(number, self.reader.zxid, epochs)
+            count = 0
+            while some := list(islice(rows, ROWS_A_COMMIT)):
+                log.append(some)
+                count += len(some)
+            if log.end >> 32 > epoch:
+                log.set_epochs(*(max(log.end >> 32, known) for known in epochs))
+            log.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+        sync_file(path)
+        self.epochs = (log.meta.accepted_epoch, log.meta.current_epoch)
+        return log.meta.id, count, log.end
+
+    # -- the server's own log ------------------------------------------------------------------
+
+    def onto_log(self) -> int:
+        """KEEP_LOG; how many transactions were replayed."""
+        with explained(path := self._log_to_keep(), MEND_LOG):
+            log = LogWriter(path, cache_bytes=self.settings.log_cache_bytes)
+        with closing(log):
+            old = log.meta.generation
+            replayed = self._replay(log, old + 1, self.fitting_log())
+        name = tree_path(self.data_dir, old).name
+        self._put_aside([p for p in files_of(self.data_dir) if p.name.startswith(name)])
+        return replayed
+
+    def _log_to_keep(self) -> Path:
+        path = find_log(self.log_dir)
+        if not path.exists():
+            raise OperatorError("there is no log to keep", str(path), MEND_LOG)
+        return path
+
+    def fitting_log(self) -> int:
+        """Check that the server's log continues the snapshot, without writing. Return the zxid up
+        to which it is replayed. Raises OperatorError."""
+        with explained(path := self._log_to_keep(), MEND_LOG), closing(LogReader(path)) as log:
+            upto = self._committed(log)
+            if not self._compare(log) and upto == self.reader.zxid:
+                self._try_out(log)
+        return upto
+
+    def _committed(self, log: LogReader) -> int:
+        """The zxid up to which the log is replayed. A member's leader decides about the rows that
+        the old tree did not have, by the mark or else by the tree itself."""
+        flushed, member = 0, is_member(self.reader.db)
+        old = tree_path(self.data_dir, log.meta().generation)
+        with (
+            suppress(apsw.Error, OperatorError, UnicodeDecodeError),
+            leaving_no_trace(),
+            closing(TreeReader(old, tree_id=log.meta().id)) as tree,
+        ):
+            flushed, member = tree.zxid, is_member(tree.db)
+        if member:  # also if the command was given only its dataDir
+            self.settings = replace(self.settings, commit_on_append=False)
+        if self.settings.commit_on_append:
+            return log.last()
+        claims, _ = read_mark(self.log_dir / MARK_NAME)
+        if claims is not None and claims.log_id == log.meta().id:
+            flushed = claims.tree_synced
+        return max(flushed, self.reader.zxid)
+
+    def _compare(self, log: LogReader) -> bool:
+        """OperatorError unless the log continues the snapshot, and has its digest there. False
+        if only the tree after the replay can show that."""
+        zxid, where = self.reader.zxid, str(log.path)
+        if not log.meta().purged_to <= zxid <= log.last():
+            raise OperatorError(
+                f"the log covers 0x{log.meta().purged_to:x} to 0x{log.last():x}, but the snapshot "
+                f"is at 0x{zxid:x}: the log cannot continue from there",
+                where,
+                "use a snapshot within the range of the log, or --replace",
+            )
+        if log.meta().id == self.reader.id:  # a copy of the directories has that ID too
+            if not self.reader.digest or _digest_in(log, zxid) in (None, self.reader.digest):
+                return True
+        elif (digest := _digest_at(log, zxid)) is None:
+            if self.reader.digest and log.last() > zxid:
+                return False
+        elif digest == self.reader.digest:
+            return True
+        raise _unidentified(log)
+
+    def _try_out(self, log: LogReader) -> None:
+        """Apply rows that may be uncommitted to the snapshot, only in memory. OperatorError if they
+        have digests, and none is the tree's."""
+        state = TreeState(self.reader, cache_bytes=REPLAY_CACHE_BYTES, settings=self.settings.tree)
+        with suppress(LogCorrupt, apsw.CorruptError):
+            for _, body in islice(log.read(self.reader.zxid), DIGEST_ROWS):
+                if state.process(body).digest == state.digest:
+                    return
+        if state.digest_mismatches:
+            raise _unidentified(log)
+
+    def _replay(self, log: LogWriter, number: int, upto: int) -> int:
+        """Write the next tree, bring the log into it, check it, and name it."""
+        path = self._write_tree(number, log.meta.id)
+        mark = Mark(self.log_dir)
+        tree = TreeWriter(path, self.settings)
+        try:
+            now = Opened(log, tree, mark, created=False)
+            total = log.count(tree.zxid)
+            # What is good is replayed; the start will say that more is missing.
+            with suppress(LogCorrupt, apsw.CorruptError):
+                replay(now, self.effects_of, self.settings, partial(self.progress, "log"), upto)
+            tree.flush()
+            replayed = total - log.count(tree.zxid)
+            self.node_count = tree.node_count
+        finally:
+            tree.close()
+            mark.close()
+        try:
+            text = "the snapshot does not match the log"
+            _check(path, log.meta.id, self.settings, self.progress, text)
+        except BaseException:
+            remove_tree(path)
+            raise
+        sync_file(path)
+        sync_folder(self.data_dir)
+        log.name_tree(number)
+        return replayed
+
+
+def later_snapshots(data_dir: Path, zxid: int) -> list[Path]:
+    """The snapshots that a server must not find which goes on at `zxid`: they hold what it has
+    given up, and would be taken for its own."""
+    found = (data_dir / SNAPSHOTS_NAME).glob("snapshot.*")
+    later = sorted(path for path in found if path.is_file() and zxid_of(path.name) > zxid)
+    return later + [mark for path in later if (mark := by_hand_mark(path)).exists()]
+
+
+def _unidentified(log: LogReader) -> OperatorError:
+    return OperatorError(
+        "this snapshot cannot be identified as part of this server's history",
+        str(log.path),
+        "use a snapshot of this server, or --replace",
+    )
+
+
+def _digest_in(log: LogReader, zxid: int) -> int | None:
+    """The digest that transaction `zxid` carries; None if its row is missing or damaged."""
+    with suppress(OperatorError, apsw.CorruptError, Malformed):
+        for found, body in log.read(zxid - 1) if zxid > log.meta().purged_to else ():
+            return txn.decode(body).digest if found == zxid else None
+    return None
+
+
+def _digest_at(log: LogReader, zxid: int) -> int | None:
+    """The tree's digest after transaction `zxid`, by the log; None if the log does not say."""
+    rows: list[Any] = log.db.execute(
+        "SELECT body FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT ?", (zxid, DIGEST_ROWS)
+    ).fetchall()
+    for (body,) in rows:
+        try:
+            digest = txn.decode(body).digest
+        except Malformed:
+            return None
+        if digest is not None:
+            return digest
+    return None

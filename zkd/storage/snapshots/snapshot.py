@@ -1,0 +1,238 @@
+"""Reading and restoring snapshots: copies of the tree at one zxid.
+
+`snapshot.<zxid in hex>.zkd` is a tree file like tree-N.db (compressed: `.zkd.gz`).
+zkd/ops/snapshots/taking.py writes snapshots.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import tempfile
+import zlib
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import apsw
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import Malformed
+from zkd.storage import database, formats, identity
+from zkd.storage.apache import apache_format
+from zkd.storage.apache.snappy import SnappyError
+from zkd.storage.files import TREE_FILE, find_log
+from zkd.storage.repair.check import Progress
+from zkd.storage.snapshots import recognition
+from zkd.storage.snapshots.recognition import NoSnapshot
+from zkd.storage.snapshots.renewal import related
+from zkd.storage.treefile.generation import GenerationWriter, NodeRow, remove_tree
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.treefile.schema import EMPTY_NODES, read_meta
+from zkd.storage.txnlog.log import LogReader
+from zkd.tree.settings import TreeSettings
+from zkd.tree.state import TreeState
+
+NAME = re.compile(r"snapshot\.([0-9a-f]+)\.zkd(\.gz)?$")
+TEMPORARY = ".tmp"
+COPY_BYTES = 1 << 20
+TELL_NODES = 1000
+"""How often the progress is reported."""
+
+
+@dataclass(frozen=True)
+class SnapshotInfo:
+    """One snapshot on disk."""
+
+    path: Path
+    zxid: int
+    size: int
+    """Bytes of the file."""
+    taken_s: float
+    """Unix time."""
+
+    @property
+    def packed(self) -> bool:
+        """Whether it is compressed."""
+        return self.path.suffix == ".gz"
+
+
+def list_snapshots(folder: Path) -> list[SnapshotInfo]:
+    """All snapshots in a directory, the newest zxid first."""
+    if not folder.is_dir():
+        return []
+    found = []
+    for path in folder.iterdir():
+        match = NAME.match(path.name)
+        if match:
+            stat = path.stat()
+            found.append(SnapshotInfo(path, int(match[1], 16), stat.st_size, stat.st_mtime))
+    return sorted(found, key=lambda s: (s.zxid, s.taken_s), reverse=True)
+
+
+@contextmanager
+def opened(path: Path, scratch: Path, settings: TreeSettings | None = None) -> Iterator[TreeReader]:
+    """A snapshot to read from. One that is compressed, or Apache ZooKeeper's, becomes a tree file
+    in the directory `scratch` meanwhile. Raises NoSnapshot for an invalid file."""
+    found = recognition.look_at(path)
+    if found.apache:
+        with _translated(path, scratch, settings) as reader:
+            yield reader
+        return
+    plain = path
+    if found.packed:
+        plain = scratch / f"snapshot-{os.getpid()}.zkd{TEMPORARY}"
+    try:
+        if plain != path:
+            _unpack(path, plain)
+        with closing(_tree_of(plain, path)) as reader:
+            yield reader
+    finally:
+        if plain != path:
+            remove_tree(plain)
+
+
+def ensemble_of(path: Path, reader: TreeReader) -> EnsembleIdentity:
+    """The identity of the snapshot `path`, which `reader` reads. A server's tree-N.db has it in the
+    file beside it. Raises OperatorError."""
+    if TREE_FILE.match(path.name):
+        return identity.if_sound(path.parent)
+    return identity.of_snapshot(read_meta(reader.db), str(path))
+
+
+def require_related(
+    ensemble: EnsembleIdentity, where: str, data_dir: Path, log_dir: Path, option: str
+) -> None:
+    """Raises OperatorError if a snapshot with this identity would replace the znodes of another
+    ensemble. `option` names what allows that."""
+    present = identity.if_sound(data_dir)
+    if related(present, ensemble) is False and not _is_empty(data_dir, log_dir):
+        raise OperatorError(
+            f"this is a snapshot of another ensemble: its ID is {ensemble}, and the server's is "
+            f"{present}",
+            where,
+            f"nothing was changed; check both IDs, and add {option} if this is intended",
+        )
+
+
+def _is_empty(data_dir: Path, log_dir: Path) -> bool:
+    """Whether a server is known to have no znodes of clients, as after a start without its data."""
+    try:
+        with (
+            database.leaving_no_trace(),
+            closing(open_tree(data_dir, log_dir, cache_bytes=COPY_BYTES)) as tree,
+            closing(LogReader(find_log(log_dir))) as log,
+        ):
+            state = TreeState(tree, cache_bytes=COPY_BYTES, settings=TreeSettings())
+            for _, body in log.read(tree.zxid, log.last()):
+                state.apply(body)
+            return state.node_count <= EMPTY_NODES
+    except (OperatorError, apsw.Error, Malformed, UnicodeDecodeError):
+        return False
+
+
+def _tree_of(plain: Path, path: Path) -> TreeReader:
+    """Open the SQLite file `plain`, which is the content of the snapshot `path`."""
+    with closing(database.open_reader(plain, 1 << 20)) as db:
+        found = read_meta(db)
+        is_log = db.table_exists(None, "txn")
+        is_empty = db.execute("SELECT count(*) FROM sqlite_schema").fetchone() == (0,)
+    if is_empty:
+        raise NoSnapshot(
+            "this is an SQLite file without tables, not a snapshot",
+            str(path),
+            "it may have been copied without its -wal file; use a file written by `zkd snapshot`",
+        )
+    if is_log:
+        raise NoSnapshot(
+            "this is the transaction log of a zkd server, not a snapshot",
+            str(path),
+            "use a file written by `zkd snapshot`, or the server's tree-N.db",
+        )
+    form = found.get("format")
+    if not isinstance(form, int):
+        raise NoSnapshot(
+            "this is the SQLite database of another program, not a snapshot",
+            str(path),
+            "use a file that `zkd snapshot` or Apache ZooKeeper wrote",
+        )
+    if form not in formats.TREES:
+        raise NoSnapshot(
+            f"this snapshot has format {form}, written by a later version of zkd",
+            str(path),
+            f"this version reads format {formats.TREE} and earlier: restore it with the later "
+            "version, or take the snapshot there with `zkd snapshot --format apache`",
+        )
+    return TreeReader(plain)
+
+
+@contextmanager
+def _translated(path: Path, scratch: Path, settings: TreeSettings | None) -> Iterator[TreeReader]:
+    """A snapshot of Apache ZooKeeper's as a tree file. What its server had not finished when it
+    wrote the file may be in it already, as in Java: its log would say."""
+    folder = Path(tempfile.mkdtemp(prefix="snapshot-", suffix=TEMPORARY, dir=scratch))
+    try:
+        writer = GenerationWriter(folder, 0, os.urandom(16), settings or TreeSettings())
+        try:
+            with apache_format.open_snapshot(path) as file:
+                snapshot = apache_format.SnapshotReader(file, str(path))
+                writer.nodes(snapshot.nodes())
+                writer.sessions(snapshot.sessions.items())
+            zxid = snapshot.last_zxid
+            if zxid is None:
+                zxid = apache_format.zxid_of(path.name)
+            if zxid < 0:
+                raise OperatorError(
+                    "its zxid is neither in the file nor in its name",
+                    str(path),
+                    "give the file its original name, snapshot.ZXID",
+                )
+            writer.finish(zxid)
+        except BaseException as error:
+            writer.abandon()
+            if isinstance(error, apache_format.EndsTooEarly):
+                raise NoSnapshot(
+                    "this snapshot is incomplete", error.where, "copy or download it again"
+                ) from error
+            raise
+        with closing(TreeReader(writer.path)) as reader:
+            yield reader
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _unpack(path: Path, plain: Path) -> None:
+    try:
+        with apache_format.open_snapshot(path) as packed, plain.open("wb") as out:
+            shutil.copyfileobj(packed, out, COPY_BYTES)
+    except EOFError as e:
+        raise NoSnapshot(
+            "this snapshot is incomplete: the end of the gzip stream is missing",
+            str(path),
+            "copy or download it again",
+        ) from e
+    except (OSError, SnappyError, zlib.error) as e:
+        raise OperatorError(
+            f"the snapshot cannot be decompressed: {e}", str(path), "use another snapshot"
+        ) from e
+
+
+def restore_into(
+    writer: GenerationWriter, reader: TreeReader, progress: Progress | None = None
+) -> int:
+    """Copy a snapshot's tree into the next generation and finish it; its zxid."""
+    tell = progress or (lambda what, done, total: None)
+
+    def counted() -> Iterator[NodeRow]:
+        for done, node in enumerate(reader.nodes()):
+            if done % TELL_NODES == 0:
+                tell("copy", done, reader.node_count)
+            yield node
+
+    writer.nodes(counted())
+    writer.sessions(reader.sessions().items())
+    writer.finish(reader.zxid)
+    return reader.zxid

@@ -1,0 +1,211 @@
+"""Undoing a restore on a stopped server by moving back the files that it put aside.
+
+The log comes with its write-ahead file, so the state before is whole, with the last transaction
+that was acknowledged. What is there now is put aside in the same way (aside.py), and can come back
+too. If the present data has served, the undo is a restore like any other: it renews the identity
+and ends the sessions (renewal.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import apsw
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
+from zkd.storage import identity
+from zkd.storage.database import is_full, leaving_no_trace
+from zkd.storage.files import END_SESSIONS_NAME, IDENTITY_NAME, MARK_NAME, DiskReserve, find_log
+from zkd.storage.repair.aside import (
+    ABOUT,
+    REPLACED,
+    UNDONE,
+    Folders,
+    Move,
+    common_zxid,
+    folders_of,
+    move,
+    moves_aside,
+    remove_empty,
+    take_back,
+)
+from zkd.storage.repair.recovery import EffectsOf
+from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.settings import StorageSettings
+from zkd.storage.snapshots.renewal import (
+    NEW_IDENTITY,
+    Renewal,
+    identity_moves,
+    order_end_of_sessions,
+)
+from zkd.storage.snapshots.restore import files_of, later_snapshots, locked, opened_once, writing
+from zkd.storage.txnlog.log import LogReader, LogWriter
+from zkd.storage.txnlog.mark import read_mark
+
+
+@dataclass(frozen=True)
+class Undone:
+    """What was done. `folder`: whose files are back. `moved`: where those are that were there."""
+
+    folder: Path
+    zxid: int
+    nodes: int | None
+    """None if not all of the log could be brought into the tree yet."""
+    moved: tuple[Path, ...]
+    refusal: OperatorError | None
+    """Why the server would refuse to start with these files; None if it starts."""
+    ensemble: EnsembleIdentity | None = None
+    """The renewed identity; None if the files are back with their own."""
+
+
+def undo(
+    data_dir: Path,
+    log_dir: Path,
+    settings: StorageSettings,
+    *,
+    effects_of: EffectsOf,
+    folder: Path | None = None,
+    before_replacing: Callable[[], None] = lambda: None,
+    renewal: Renewal | None = None,
+) -> Undone:
+    """Bring back what the last restore has put aside, or what is in `folder`, which a restore or
+    this function has made. OperatorError: nothing was changed. `before_replacing` is called while
+    the present files are in place."""
+    for one in (data_dir, log_dir):
+        if not one.is_dir():
+            raise OperatorError(
+                "there is no such directory", str(one), "specify the server's dataDir"
+            )
+    folders = Folders(data_dir, log_dir)
+    renewal = renewal or Renewal()
+    with locked(data_dir, log_dir):
+        take_back(folders)
+        take_new_names(log_dir)
+        name = _wanted(folders, folder)
+        before_replacing()
+        renewed = None
+        if _may_have_served(folders, name):
+            renewed = renewal.of_restore(identity.if_sound(data_dir / name), folders, 0)
+        ends = renewed is not None and not renewal.keep_sessions
+        with writing(data_dir):
+            exchange = partial(_exchange, folders, name, settings, renewed, ends_sessions=ends)
+            moved = _with_reserve(log_dir, exchange)
+    zxid, nodes, refusal = opened_once(data_dir, log_dir, settings, effects_of)
+    return Undone(log_dir / name, zxid, nodes, moved, refusal, renewed)
+
+
+def _may_have_served(folders: Folders, name: str) -> bool:
+    """Whether a client may have seen other data than the data in `name` since it was put aside."""
+    if identity.if_sound(folders.data).id or name != folders.sets(REPLACED, UNDONE)[0]:
+        return True
+    if not find_log(folders.log).exists():
+        return False
+    try:
+        with leaving_no_trace(), closing(LogReader(find_log(folders.log))) as log:
+            return log.first() is not None or log.last() != common_zxid(folders.log / name)
+    except (apsw.Error, OperatorError, UnicodeDecodeError):
+        return True
+
+
+def _wanted(folders: Folders, folder: Path | None) -> str:
+    """The name of the directories whose files come back. A restore that kept the log gave nothing
+    up: what it has put aside is passed over."""
+    replaced, undone = (
+        [name for name in folders.sets(kind) if find_log(folders.log / name).exists()]
+        for kind in (REPLACED, UNDONE)
+    )
+    known = ", ".join(str(folders.log / name) for name in (*replaced, *undone))
+    mend = (
+        f"specify one of these directories: {known}"
+        if known
+        else "only a restore with --replace can be undone"
+    )
+    if folder is None:
+        for name in folders.sets(REPLACED):
+            if name in replaced:
+                return name
+            if (folders.data / name / IDENTITY_NAME).exists():
+                what = "the last restore found no log to save, so it cannot be undone"
+                again = "run `zkd restore FILE CONFIG --replace` with the tree-N.db there"
+                older = f"; for older data, {mend}" if known else ""
+                raise OperatorError(what, str(folders.data / name), again + older)
+        raise OperatorError("there is no restore to undo", str(folders.log), mend)
+    beside = {one.resolve() for one in folders.all}
+    if folder.name not in (*replaced, *undone) or folder.resolve().parent not in beside:
+        raise OperatorError(
+            "this directory does not contain a log saved by a restore of this server",
+            str(folder),
+            mend,
+        )
+    return folder.name
+
+
+def _exchange(
+    folders: Folders,
+    name: str,
+    settings: StorageSettings,
+    renewed: EnsembleIdentity | None,
+    *,
+    ends_sessions: bool,
+) -> tuple[Path, ...]:
+    """Put the present files aside, and the files in `name` in their place. The directories that
+    hold the present ones then."""
+    there = [folder / name for folder in folders.all if (folder / name).is_dir()]
+    _keep_promise(folders.log, find_log(folders.log / name), settings)
+    back = [
+        Move(path, folder.parent / path.name, aside=False)
+        for folder in there
+        for path in sorted(folder.iterdir())
+        if path.name != ABOUT and (path.name != IDENTITY_NAME or renewed is None)
+    ]
+    old_identity, new_identity = identity_moves(folders.data, renewed)
+    present = [*files_of(folders.log), *files_of(folders.data), *old_identity]
+    common = common_zxid(folders.log / name)
+    if common is not None:
+        present += later_snapshots(folders.data, common)
+    present += [one.target for one in back if one.target.exists()]
+    aside = moves_aside(dict.fromkeys(present), folders.new_set(UNDONE))
+    order = folders.data / f"restore-{END_SESSIONS_NAME}"
+    try:
+        if ends_sessions and not (folders.data / name / END_SESSIONS_NAME).exists():
+            order_end_of_sessions(order)
+            back.append(Move(order, folders.data / END_SESSIONS_NAME, aside=False))
+        move(folders, [*aside, *new_identity, *back], common)
+    finally:
+        (folders.data / NEW_IDENTITY).unlink(missing_ok=True)
+        order.unlink(missing_ok=True)
+    (folders.data / name / IDENTITY_NAME).unlink(missing_ok=True)
+    for folder in there:
+        remove_empty(folder)
+    return folders_of(aside)
+
+
+def _keep_promise(log_dir: Path, path: Path, settings: StorageSettings) -> None:
+    """Write the epoch that this member has accepted since into the log that comes back: without it
+    the member could follow an older leader."""
+    claims, _ = read_mark(log_dir / MARK_NAME)
+    if claims is None or not claims.accepted_epoch:
+        return
+    try:
+        log = LogWriter(path, cache_bytes=settings.log_cache_bytes)
+    except (apsw.CorruptError, apsw.NotADBError, OperatorError):
+        return  # it was damaged before: the next start reports that
+    with closing(log):
+        if log.meta.accepted_epoch < claims.accepted_epoch:
+            log.set_epochs(claims.accepted_epoch, log.meta.current_epoch)
+
+
+def _with_reserve(log_dir: Path, action: Callable[[], tuple[Path, ...]]) -> tuple[Path, ...]:
+    """On a full disk, do it with the room of the reserve, which the server makes again."""
+    try:
+        return action()
+    except (OSError, apsw.Error) as error:
+        if not is_full(error):
+            raise
+    DiskReserve(log_dir, 0).release()
+    return action()

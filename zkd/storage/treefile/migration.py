@@ -1,0 +1,213 @@
+"""Migration of a tree from an earlier storage format, at server startup.
+
+    every row is copied into the next tree-N.db  ->  that is synced  ->  read back and compared
+    ->  one transaction of the log names it  ->  the old file is removed
+
+Before that transaction nothing has changed: a crash leaves a file that the next start removes, and
+earlier versions still open the directory. Checksums are copied as they are, so a damaged row stays
+known as damaged. A tree that cannot be copied, for want of room or because a page is unreadable, is
+gone on with as it is.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass
+from itertools import islice, zip_longest
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from zkd.base import failpoints
+from zkd.base.errors import OperatorError
+from zkd.base.system.files import open_descriptor, sync_file, sync_folder
+from zkd.storage import database, formats
+from zkd.storage.errors import inaccessible
+from zkd.storage.files import tree_path
+from zkd.storage.repair.agreement import MEND_TREE
+from zkd.storage.settings import StorageSettings
+from zkd.storage.treefile import schema
+from zkd.storage.treefile.generation import remove_tree
+from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.txnlog.log import LogWriter
+
+Progress = Callable[[int, int], None]
+"""Called with (steps done, all steps) after each slice; a znode takes two, writing and reading."""
+
+SLICE: Final = 1000
+CACHE_BYTES: Final = 32 << 20
+NODE_BYTES: Final = 400
+"""Room for a znode beside twice its path and data: its other columns, and what pages leave free."""
+
+TABLES: Final = {
+    "node": "parent, name, data, stat, acl, data_sum, stat_sum, acl_sum",
+    "ephemeral": "owner, path",
+    "special": "path, owner",
+    "session": "id, timeout, sum",
+}
+"""The columns of each table, the key first."""
+COPY: Final = (
+    f"INSERT INTO main.node({TABLES['node']}) SELECT {TABLES['node']} FROM old.node"
+    " WHERE (parent, name) {} (?, ?) ORDER BY parent, name LIMIT ?"
+)
+COPIED: Final = "SELECT parent, name FROM main.node WHERE rowid = last_insert_rowid()"
+
+
+@dataclass(frozen=True)
+class Migration:
+    """What has become of a tree of an earlier format."""
+
+    found: int
+    """Its format."""
+    nodes: int
+    seconds: float
+    refusal: OperatorError | None = None
+    """Why it stays as it is; None if it has the present format now."""
+
+
+def migrated(
+    log: LogWriter, tree: TreeWriter, settings: StorageSettings, progress: Progress | None
+) -> tuple[TreeWriter, Migration | None]:
+    """The server's tree in the present format, and what was done; `tree` itself if it has that
+    format, or cannot be copied. `tree` is the one that the log names, and has taken in nothing."""
+    found: Any = schema.read_meta(tree.db)["format"]
+    if found == formats.TREE:
+        return tree, None
+    began = time.monotonic()
+    path = tree_path(tree.path.parent, tree.generation + 1)
+    remove_tree(path)
+    try:
+        _require_room(tree, path)
+        _Copy(tree, path, settings.vfs, progress).run()
+    except (apsw.Error, OSError, OperatorError, UnicodeDecodeError) as error:
+        remove_tree(path)
+        refusal = _refusal(error, tree)
+        return tree, Migration(found, tree.node_count, time.monotonic() - began, refusal)
+    new = TreeWriter(path, settings)
+    try:
+        log.name_tree(new.generation)
+    except BaseException:
+        new.close()
+        raise
+    failpoints.hit("migration.switched")
+    tree.close()
+    remove_tree(tree.path)
+    return new, Migration(found, new.node_count, time.monotonic() - began)
+
+
+def _need(tree: TreeWriter) -> int:
+    """Bytes that the new file takes at most, but for large ACLs."""
+    pages: int = tree.db.pragma("page_count")
+    size: int = tree.db.pragma("page_size")
+    return min(pages * size * 5 // 4, 2 * tree.data_bytes + NODE_BYTES * tree.node_count)
+
+
+def _require_room(tree: TreeWriter, path: Path) -> None:
+    if shutil.disk_usage(path.parent).free < _need(tree):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(path))
+
+
+def _refusal(error: Exception, tree: TreeWriter) -> OperatorError:
+    """Why the tree keeps its format, and what to do."""
+    if isinstance(error, OperatorError):
+        return error
+    folder = tree.path.parent
+    if database.is_full(error):
+        need, free = (size >> 20 for size in (_need(tree), shutil.disk_usage(folder).free))
+        return OperatorError(
+            f"not enough space to migrate the tree to storage format {formats.TREE}: this takes "
+            f"up to {need + 1} MB in addition to the current file, and {free} MB is free",
+            str(folder),
+            "free disk space and restart the server; until then it keeps using the old format",
+        )
+    return inaccessible(tree.path, error) or OperatorError(
+        f"the tree cannot be written in storage format {formats.TREE}: {error}",
+        str(tree.path),
+        f"see `zkd check`; {MEND_TREE}",
+    )
+
+
+class _Copy:
+    """Writes and compares the new file."""
+
+    def __init__(self, tree: TreeWriter, path: Path, vfs: str, progress: Progress | None) -> None:
+        self.tree = tree
+        self.path = path
+        self.vfs = vfs
+        self.progress = progress
+        self.done = 0
+
+    def run(self) -> None:
+        """A whole, durable copy under its name; any error of SQLite or the system."""
+        self.path.touch(0o600)
+        self.path.chmod(self.tree.path.stat().st_mode & 0o777)
+        flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI
+        with closing(apsw.Connection(str(self.path), flags=flags, vfs=self.vfs or None)) as db:
+            for pragma in ("page_size = 4096", "journal_mode = OFF", "synchronous = OFF"):
+                db.execute(f"PRAGMA main.{pragma}")
+            db.pragma("cache_size", -CACHE_BYTES // 1024, schema="main")
+            schema.create_tree(db, self.tree.id, self.tree.generation + 1)
+            db.execute("ATTACH ? AS old", (self.tree.path.absolute().as_uri() + "?mode=ro",))
+            with db:
+                self._fill(db)
+        failpoints.hit("migration.written")
+        sync_file(self.path)
+        sync_folder(self.path.parent)
+        self._compare()
+        failpoints.hit("migration.proven")
+
+    def _step(self, nodes: int) -> None:
+        self.done += nodes
+        if self.progress is not None:
+            self.progress(self.done, 2 * self.tree.node_count)
+
+    def _fill(self, db: apsw.Connection) -> None:
+        place, beyond = ("", ""), ">="
+        while True:
+            db.execute(COPY.format(beyond), (*place, SLICE))
+            copied = db.changes()
+            self._step(copied)
+            if copied < SLICE:
+                break
+            last: Any = db.execute(COPIED).fetchone()
+            place, beyond = last, ">"
+        for table, columns in TABLES.items():
+            if table != "node":
+                db.execute(f"INSERT INTO main.{table} SELECT {columns} FROM old.{table}")
+        schema.put_tree_meta(db, self._meta())
+
+    def _meta(self) -> dict[str, int | str | bytes]:
+        """Return the old tree's meta values, except the keys that describe the file itself."""
+        own = ("format", "since", "generation")
+        return {k: v for k, v in schema.read_meta(self.tree.db).items() if k not in own}
+
+    def _compare(self) -> None:
+        """Read both files, the new one from the disk; OperatorError if they differ."""
+        drop_cached(self.path)
+        with closing(database.open_reader(self.path, CACHE_BYTES, self.vfs)) as new:
+            for table, columns in TABLES.items():
+                key = ", ".join(columns.split(", ")[:2])
+                rows = f"SELECT {columns} FROM {table} ORDER BY {key}"
+                pairs = zip_longest(self.tree.db.execute(rows), new.execute(rows))
+                while some := list(islice(pairs, SLICE)):
+                    if any(old != copy for old, copy in some):
+                        raise OperatorError(
+                            "the copy of the tree differs from the original",
+                            str(self.path),
+                            "check the disk",
+                        )
+                    if table == "node":
+                        self._step(len(some))
+
+
+def drop_cached(path: Path) -> None:
+    """Have a durable file read from the disk itself. Not while this process has it open
+    (database.py)."""
+    with open_descriptor(path, os.O_RDONLY) as fd:
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -1,0 +1,202 @@
+"""The rows of `node` in one flush: the fewest statements that bring them up to date.
+
+`count` and `size` are what the tree's meta says of its nodes (schema.py), kept up to date. The size
+of a row's former data costs a look-up. Nodes made since the last flush are inserted without one,
+unless their path was there before and was deleted in between.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import apsw
+
+from zkd.base.checksums import adler32
+from zkd.storage.database import VALUES_BYTES
+from zkd.storage.treefile.counters import TopCounters
+from zkd.storage.treefile.schema import PUT_NODE
+from zkd.storage.treefile.sums import stat_sum, sum_of
+from zkd.tree.effects import ACL, CREATED, DELETED, STAT, Effect
+
+OLD: Final = (
+    "WITH k(p, n, count, size) AS (VALUES {})"
+    " SELECT total(count), total(size - ifnull(length(data), 0))"
+    " FROM k CROSS JOIN node ON parent = p AND name = n"
+)
+"""Adds up two numbers that are given for each of these nodes, if it has a row; the second one less
+the bytes of its data."""
+ROWS_AT_ONCE: Final = 32
+"""The most new nodes that one statement inserts; that takes three quarters of the time."""
+MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]
+PUT: Final = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
+CHILDREN: Final = "FROM node WHERE parent = ? AND name IN "
+COUNT_CHILDREN: Final = "SELECT count(*), total(length(name) + ifnull(length(data), 0)) " + CHILDREN
+DELETE_CHILDREN: Final = "DELETE " + CHILDREN
+SET_DATA: Final = (
+    "UPDATE node SET data = ?, data_sum = ?, stat = ?, stat_sum = ? WHERE parent = ? AND name = ?"
+)
+SET_ACL: Final = (
+    "UPDATE node SET stat = ?, stat_sum = ?, acl = ?, acl_sum = ? WHERE parent = ? AND name = ?"
+)
+SET_STAT: Final = "UPDATE node SET stat = ?, stat_sum = ? WHERE parent = ? AND name = ?"
+
+Values = list[tuple[Any, ...]]
+
+
+class NodeRows:
+    """Writes net changes of nodes within the flush's transaction."""
+
+    def __init__(self, db: apsw.Connection, counters: TopCounters) -> None:
+        self.db = db
+        self.counters = counters
+        self.count = 0
+        self.size = 0
+
+    def write(self, chunk: list[Effect], since: int) -> None:
+        """A few changes; `since`: the zxid of the tree on disk."""
+        if len(chunk) > 1 and _values_bytes(chunk) > VALUES_BYTES:
+            self.write(chunk[: len(chunk) // 2], since)
+            self.write(chunk[len(chunk) // 2 :], since)
+            return
+        counters = self.counters
+        floor = counters.floor
+        newest = since.to_bytes(8, "big")
+        stats: Values = []
+        acls: Values = []
+        fresh: list[Effect] = []
+        rest: list[Effect] = []
+        deleted: dict[str, list[str]] = {}
+        for entry in chunk:
+            kind: int = entry[0]
+            path: str = entry[1]
+            if kind == DELETED:
+                counters.drop(path)
+                parent, _, name = path.rpartition("/")
+                deleted.setdefault(parent, []).append(name)
+                continue
+            raw: bytes = entry[2]
+            if raw[36:40] > floor:
+                counters.note(path, raw[36:40])
+            if kind == STAT:
+                parent, _, name = path.rpartition("/")
+                stats.append((raw, stat_sum(path, raw), parent, name))
+            elif kind == ACL:
+                parent, _, name = path.rpartition("/")
+                acl = entry[3]
+                acls.append((raw, stat_sum(path, raw), acl, sum_of(acl), parent, name))
+            elif kind == CREATED and raw[:8] > newest:
+                fresh.append(entry)
+            else:
+                rest.append(entry)
+        many = self.db.executemany
+        if stats:
+            many(SET_STAT, stats)
+        if acls:
+            many(SET_ACL, acls)
+        if fresh:
+            rest += self._insert(fresh)
+        if rest:
+            self._replace(rest)
+        for parent, names in deleted.items():
+            self._delete(parent, names)
+
+    def _delete(self, parent: str, names: list[str]) -> None:
+        """Remove the rows of some children. A child that was also created since the last flush has
+        no row."""
+        among, values = f"({','.join('?' * len(names))})", [parent, *names]
+        found: Any = self.db.execute(COUNT_CHILDREN + among, values).fetchone()
+        count: int = found[0]
+        if count:
+            self.db.execute(DELETE_CHILDREN + among, values)
+            self.count -= count
+            self.size -= count * (len(parent) + 1) + int(found[1])
+
+    def _insert(self, fresh: list[Effect]) -> list[Effect]:
+        """Write new nodes; those whose path has a row already are left, and returned."""
+        left: list[Effect] = []
+        for at in range(0, len(fresh), ROWS_AT_ONCE):
+            some = fresh[at : at + ROWS_AT_ONCE]
+            values: list[Any] = []
+            for entry in some:
+                values.extend(_row(entry))
+            try:
+                self.db.execute(PUT_NODE + MORE_VALUES * (len(some) - 1), values)
+            except apsw.ConstraintError:  # none of them was written
+                left += [some[place] for place in self._insert_each([_row(one) for one in some])]
+        self.count += len(fresh) - len(left)
+        self.size += _size(fresh) - _size(left)
+        return left
+
+    def _insert_each(self, rows: Values) -> list[int]:
+        """Write rows one by one; the places of those whose path has a row already."""
+        left: list[int] = []
+        at = 0
+        while at < len(rows):
+            before = self.db.total_changes()
+            try:
+                self.db.executemany(PUT_NODE, rows[at:] if at else rows)
+                at = len(rows)
+            except apsw.ConstraintError:
+                at += self.db.total_changes() - before
+                left.append(at)
+                at += 1
+        return left
+
+    def _replace(self, entries: list[Effect]) -> None:
+        """Write changes for which it must be known how many bytes of data there were."""
+        puts: Values = []
+        data_sets: Values = []
+        if_there: list[str | int] = []
+        for entry in entries:
+            kind: int = entry[0]
+            path: str = entry[1]
+            slash = path.rfind("/")
+            parent, name = path[:slash], path[slash + 1 :]
+            count, size = -1, -len(path)
+            if kind == CREATED:
+                puts.append(_row(entry))
+                self.count += 1
+                self.size += _size([entry])
+            else:
+                raw, data = entry[2], entry[3]
+                data_sets.append((data, sum_of(data), raw, stat_sum(path, raw), parent, name))
+                count, size = 0, 0 if data is None else len(data)
+            if_there += (parent, name, count, size)
+        rows = ",".join(["(?,?,?,?)"] * len(entries))
+        found: Any = self.db.execute(OLD.format(rows), if_there).fetchone()
+        self.count += int(found[0])
+        self.size += int(found[1])
+        if puts:
+            self.db.executemany(PUT, puts)
+        if data_sets:
+            self.db.executemany(SET_DATA, data_sets)
+
+
+def _values_bytes(chunk: list[Effect]) -> int:
+    """The length of the paths, stats, data and ACLs."""
+    size = 0
+    for entry in chunk:
+        for value in entry:
+            if isinstance(value, (bytes, str)):
+                size += len(value)
+    return size
+
+
+def _size(created: list[Effect]) -> int:
+    """The characters of the paths and the bytes of the data."""
+    size = 0
+    for entry in created:
+        path: str = entry[1]
+        data: bytes | None = entry[3]
+        size += len(path) + (0 if data is None else len(data))
+    return size
+
+
+def _row(entry: Effect) -> tuple[Any, ...]:
+    """The values of PUT_NODE for a CREATED effect; the sums are written out, for speed."""
+    path: str = entry[1]
+    raw, data, acl = entry[2], entry[3], entry[4]
+    parent, _, name = path.rpartition("/")
+    summed = adler32(raw, adler32(path.encode()))
+    data_sum = None if data is None else adler32(data)
+    return parent, name, data, raw, acl, data_sum, summed, None if acl is None else adler32(acl)

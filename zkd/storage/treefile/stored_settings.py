@@ -1,0 +1,114 @@
+"""Server settings that are stored in the tree's meta table, for commands given only dataDir.
+
+    log_dir       dataLogDir, if that is another directory
+    data_dir      with log_dir: the dataDir to which that log belongs; a copy has no claim to it
+    member        1 for a server of an ensemble: the end of its log may not be committed yet
+    emulate_353   see `settle_owners`
+
+An earlier version ignores these rows, and files that it wrote lack them.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from zkd.storage import database
+from zkd.storage.errors import DiskFull
+from zkd.storage.files import TREE_FILE, TREES, find_log, is_locked, tree_path
+from zkd.storage.settings import StorageSettings
+from zkd.storage.treefile.schema import put_meta, read_meta
+from zkd.tree import ephemeral
+from zkd.tree.settings import TreeSettings
+
+_EMULATED: Final = "emulate_353"
+
+
+def store(db: apsw.Connection, data_dir: Path, log_dir: Path, settings: StorageSettings) -> None:
+    """Write the settings that differ from the stored ones. `db`: a tree with no other writer."""
+    settle_owners(db, settings.tree)
+    folder = log_dir.resolve()
+    is_apart = folder != data_dir.resolve()
+    wanted: dict[str, int | str | bytes] = {
+        "log_dir": str(folder) if is_apart else "",
+        "data_dir": str(data_dir.resolve()) if is_apart else "",
+        "member": int(not settings.commit_on_append),
+    }
+    stored = read_meta(db)
+    if any(stored.get(key, type(value)()) != value for key, value in wanted.items()):
+        with db:
+            put_meta(db, wanted)
+
+
+def is_member(db: apsw.Connection) -> bool:
+    """Whether the tree belongs to an ensemble member."""
+    return read_meta(db).get("member") == 1
+
+
+def log_dir_of(data_dir: Path) -> Path:
+    """The directory of the log that belongs to the tree in `data_dir`: this one, if it has a log or
+    nothing says where another one is, or if `data_dir` is a copy of the log's own dataDir."""
+    if find_log(data_dir).exists() or not data_dir.is_dir():
+        return data_dir
+    found = [int(match[1]) for path in data_dir.iterdir() if (match := TREE_FILE.match(path.name))]
+    if not found:
+        return data_dir
+    try:
+        with closing(database.open_reader(tree_path(data_dir, max(found)), 1 << 16)) as db:
+            meta = read_meta(db)
+    except (apsw.Error, UnicodeDecodeError) as error:
+        if database.is_full(error):
+            raise DiskFull(str(data_dir)) from error
+        return data_dir  # damaged: `zkd check` says so
+    stored = meta.get("log_dir")
+    folder = Path(stored) if stored and isinstance(stored, str) else data_dir
+    if not find_log(folder).exists() or _is_copy(data_dir, meta.get("data_dir"), folder):
+        return data_dir
+    return folder
+
+
+def has_foreign_log(db: apsw.Connection, data_dir: Path, log_dir: Path) -> bool:
+    """Whether the tree is a copy, and `log_dir` has the log of its original."""
+    meta = read_meta(db)
+    is_named = meta.get("log_dir") == str(log_dir.resolve())
+    return is_named and _is_copy(data_dir, meta.get("data_dir"), log_dir)
+
+
+def _is_copy(data_dir: Path, original: object, log_dir: Path) -> bool:
+    """Whether the log in `log_dir` belongs to another directory that still has a tree. A tree of an
+    earlier release does not name its directory; then only a running server's locks show it."""
+    if original and isinstance(original, str):
+        return any(Path(original).glob(TREES)) and not data_dir.samefile(original)
+    try:
+        return is_locked(log_dir) and not is_locked(data_dir)
+    except PermissionError:
+        return False
+
+
+def settle_owners(db: apsw.Connection, settings: TreeSettings) -> None:
+    """Move znodes with negative owners to the table that the settings select, in one transaction.
+
+    `ephemeral` has the znodes of sessions, `special` the containers and TTL znodes. What a negative
+    owner is depends on `emulate353TTLNodes`, and in files of earlier versions on
+    `extendedTypesEnabled`. The row `emulate_353` says by which value the tables were written. A
+    server that has another value, or finds no such row, moves the znodes."""
+    emulated = int(settings.emulate_353 and settings.extended_types_enabled)
+    if read_meta(db).get(_EMULATED) == emulated:
+        return
+    with db:
+        find = "SELECT owner, path FROM special WHERE owner <> ?"
+        rows: list[Any] = db.execute(find, (ephemeral.CONTAINER_OWNER,)).fetchall()
+        for owner, path in rows:
+            if ephemeral.kind(owner, settings) == ephemeral.NORMAL:
+                db.execute("DELETE FROM special WHERE path = ?", (path,))
+                db.execute("INSERT OR REPLACE INTO ephemeral VALUES(?, ?)", (owner, path))
+        find = "SELECT owner, path FROM ephemeral WHERE owner < 0"
+        rows = list(db.execute(find))
+        for owner, path in rows:
+            if ephemeral.kind(owner, settings) != ephemeral.NORMAL:
+                db.execute("DELETE FROM ephemeral WHERE owner = ? AND path = ?", (owner, path))
+                db.execute("INSERT OR REPLACE INTO special VALUES(?, ?)", (path, owner))
+        put_meta(db, {_EMULATED: emulated})

@@ -1,0 +1,1 @@
+"""The transaction log's SQLite file, transactions.db."""

@@ -1,0 +1,319 @@
+"""Reads the event file of a server: its notable events, each with one line of plain English.
+
+zkd/telemetry/logs/event_feed.py chooses the events, and zkd/telemetry/logs/event_file.py writes the
+file.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from zkd.base.errors import BAD_JSON
+from zkd.base.escape import printable
+from zkd.base.jute.names import op_name
+from zkd.telemetry.logs.event_feed import COUNTED, KINDS
+from zkd.telemetry.logs.event_file import FILE_NAME
+from zkd.telemetry.status.clocks import STEP_MS
+
+STORM_GAP_MS: Final = 5000
+"""Repetitions of an event that are at most this far apart become one counted event."""
+STORM_MS_MAX: Final = 300_000
+"""A storm that lasts longer is shown as several events."""
+TIME_MS_MAX: Final = 253_402_000_000_000
+"""Shortly before the year 10000. A later time marks a damaged entry."""
+END_BYTES: Final = 64 << 10
+"""How much of the event file `latest_events` reads."""
+
+_TEXTS: Final = {
+    "server.ready": "started{on_ports}",
+    "server.stopping": "received a shutdown request",
+    "server.stopped": "stopped",
+    "server.begins_anew": "restarting its processes: {reason}",
+    "process.died": "the {name} process exited unexpectedly (status {status})",
+    "process.failed": "error in the {process} process: {error}",
+    "process.killed": "the {name} process was killed: {reason}",
+    "process.not_started": "the {name} process cannot be started: {reason}",
+    "process.refused": "the {process} process cannot start: {what}",
+    "process.restarted": "the {name} process has recovered",
+    "process.silent": "the {name} process has not responded for {limit_s} s",
+    "election.finished": "{role} in epoch {epoch}, leader is server {leader}, "
+    "after {ms} ms without service (cause: {reason})",
+    "role.ended": "stopped {role}: {reason}",
+    "leader.move": "transferring leadership to server {to}",
+    "leader.silent": "has not heard leader {leader} for {ms} ms",
+    "leader.move_refused": "kept the leadership: {reason}",
+    "member.joined": "server {sid} joined this leader",
+    "member.left": "server {sid} is gone or has left this leader",
+    "member.cannot_follow": "cannot follow the leader: {reason}",
+    "member.other_ensemble": "server {sid} belongs to ensemble {theirs}, this server to {ours}",
+    "member.waits": "waits: {reason}",
+    "member.data_put_aside": "saved its data in {kept} before replacing it: {reason}",
+    "member.diverged": "its tree differs from the ensemble's; details in {kept}",
+    "member.divergence_over": "its tree matches the ensemble's again",
+    "member.halted": "restarting as a member: {reason}",
+    "member.must_synchronise": "needs a snapshot from the leader: {reason}",
+    "member.read_only": "cut off from the ensemble; serving reads only",
+    "member.slow_sync": "catching up took {seconds} s of the {limit_s} s that initLimit allows",
+    "member.without_vote": "is not in configuration {version} and has no vote",
+    "member.data_replaced": "replacing its data (up to {before}) with the leader's snapshot",
+    "election.duplicate_id": "two servers have the ID {sid}",
+    "quorum.learner_lags": "server {learner} lags by {proposals} transactions, {waiting_ms} ms",
+    "quorum.learner_keeps_up": "server {learner} has caught up",
+    "config.activated": "using ensemble configuration {version}",
+    "reconfig.committed": "reconfiguration committed at {zxid}, leader is server {leader}",
+    "reconfig.refused": "reconfiguration refused: {reason}",
+    "reload.done": "reloaded its configuration; changed keys: [{changed}]",
+    "reload.needs_restart": "changed keys require a restart: {keys}",
+    "reload.refused": "kept its old configuration: {what}",
+    "session.expired": "session {session} expired",
+    "clients.shed": "closed {closed} connections for zkd shed",
+    "files.low": (
+        "the {process} process has {open} of {limit} files open and is refusing connections"
+    ),
+    "files.enough": "the {process} process is accepting connections again",
+    "loop.stalled": "the {process} process stalled for {ms} ms",
+    "log.slow_commit": "an fsync of the log took {ms} ms",
+    "request.slow": "{op} {path} from {client} took {ms} ms",
+    "disk.low": "the disk of {folder} is nearly full: {free} bytes are free",
+    "disk.enough": "the disk of {folder} has free space again",
+    "log.full": "the disk is full and writes are refused: {reason}",
+    "log.accepting": "the disk has free space and writes are accepted again",
+    "storage.away": "the storage process cannot be restarted and writes are refused",
+    "storage.files_lost": "data files were removed or moved: {files}",
+    "storage.files_saved": "the removed data files were recreated",
+    "storage.files_not_saved": "the removed data files could not be recreated",
+    "storage.migrated": "converted its tree from format {old} to {new}",
+    "tree.damaged": "damaged data: {what}",
+    "restore.begins": "started restoring {snapshot}",
+    "restore.done": "finished the restore at {zxid}",
+    "restore.failed": "the restore failed: {what}",
+    "restore.taken_back": "rolled back an interrupted restore",
+    "snapshot.received": "received a snapshot at {zxid} from {peer} in {seconds} s",
+    "snapshot.sent": "sent a snapshot at {zxid} to {peer} in {seconds} s",
+    "snapshot.failed": "a snapshot failed: {what}",
+}
+_STORM_TEXTS: Final = {
+    "session.expired": "{count} sessions expired within {span} s, the first was {session}",
+    "loop.stalled": "{count} stalls within {span} s, the longest {ms} ms ({process} process)",
+    "log.slow_commit": "{count} slow fsyncs within {span} s, the slowest {ms} ms",
+    "request.slow": "{count} slow requests within {span} s, the slowest {ms} ms: {op} {path}",
+}
+_WITHOUT_PATHS: Final = {
+    "request.slow": "a slow request: {op} took {ms} ms",
+    "tree.damaged": "damaged data; the server's log says where",
+}
+"""The events whose text names a znode, each with a text that does not."""
+_STORMS_WITHOUT_PATHS: Final = {
+    "request.slow": "{count} slow requests within {span} s, the slowest {ms} ms: {op}",
+}
+_LOST: Final = (
+    (re.compile(r"\[Errno (32|103|104)\] .*|the (peer|leader) has closed the connection|closed"),
+     "is gone or has closed the connection"),
+    (re.compile(r"\[Errno (101|110|112|113)\] .*"), "is gone or cannot be reached"),
+)  # fmt: skip
+"""The reasons for which a learner's connection ends, and what each says about the other server."""
+_UNCLEAN: Final = (
+    "; the previous run did not shut down gracefully (killed, or the machine went down)"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """One notable event of a server, or a storm of `count` equal events."""
+
+    time_ms: int
+    """Unix time of the event, or of the first event of a storm."""
+    kind: str
+    """server, process, election, member, lag, config, expiry, clients, stall, fsync, request, disk,
+    restore or snapshot. It is `other` for an event that only a later release knows."""
+    severity: str
+    """info, warning or error."""
+    text: str
+    """One line without unprintable characters."""
+    fields: Mapping[str, Any]
+    """JSON values, not escaped. A storm has those of its slowest event, or else of its first."""
+    event: str = ""
+    """The dotted name, such as `election.finished`."""
+    server: str = ""
+    process: str = ""
+    count: int = 1
+    until_ms: int = 0
+    """Unix time of the last event of a storm; `time_ms` for a single event."""
+    misdated: bool = False
+    """Whether the event is dated after the present time of its server. See `judged`."""
+
+
+def judged(event: Event, now_ms: int) -> Event:
+    """The event with `misdated` set by its server's present time."""
+    return replace(event, misdated=event.time_ms - now_ms >= STEP_MS)
+
+
+def place_in_time(event: Event) -> tuple[bool, int]:
+    """The sort key of a timeline. Misdated events come first, so they do not hide the latest."""
+    return not event.misdated, event.time_ms
+
+
+def read_events(data_dir: Path) -> list[Event]:
+    """The events of a running or stopped server, the oldest first.
+
+    A directory without an event file has no events. Raises OSError if the file cannot be read.
+    """
+    try:
+        with (data_dir / FILE_NAME).open("rb") as lines:
+            return _events_in(lines)
+    except FileNotFoundError:
+        return []
+
+
+def latest_events(data_dir: Path) -> tuple[list[Event], list[Event]]:
+    """The events at the end of the event file without the slow requests, and the slow requests with
+    up to two events for each second. Both lists are empty if the file cannot be read."""
+    end = b""
+    with suppress(OSError):
+        if (path := data_dir / FILE_NAME).is_file():
+            with path.open("rb") as file:
+                file.seek(max(0, file.seek(0, os.SEEK_END) - END_BYTES))
+                end = file.read()
+    slow = [one for one in parse_events(end, joined=False) if one.kind == "request"]
+    return [one for one in parse_events(end) if one.kind != "request"], slow
+
+
+def text_without_paths(event: Event) -> str:
+    """The text of an event for a reader from whom ACLs may hide znodes."""
+    if event.event not in _WITHOUT_PATHS:
+        return event.text
+    try:
+        return _filled(event, _WITHOUT_PATHS, _STORMS_WITHOUT_PATHS)
+    except KeyError:
+        return event.event
+
+
+def parse_events(
+    content: bytes, since_ms: int = 0, until_ms: int | None = None, *, joined: bool = True
+) -> list[Event]:
+    """The events in the bytes of an event file, the oldest first. Damaged lines are skipped.
+
+    Without `joined`, a storm stays as it was written: up to two events for each second.
+    """
+    return _events_in(io.BytesIO(content), since_ms, until_ms, joined=joined)
+
+
+def _events_in(
+    lines: Iterable[bytes], since_ms: int = 0, until_ms: int | None = None, *, joined: bool = True
+) -> list[Event]:
+    entries = _mark_unclean_starts(filter(None, map(_entry, lines)))
+    wanted = (
+        one
+        for one in entries
+        if one.until_ms >= since_ms and (until_ms is None or one.time_ms <= until_ms)
+    )
+    events = sorted(_join_storms(wanted) if joined else wanted, key=lambda one: one.time_ms)
+    return [replace(one, text=_text(one)) for one in events]
+
+
+def _entry(line: bytes) -> Event | None:
+    try:
+        raw = json.loads(line)
+        time_ms, name, fields = int(raw["time_ms"]), str(raw["event"]), dict(raw["fields"])
+        until_ms, count = int(raw.get("until_ms", time_ms)), int(raw.get("count", 1))
+        severity = raw["level"] if raw["level"] in ("info", "warning") else "error"
+        origin = str(raw["server"]), str(raw["process"])
+    except BAD_JSON:
+        return None
+    in_range = 0 <= time_ms < TIME_MS_MAX and until_ms < TIME_MS_MAX
+    if not in_range or not isinstance(fields.get("ms", 0), int | float):
+        return None
+    kind = KINDS.get(name, "other")
+    return Event(time_ms, kind, severity, "", fields, name, *origin, count, max(time_ms, until_ms))
+
+
+def _mark_unclean_starts(entries: Iterable[Event]) -> Iterator[Event]:
+    """Add the field `unclean` to each start that follows a start without a stop between them."""
+    running = False
+    for one in entries:
+        if one.event == "server.ready" and running:
+            yield replace(one, severity="warning", fields={**one.fields, "unclean": True})
+        else:
+            yield one
+        running = one.event == "server.ready" or (running and one.event != "server.stopped")
+
+
+def _join_storms(entries: Iterable[Event]) -> list[Event]:
+    """Join entries in the order of the file, so that only the storms stay in memory. Entries of
+    different processes can be slightly out of order."""
+    joined: list[Event] = []
+    places: dict[str, int] = {}
+    for one in entries:
+        storm = joined[places[one.event]] if one.event in places else None
+        if (
+            storm is None
+            or max(one.time_ms - storm.until_ms, storm.time_ms - one.until_ms) > STORM_GAP_MS
+            or one.time_ms - storm.time_ms > STORM_MS_MAX
+        ):
+            if one.event in COUNTED:
+                places[one.event] = len(joined)
+            joined.append(one)
+            continue
+        slowest = max(storm, one, key=lambda event: event.fields.get("ms", 0))
+        joined[places[one.event]] = replace(
+            slowest,
+            time_ms=min(storm.time_ms, one.time_ms),
+            until_ms=max(storm.until_ms, one.until_ms),
+            count=storm.count + one.count,
+        )
+    return joined
+
+
+def _on_ports(fields: Mapping[str, Any]) -> str:
+    """The client ports of a start. Releases before 0.4.0 did not record the TLS port."""
+    ports = (fields.get("port", -1), ""), (fields.get("secure_port", -1), " (TLS)")
+    named = " and ".join(f"port {port}{kind}" for port, kind in ports if port != -1)
+    return named and f" on {named}"
+
+
+def _cause(fields: Mapping[str, Any], prefix: str) -> str:
+    """Why a role ended. The error of a connection becomes a statement about its other end, which
+    for an observer need not be the leader. `prefix` selects the fields of that role."""
+    reason, role = str(fields["reason"]), fields.get(f"{prefix}role")
+    leader = fields.get(f"{prefix}leader")
+    other = (
+        f"server {leader}"
+        if role == "following" and leader is not None
+        else "the server that fed it"
+    )
+    return next((f"{other} {text}" for form, text in _LOST if form.fullmatch(reason)), reason)
+
+
+def _filled(one: Event, texts: Mapping[str, str], storm_texts: Mapping[str, str]) -> str:
+    """The text of an event by these tables. Raises KeyError for an unknown event or field."""
+    span = f"{max(0.1, (one.until_ms - one.time_ms) / 1000):.1f}"
+    values = {"process": one.process, **one.fields, "count": one.count, "span": span}
+    values["on_ports"] = _on_ports(one.fields)
+    if one.event == "request.slow":
+        values["op"] = op_name(str(one.fields["op"]))
+    elif one.event in ("role.ended", "election.finished"):
+        values["reason"] = _cause(one.fields, "" if one.event == "role.ended" else "former_")
+    if one.count > 1 and one.event in storm_texts:
+        return printable(storm_texts[one.event].format_map(values))
+    return printable(texts[one.event].format_map(values)) + _more(one)
+
+
+def _more(one: Event) -> str:
+    return f" (and {one.count - 1} more like this)" if one.count > 1 else ""
+
+
+def _text(one: Event) -> str:
+    try:
+        text = _filled(one, _TEXTS, _STORM_TEXTS)
+    except KeyError:  # an event or a field of another release
+        pairs = (f"{key}={value}" for key, value in one.fields.items())
+        text = printable(" ".join([one.event, *pairs])) + _more(one)
+    return text + (_UNCLEAN if one.fields.get("unclean") else "")

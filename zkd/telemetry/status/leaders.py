@@ -1,0 +1,168 @@
+"""The leaders of well-known applications, recognized by the paths and the data of their znodes.
+
+A rule names only the last parts of a path, so it applies below any chroot. A path alone never
+suffices: the data must be in the application's format. The caller supplies the `Tree`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, Protocol
+
+from zkd.telemetry.status import leader_names as names
+from zkd.telemetry.status.locks import QUEUE, SINGLE, Contender, Lock, Znode, in_order
+
+DATA_MAX: Final = 4096
+"""A znode with more bytes of data names no member."""
+MEMBER_MAX: Final = 200
+"""Characters that are kept of a member's name."""
+VOTES_MAX: Final = 1000
+"""The most candidates of one election whose data is read."""
+
+
+class Tree(Protocol):
+    """The znodes that the caller may read."""
+
+    def read(self, paths: Sequence[str]) -> Mapping[str, tuple[Znode, bytes]]:
+        """The readable znodes among these, each with its data. Data may be cut after
+        `DATA_MAX + 1` bytes."""
+
+    def children(self, path: str) -> Sequence[Znode]:
+        """The children of a znode, at least the ephemeral ones; none if it cannot be read."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """The znodes of one kind of leader. Both paths begin at the application's root, and a part in
+    braces stands for any name."""
+
+    role: str
+    holder: str
+    """The leader's ephemeral znode; empty if the first candidate leads."""
+    named_by_data: Callable[[bytes], str]
+    """The member in the data of the leader's znode."""
+    candidates: str = ""
+    """The parent of the candidates' ephemeral znodes; empty if the candidates create none."""
+    named_by_name: Callable[[str], str] = str
+    """The member in the name of a candidate's znode."""
+    ordered: bool = False
+    """Whether the candidates lead in the order of their sequence numbers. Otherwise they race."""
+    proof: Callable[[bytes], bool] | None = None
+    """A test for the data of the leader's znode among the candidates, if `holder` has no format."""
+
+
+RULES: Final = (
+    Rule("Kafka controller", "controller", names.kafka_controller,
+         "brokers/ids", names.kafka_broker),
+    Rule("Solr overseer", "overseer_elect/leader", names.solr_overseer,
+         "overseer_elect/election", names.solr_candidate, ordered=True),
+    Rule("Solr shard leader", "{collection}/leaders/{shard}/leader", names.solr_shard_leader,
+         "{collection}/leader_elect/{shard}/election", names.solr_candidate, ordered=True),
+    Rule("HBase active master", "master", names.hbase_master,
+         "backup-masters", names.hbase_server),
+    Rule("BookKeeper auditor", "", names.bookkeeper_vote,
+         "underreplication/auditorelection", ordered=True),
+    Rule("Helix controller", "CONTROLLER/LEADER", names.helix_controller),
+    Rule("Hadoop active NameNode", "ActiveStandbyElectorLock", names.hadoop_namenode),
+    Rule("Patroni leader", "leader", names.patroni_leader,
+         "members", proof=names.is_patroni_member),
+)  # fmt: skip
+_LAST_NAMES: Final = frozenset(rule.holder.rpartition("/")[2] for rule in RULES if rule.holder)
+
+
+def may_lead(path: str) -> bool:
+    """Whether an ephemeral znode has the name of a leader's znode."""
+    return path.rpartition("/")[2] in _LAST_NAMES
+
+
+def leader_at(path: str, tree: Tree) -> Lock | None:
+    """The leadership whose znode or whose queue of candidates is at `path`, if a rule knows it."""
+    for rule in RULES:
+        for pattern in (rule.holder, rule.candidates if rule.ordered else ""):
+            if places := _places(rule, pattern, path):
+                find = _by_holder if rule.holder else _by_votes
+                if lock := find(rule, path, *places, tree):
+                    return lock
+    return None
+
+
+def beside(lock: Lock, leaders: Container[str]) -> Lock | None:
+    """An ordinary lock as it is listed with these leaders. Their queues are marked with `part_of`.
+    Their other candidates only look like locks, and give None."""
+    for rule in RULES:
+        for one in (lock.path, lock.path.rpartition("/")[0]):
+            if (places := _places(rule, rule.candidates, one)) and places[0] in leaders:
+                is_queue = rule.ordered and one == lock.path
+                return replace(lock, part_of=places[0]) if is_queue else None
+    return lock
+
+
+def _places(rule: Rule, pattern: str, path: str) -> tuple[str, str] | None:
+    """The paths of a rule's holder and candidates, if `path` ends with `pattern`."""
+    if not pattern or not path.endswith(pattern.rpartition("/")[2]):
+        return None
+    wanted = pattern.split("/")
+    root, *parts = path.rsplit("/", len(wanted))
+    if len(parts) != len(wanted):
+        return None
+    given = dict(zip(wanted, parts, strict=True))
+    if any(name != part and not name.startswith("{") for name, part in given.items()):
+        return None
+    holder, candidates = (
+        one and "/".join([root, *(given.get(name, name) for name in one.split("/"))])
+        for one in (rule.holder, rule.candidates)
+    )
+    return holder, candidates
+
+
+def _by_holder(rule: Rule, path: str, holder: str, parent: str, tree: Tree) -> Lock | None:
+    """The leadership of a member that has written its name into the znode `holder`."""
+    znode, data = tree.read([holder]).get(holder, (None, b""))
+    leader = _member(rule, data)
+    if znode is None or not znode.owner or not leader:
+        return None
+    candidates = list(_candidates(rule, parent, tree)) if parent else []
+    own = [one for one in candidates if f"{leader} on ".startswith(f"{one.member} on ")]
+    if rule.proof:
+        found = tree.read([one.path for one in own[:1]]).values()
+        if not any(len(data) <= DATA_MAX and rule.proof(data) for _, data in found):
+            return None
+    excluded = set(own)
+    waiters = tuple(one for one in candidates if one not in excluded)
+    if path == holder:
+        holds, recipe = _contender(holder, znode, leader), SINGLE
+    elif own and own[0] == candidates[0]:
+        holds, recipe = replace(own[0], member=leader), QUEUE
+    else:
+        return None
+    return Lock(path, recipe, (holds,), waiters, rule.role, rule.ordered)
+
+
+def _candidates(rule: Rule, parent: str, tree: Tree) -> Iterator[Contender]:
+    children = [one for one in tree.children(parent) if one.owner]
+    by_age = sorted(children, key=lambda one: (one.created_ms, one.name))
+    for one in in_order(children) if rule.ordered else by_age:
+        if member := rule.named_by_name(one.name):
+            yield _contender(f"{parent}/{one.name}", one, member)
+
+
+def _by_votes(rule: Rule, path: str, _: str, parent: str, tree: Tree) -> Lock | None:
+    """The leadership of the first of the candidates, each of which has its name in its data."""
+    queue = {f"{parent}/{one.name}": one for one in in_order(tree.children(parent))}
+    votes = tree.read(list(queue)[:VOTES_MAX])
+    contenders = [
+        _contender(place, one, _member(rule, votes[place][1]) if place in votes else "")
+        for place, one in queue.items()
+    ]
+    if not contenders or not contenders[0].member:
+        return None
+    return Lock(path, QUEUE, tuple(contenders[:1]), tuple(contenders[1:]), rule.role)
+
+
+def _member(rule: Rule, data: bytes) -> str:
+    return rule.named_by_data(data)[:MEMBER_MAX] if len(data) <= DATA_MAX else ""
+
+
+def _contender(path: str, znode: Znode, member: str) -> Contender:
+    return Contender(path, znode.owner, znode.created_ms, "exclusive", member[:MEMBER_MAX])

@@ -1,0 +1,378 @@
+"""The rules that detect problems in a server and its ensemble. Pure.
+
+`zkd status`, `zkd top`, `zkd doctor` and the console all use these rules. Each of them passes the
+symptoms that it can read, and a rule whose reading is missing reports nothing. The thresholds are
+the same as in conf/alerts.yaml and conf/objectives.yaml, but they apply without a delay.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.base.units import duration, size
+from zkd.telemetry.status.answers import OLD_READS, STALE
+from zkd.telemetry.status.clocks import describe_clock
+from zkd.telemetry.status.contacts import contacts_in
+from zkd.telemetry.status.health import LAG_MAX
+
+if TYPE_CHECKING:
+    from zkd.telemetry.status.answers import Gathered
+    from zkd.telemetry.status.events import Event
+
+CRITICAL: Final = "critical"
+WARNING: Final = "warning"
+DISK_LOW_BYTES: Final = 1 << 30
+DISK_FULL_SOON_S: Final = 4 * 3600
+TREND_AFTER_S: Final = 900
+"""Before this uptime, the use of the disk shows the effects of the start, and no trend."""
+CERTIFICATE_S: Final = 14 * 86400
+BACKUP_OLD_S: Final = 26 * 3600
+FILES_SHARE: Final = 0.8
+LIMIT_SHARE: Final = 0.9
+"""The share of the memory limit, a tenant's limit or a quota above which there is a warning. Open
+files are critical above this share."""
+SEQUENCE_HIGH: Final = 0.8 * (2**31 - 1)
+BACKLOG_TXNS: Final = 5_000_000
+
+RATE_LIMITS: Final = (
+    ("write_p95_ms", 50, "writes_slow", "Writes are slow: their 95th percentile is {:,.0f} ms.",
+     "Check where the slow requests spend their time.", "slow-writes"),
+    ("fsync_p99_ms", 100, "disk_slow", "The disk is slow: an fsync takes up to {:,.0f} ms.",
+     "Put the transaction log on a dedicated disk.", "slow-writes"),
+    ("watch_events_per_s", 10_000, "watch_storm", "{:,.0f} watch events are sent per second.",
+     "Find the most watched paths in the top lists.", "watches"),
+)  # fmt: skip
+"""The key in `Symptoms.rates`, its limit, and the problem's code, text, action and runbook."""
+EVENT_LIMITS: Final = (
+    ("election.finished", 3600, 3, "leader_flaps", "There were {} elections in the last hour.",
+     "Check the event timeline for the reasons.", "leader-flapping"),
+    ("session.expired", 300, 300, "sessions_expire", "{} sessions expired in the last 5 minutes.",
+     "Check the clients for pauses, and the event timeline for stalls.", "session-expiry"),
+    ("process.died", 900, 0, "process_died", "Processes that died in the last 15 minutes: {}.",
+     "Check the server log for the reason, and the kernel log for OOM kills.", "out-of-memory"),
+)  # fmt: skip
+"""An event of the timeline, a period in seconds, the events allowed in it, and the problem."""
+_LEADERLESS: Final = ("looking", "read-only")
+_PAGES: Final = {
+    "tree_damaged": "repair.md",
+    "data_put_aside": "repair.md",
+    "diverged": "repair.md",
+    "files_exposed": "security.md",
+    "clock_skew": "ensembles.md",
+    "sequence_ceiling": "metrics.md",
+    "tenant_near_limit": "tenants.md",
+    "quota_near_limit": "limits.md",
+}
+"""The manual's page for problems that have no runbook."""
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """A condition that needs an operator. `runbook` is a name in docs/runbooks."""
+
+    severity: str
+    code: str
+    text: str
+    action: str
+    runbook: str | None
+    member: int | None = None
+    since_ms: int | None = None
+    """The Unix time at which an outage began, if it is known."""
+
+    def __str__(self) -> str:
+        return f"{self.text} {self.action}"
+
+    @property
+    def page(self) -> str:
+        """The path of the page in docs/ that helps."""
+        return _PAGES.get(self.code) or f"runbooks/{self.runbook or 'README'}.md"
+
+    def as_object(self) -> dict[str, Any]:
+        """Return the problem as `zkd top --json` and the console's overview list it."""
+        return asdict(self) | {"page": self.page}
+
+
+@dataclass(frozen=True, slots=True)
+class Symptoms:
+    """What was read of one server. A field that keeps its default was not read."""
+
+    answers: bool = True
+    serving: bool = True
+    role: str = ""
+    disk_full: bool = False
+    reason: str = ""
+    """Why the server does not answer, does not serve, or makes writes wait."""
+    kept: int = 0
+    """The clients that still read old data while the server has no leader."""
+    uptime_ms: float | None = None
+    silent: Sequence[str] = ()
+    """The names of the processes that did not answer."""
+    complaints: Sequence[str] = ()
+    """The problems that the server itself states in `srvr`."""
+    metrics: Mapping[str, Any] = field(default_factory=dict)
+    """A merged dump of the metrics, or the numbers of `mntr` by their names without `zk_`."""
+    rates: Mapping[str, float | None] = field(default_factory=dict)
+    """The present rates and percentiles that RATE_LIMITS names."""
+    members: Sequence[Mapping[str, Any]] = ()
+    """The members, with the fields that they have in the console's overview."""
+    events: Sequence[Event] = ()
+    time_ms: int = 0
+    """The Unix time of the reading, from which the ages of `events` are counted."""
+    exposed_remedy: str = "see zkd doctor files CONFIG"
+    """The command that closes exposed files, if the server's directories are known."""
+
+    @classmethod
+    def of(cls, state: Gathered, **more: Any) -> Symptoms:
+        """Return the symptoms in the answers of a server's processes, with further fields."""
+        peer: Mapping[str, Any] = state.peer or {}
+        return cls(
+            serving=peer.get("serving", True),
+            role=peer.get("mode", ""),
+            disk_full=state.storage is not None and state.storage["full"],
+            reason=peer.get("hindrance", ""),
+            kept=state.kept,
+            uptime_ms=peer.get("uptime_ms"),
+            silent=state.missing,
+            complaints=state.complaints,
+            **more,
+        )
+
+
+def problems(symptoms: Symptoms) -> list[Problem]:
+    """Return all problems that the symptoms show, the critical ones first."""
+    rules = (_of_service, _of_data, _of_members, _of_logins, _of_resources, _of_backups,
+             _of_limits, _of_load)  # fmt: skip
+    found = [problem for rule in rules for problem in rule(symptoms)]
+    return sorted(found, key=lambda problem: problem.severity != CRITICAL)
+
+
+def _of_service(seen: Symptoms) -> Iterator[Problem]:
+    because = f": {seen.reason}." if seen.reason else "."
+    if not seen.answers:
+        action = "Start it, and check its log if it stops again."
+        text = f"This server is not responding{because}"
+        yield Problem(CRITICAL, "no_answer", text, action, "does-not-start")
+    elif seen.role in _LEADERLESS:
+        action = "Start a majority of the voting servers, and check the network between them."
+        since_ms = contacts_in(seen.events, seen.time_ms).leaderless_since_ms
+        yield Problem(CRITICAL, "no_leader", _outage(seen), action, "quorum-loss", None, since_ms)
+    elif seen.reason == STALE:
+        text = f"This server refuses all clients{because}"
+        action = "Check the bandwidth of the line to the leader, or raise `observer.maxStaleness`."
+        yield Problem(CRITICAL, "not_serving", text, action, None)
+    elif not seen.serving:
+        text = f"This server is not serving clients yet{because}"
+        action = "Wait while it loads or copies the data; the log shows the progress."
+        yield Problem(CRITICAL, "not_serving", text, action, "slow-start")
+    elif seen.reason and not seen.disk_full:
+        yield Problem(
+            CRITICAL, "writes_wait", f"Writes are blocked{because}", "Check the log.", "slow-writes"
+        )
+    if seen.disk_full:
+        text = "The disk of this server is full, and writes are refused."
+        yield Problem(CRITICAL, "disk_full", text, "Free up disk space.", "disk-full")
+    if seen.silent:
+        text = f"{', '.join(seen.silent)} did not respond in time."
+        action = "Check this machine's load and memory, and the log."
+        yield Problem(CRITICAL, "process_silent", text, action, "out-of-memory")
+    for complaint in seen.complaints:
+        text = f"The server reports that {complaint}."
+        yield Problem(WARNING, "complaint", text, "Correct the cause.", None)
+
+
+def _outage(seen: Symptoms) -> str:
+    """Say what the clients of a server without a leader get, and which voters are missing."""
+    if seen.role == "read-only":
+        service = "serves only reads, to clients that allow read-only mode"
+    elif seen.kept or OLD_READS in seen.reason:
+        service = "refuses new clients; connected clients can only read old data"
+    else:
+        service = "serves no clients"
+    voters = [one for one in seen.members if one["voter"]]
+    down = [str(one["id"]) for one in voters if one["role"] == "down" and not one["self"]]
+    if down and 2 * len(down) >= len(voters) and not _has_leader(seen):
+        who = f"servers {', '.join(down[:-1])} and {down[-1]} are" if down[1:] else ""
+        text = f"There is no quorum: {who or f'server {down[0]} is'} not responding."
+        return f"{text} This server {service}" + (f": {seen.reason}." if seen.reason else ".")
+    return f"This server has no leader and {service}" + (
+        f": {seen.reason}." if seen.reason else "."
+    )
+
+
+def _has_leader(seen: Symptoms) -> bool:
+    return any(one["role"] == "leader" for one in seen.members)
+
+
+def _of_data(seen: Symptoms) -> Iterator[Problem]:
+    if count := seen.metrics.get("zkd_tree_damage_total"):
+        text = f"Damaged data was encountered in {count:.0f} reads of the tree."
+        action = "Run `zkd check`, and follow docs/repair.md."
+        yield Problem(CRITICAL, "tree_damaged", text, action, None)
+    if seen.metrics.get("zkd_rescued_trees"):
+        text = "Committed data was moved aside before the leader's data replaced it."
+        action = "Inspect dataDir/rescued-*, and follow docs/repair.md."
+        yield Problem(CRITICAL, "data_put_aside", text, action, None)
+    if _count(seen, "member.diverged", 3600):
+        text = "In the last hour the tree of this server differed from the ensemble's."
+        action = "Run `zkd doctor digest`, and follow docs/repair.md."
+        yield Problem(CRITICAL, "diverged", text, action, None)
+    if any(_by_label(seen, "zkd_exposed_files").values()):
+        text = (
+            "The permissions are wrong: any user on the machine can read or write the server's "
+            "files."
+        )
+        yield Problem(WARNING, "files_exposed", text, f"To fix it: {seen.exposed_remedy}", None)
+
+
+def _of_members(seen: Symptoms) -> Iterator[Problem]:
+    voters = [one for one in seen.members if one["voter"]]
+    absent = sum(one["serving"] is False for one in voters)
+    has_leader = _has_leader(seen)
+    has_stopped = seen.role in _LEADERLESS and not has_leader
+    if absent and len(voters) - absent == len(voters) // 2 + 1 and not has_stopped:
+        text = "The ensemble stops if one more voting server fails."
+        action = "Bring the missing servers back before you restart another one."
+        yield Problem(CRITICAL, "quorum_at_risk", text, action, "quorum-loss")
+    for one in seen.members:
+        name = "This server" if one["self"] else f"Server {one['id']}"
+        if (one["lag"] or 0) > LAG_MAX:
+            text = f"{name} is {one['lag']:,} transactions behind the leader."
+            action = "Check its disk and its network."
+            yield Problem(WARNING, "member_lags", text, action, "slow-writes", one["id"])
+        if one["self"]:
+            continue
+        where = one["id"], one.get("absent_since_ms")
+        if one["role"] == "down":
+            text, action = f"{name} is not responding.", "Start it, or replace its machine."
+            yield Problem(WARNING, "member_down", text, action, "machine-replaced", *where)
+        elif one["serving"] is False and has_leader:
+            text = f"{name} is not serving clients."
+            action = "Check its log: it may still be copying the leader's data."
+            yield Problem(WARNING, "member_not_serving", text, action, "slow-start", *where)
+        if ahead_ms := one.get("clock_ahead_ms"):
+            text = f"The {describe_clock(one['id'], ahead_ms)}."
+            action = "Run NTP on both. Events and slow requests have the times of their own server."
+            yield Problem(WARNING, "clock_skew", text, action, None, one["id"])
+        yield from _of_disk(name, one["disk_free_bytes"], one["id"])
+
+
+def _of_disk(name: str, free: float | None, member: int | None) -> Iterator[Problem]:
+    if free is not None and free < DISK_LOW_BYTES:
+        text = f"{name} has only {size(free)} of free disk space."
+        yield Problem(WARNING, "disk_low", text, "Free up space on its disk.", "disk-full", member)
+
+
+def _of_logins(seen: Symptoms) -> Iterator[Problem]:
+    reasons = sorted(_by_label(seen, "zkd_provider_troubles"))  # `mntr` has no sentences
+    for scheme, failing in _by_label(seen, "zkd_auth_trouble").items():
+        if failing:
+            said = next((one for one in reasons if one.startswith(f"{scheme}: ")), scheme)
+            text = f"Logins fail or are at risk with the scheme {said.rstrip('.')}."
+            action = "Run `zkd config check --connect`, and check the log."
+            yield Problem(WARNING, "login_trouble", text, action, "logins-fail")
+
+
+def _of_resources(seen: Symptoms) -> Iterator[Problem]:
+    def least(name: str) -> float:
+        return min(_by_label(seen, name).values(), default=inf)
+
+    metrics = seen.metrics
+    own_id = next((one["id"] for one in seen.members if one["self"]), None)
+    yield from _of_disk("This server", least("zkd_disk_free_bytes"), own_id)
+    has_trend = (seen.uptime_ms or metrics.get("uptime", inf)) >= TREND_AFTER_S * 1000
+    if has_trend and (left_s := least("zkd_disk_full_seconds")) < DISK_FULL_SOON_S:
+        text = f"At the recent rate, the disk will be full in {left_s / 60:.0f} minutes."
+        yield Problem(WARNING, "disk_full_soon", text, "Find out what is filling it.", "disk-full")
+    if (left_s := least("zkd_certificate_expiry_seconds")) < CERTIFICATE_S:
+        when = "has expired" if left_s <= 0 else f"expires in {duration(left_s * 1000)}"
+        severity = CRITICAL if left_s <= 0 else WARNING
+        action = "Renew it; `zkd tls check` shows the file."
+        yield Problem(severity, "certificate", f"A certificate {when}.", action, "clients-refused")
+    used, limit = (metrics.get(f"{which}_file_descriptor_count", 0) for which in ("open", "max"))
+    if used > FILES_SHARE * limit > 0:
+        text = f"{used:.0f} of {limit:.0f} file descriptors are in use."
+        severity = CRITICAL if used > LIMIT_SHARE * limit else WARNING
+        action = "Raise the limit on open files."
+        yield Problem(severity, "files_low", text, action, "clients-refused")
+    used, limit = (metrics.get(f"zkd_memory_{which}_bytes", 0) for which in ("used", "limit"))
+    if used > LIMIT_SHARE * limit > 0:
+        text = f"This server is using {used / limit:.0%} of its memory limit."
+        action = "Raise the limit, or lower `cache.bytes`."
+        yield Problem(WARNING, "memory_low", text, action, "out-of-memory")
+
+
+def _of_backups(seen: Symptoms) -> Iterator[Problem]:
+    action = "Run `zkd backup`, and check its error message."
+    if seen.metrics.get("zkd_backup_failed"):
+        yield Problem(WARNING, "backup_failed", "The last backup failed.", action, "backup-fails")
+    elif (age_s := seen.metrics.get("zkd_backup_age_seconds", 0)) > BACKUP_OLD_S:
+        text = f"The last successful backup is {age_s / 3600:.0f} hours old."
+        yield Problem(WARNING, "backup_old", text, action, "backup-fails")
+    if seen.metrics.get("zkd_backup_verify_failed"):
+        text = "The last verification of the backup failed."
+        action = "Run `zkd backup verify`, and check its error message."
+        yield Problem(WARNING, "backup_damaged", text, action, "backup-fails")
+
+
+def _of_limits(seen: Symptoms) -> Iterator[Problem]:
+    if (backlog := seen.metrics.get("zkd_log_backlog_txns", 0)) > BACKLOG_TXNS:
+        text = (
+            f"{backlog:,.0f} transactions have not been flushed to the tree database: the next "
+            "start will be slow."
+        )
+        yield Problem(WARNING, "backlog", text, "Check the disk that holds dataDir.", "slow-start")
+    if max(_by_label(seen, "zkd_sequence_highest").values(), default=0) > SEQUENCE_HIGH:
+        text = "A znode's sequence numbers will soon turn negative."  # ACLs may hide its path
+        action = (
+            "Create the znodes under another parent; the log event `sequence.ceiling` shows the "
+            "path."
+        )
+        yield Problem(WARNING, "sequence_ceiling", text, action, None)
+    for what in ("znodes", "bytes", "watches"):
+        usage = _by_label(seen, f"zkd_tenant_{what}")
+        for tenant, limit in _by_label(seen, f"zkd_tenant_{what}_limit").items():
+            if (used := usage.get(tenant, 0)) > LIMIT_SHARE * limit > 0:
+                text = f"The tenant {tenant} uses {used:,.0f} of its {limit:,.0f} {what}."
+                action = f"Raise `tenant.{tenant}.{what}`, or reduce the application's usage."
+                yield Problem(WARNING, "tenant_near_limit", text, action, None)
+    for name, percent in _by_label(seen, "zkd_quota_used_percent").items():
+        if percent > 100 * LIMIT_SHARE:
+            text = f"A subtree of /{name} uses {percent:,.0f}% of its hard quota."
+            action = (
+                "Find it with `zkd shell ls -R /zookeeper/quota`. Raise the quota with "
+                "`zkd shell setquota`, or reduce the application's usage."
+            )
+            yield Problem(WARNING, "quota_near_limit", text, action, None)
+
+
+def _of_load(seen: Symptoms) -> Iterator[Problem]:
+    if count := seen.metrics.get("connection_rejected"):
+        text = f"{count:.0f} connections refused by maxClientCnxns or maxCnxns since startup."
+        action = "Find the client, or raise the limit."
+        yield Problem(WARNING, "connections_refused", text, action, "clients-refused")
+    if count := seen.metrics.get("throttled_ops"):
+        text = f"{count:.0f} requests refused since startup because they had waited too long."
+        yield Problem(WARNING, "requests_throttled", text, "Find the busy clients.", "slow-writes")
+    for name, limit, code, text, action, runbook in RATE_LIMITS:
+        if (value := seen.rates.get(name) or 0) > limit:
+            yield Problem(WARNING, code, text.format(value), action, runbook)
+    for event, within_s, most, code, text, action, runbook in EVENT_LIMITS:
+        if (count := _count(seen, event, within_s)) > most:
+            yield Problem(WARNING, code, text.format(count), action, runbook)
+
+
+def _count(seen: Symptoms, event: str, within_s: int) -> int:
+    """Count the events of one name in the last seconds."""
+    since_ms = seen.time_ms - within_s * 1000
+    return sum(one.count for one in seen.events if one.event == event and one.until_ms >= since_ms)
+
+
+def _by_label(seen: Symptoms, name: str) -> Mapping[str, float]:
+    """Return the values of a labelled metric. `mntr` puts the label before the metric's name."""
+    if isinstance(found := seen.metrics.get(name), Mapping):
+        return found
+    flat = seen.metrics.items()
+    return {key.removesuffix(f"_{name}"): value for key, value in flat if key.endswith(name)}

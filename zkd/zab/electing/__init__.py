@@ -1,0 +1,1 @@
+"""Leader election: Apache ZooKeeper's FastLeaderElection, and zkd's additions."""

@@ -1,0 +1,100 @@
+"""Heartbeats between a leader and one learner, and the silence that is too long for them.
+
+    timeout = max(the configured minimum, MARGIN x the longest recent gap or round trip)
+    timeout <= syncLimit
+
+Both ends send BEAT on the side connection, each by its own clock. Its zxid is the sender's time.
+Its data are the other end's last time plus the time since it arrived, which gives the round trip,
+and whether the sender is busy. Any other packet also ends a silence.
+
+The times here count only while this process runs: a tick that comes late adds one period.
+The rules and their reasons: docs/development/zab.md, "A silent leader".
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.quorum import Kind, Packet, beat, read_beat
+from zkd.zab.settings import Settings
+
+MARGIN: Final = 4
+REMEMBERED_MS: Final = 30_000
+"""A gap or a round trip counts for at least this long, and for at most twice as long."""
+TIME_MAX: Final = 1 << 61
+"""A later time might not fit into a long when it is echoed."""
+OPENING: Final[Packet] = (Kind.BEAT, 0, None, None)
+"""A learner asks for heartbeats. A leader without heartbeats ignores the packet."""
+
+
+class Heartbeats:
+    """One end of the heartbeats. It exists from the first BEAT of the other end."""
+
+    def __init__(self, settings: Settings, now_ms: int) -> None:
+        self._settings = settings
+        self._period_ms = settings.period_ms
+        self._ticked_ms = now_ms
+        self._ran_ms = 0
+        """The running time at the last tick."""
+        self._heard_ms = 0
+        self._longest_ms = self._earlier_ms = self._period_ms
+        """The longest gap or round trip of this window, and of the window before."""
+        self._window_ms = REMEMBERED_MS
+        self._offset_ms: int | None = None
+        """The other end's last time, minus `now_ms` at its arrival."""
+        self.busy = False
+        """The other end has announced a silence."""
+
+    def _running_ms(self, now_ms: int) -> int:
+        return self._ran_ms + min(now_ms - self._ticked_ms, self._period_ms)
+
+    def tick(self, now_ms: int) -> None:
+        self._ran_ms, self._ticked_ms = self._running_ms(now_ms), now_ms
+        if self._ran_ms >= self._window_ms:
+            self._window_ms = self._ran_ms + REMEMBERED_MS
+            self._earlier_ms, self._longest_ms = self._longest_ms, self._period_ms
+
+    def packet(self, now_ms: int, *, busy: bool = False) -> Packet:
+        """The next BEAT for the other end."""
+        echo_ms = -1 if self._offset_ms is None else now_ms + self._offset_ms
+        return (Kind.BEAT, self._running_ms(now_ms), beat(echo_ms, busy), None)
+
+    def heard(self, now_ms: int) -> None:
+        """Something has arrived from the other end, on either connection."""
+        running_ms = self._running_ms(now_ms)
+        self._measured(running_ms - self._heard_ms)
+        self._heard_ms = running_ms
+
+    def received(self, packet: Packet, now_ms: int) -> None:
+        """Take a BEAT. Raises Malformed."""
+        self.heard(now_ms)
+        _, sent_ms, data, _ = packet
+        if data is None:
+            return
+        if not 0 <= sent_ms < TIME_MAX:
+            raise Malformed(f"BEAT with the time {sent_ms}")
+        echo_ms, busy = read_beat(data)
+        if echo_ms >= 0:
+            self._measured(self._heard_ms - echo_ms)
+        self._offset_ms, self.busy = sent_ms - now_ms, busy
+
+    def _measured(self, took_ms: int) -> None:
+        """One measurement at most doubles the timeout: an outage says little about the line."""
+        if took_ms > self._longest_ms and not self.busy:
+            self._longest_ms = max(self._longest_ms, min(took_ms, 2 * self.timeout_ms // MARGIN))
+
+    @property
+    def timeout_ms(self) -> int:
+        """The longest silence that is not suspicious."""
+        settings = self._settings
+        measured_ms = MARGIN * max(self._longest_ms, self._earlier_ms)
+        return min(max(settings.heartbeat_timeout_ms, measured_ms), settings.sync_ms)
+
+    def silent_ms(self, now_ms: int) -> int:
+        """For how long nothing has arrived."""
+        return self._running_ms(now_ms) - self._heard_ms
+
+    def overdue(self, now_ms: int, timeouts: int = 1) -> bool:
+        """Whether the other end has been silent for this many timeouts, without announcing it."""
+        return not self.busy and self.silent_ms(now_ms) >= timeouts * self.timeout_ms

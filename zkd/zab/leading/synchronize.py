@@ -1,0 +1,151 @@
+"""The choice of how to sync a learner with the leader's history: nothing, DIFF, TRUNC or SNAP.
+
+A pure decision of the learner's last zxid and the leader's log. The rows of zkd's log stay on disk
+until they are purged, so one look at it, from `first` up to `end`, stands for both of Apache
+ZooKeeper's ways: its committed log, the last `commitLogCount` rows, and its log files, which are
+read as long as that costs no more than `snapshotSizeFactor` of a snapshot. For a learner of
+Apache ZooKeeper, TRUNC within the log never crosses an epoch: its own leaders avoid that, because
+it may have no log file to cut. A learner of zkd checks that it can truncate, and asks for a
+snapshot if it cannot.
+
+Source: `LearnerHandler.java` (`syncFollower`, `queueCommittedProposals`);
+docs/development/quorum-protocol.md 6.3.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Protocol
+
+from zkd.base.jute.quorum import Kind
+from zkd.zab.history import History
+from zkd.zab.zxid import COUNTER_MAX, counter_of, epoch_of, is_new_epoch
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    kind: int
+    """`Kind.DIFF`, `Kind.TRUNC` or `Kind.SNAP`."""
+    zxid: int
+    """Of the packet; without a meaning for SNAP, whose zxid is the tree's zxid when it begins."""
+    after: int
+    """Rows above this one up to the end follow."""
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """How much of the log a learner is sent instead of a snapshot."""
+
+    commit_log_count: int = 500
+    """How many rows are sent even if a snapshot were smaller."""
+    size_factor: float = 0.33
+    """More of them if they take no more than this share of the tree; 0: whatever they take;
+    below 0: none."""
+    least_bytes: int = 0
+    """A learner of zkd gets this many bytes of rows even if a snapshot were smaller: a snapshot
+    costs it connections (docs/development/elections.md)."""
+
+
+class WithBodies:
+    """The log and, above it, proposals of this epoch that the disk may not have written yet."""
+
+    def __init__(self, log: History, bodies: Mapping[int, bytes]) -> None:
+        self._log = log
+        self._first = next(iter(bodies))
+        self._last = self._first + len(bodies) - 1  # an epoch has no gap
+
+    def first(self) -> int | None:
+        first = self._log.first()
+        return self._first if first is None else first
+
+    def last(self) -> int | None:
+        return self._last
+
+    def floor(self, zxid: int) -> int | None:
+        return min(zxid, self._last) if zxid >= self._first else self._log.floor(zxid)
+
+    def has(self, zxid: int) -> bool:
+        return self.floor(zxid) == zxid
+
+    def row_bytes(self, after: int, upto: int) -> int:
+        return self._log.row_bytes(after, upto)
+
+    def tree_bytes(self) -> int:
+        return self._log.tree_bytes()
+
+
+_SNAP = Decision(Kind.SNAP, 0, 0)
+
+
+def decide(
+    peer: int,
+    history: History,
+    end: int,
+    processed: int,
+    *,
+    limits: Limits,
+    force_snapshot: bool = False,
+    across_epochs: bool = False,
+) -> Decision:
+    """What a learner gets whose last zxid is `peer`.
+
+    `end`: the last zxid of the log that may go out as committed. `processed`: what Apache's calls
+    lastProcessedZxid, `end` or the beginning of the leader's epoch if that is above.
+    `across_epochs`: the learner runs zkd, so rows of a later epoch may follow a TRUNC.
+    """
+    if force_snapshot:
+        return _SNAP
+    if processed == peer:
+        return Decision(Kind.DIFF, peer, peer)
+    first = history.first()
+    if first is None or first > end:
+        # Nothing is known but where the leader stands, and there the learner is not.
+        above = peer > processed and not is_new_epoch(peer)
+        return Decision(Kind.TRUNC, processed, processed) if above else _SNAP
+    if peer > end and not is_new_epoch(peer):
+        return Decision(Kind.TRUNC, end, end)
+    if not first <= peer <= end:
+        return _SNAP
+    common = history.floor(peer)
+    assert common is not None, "the log begins at or below the learner's zxid"
+    if not _within(history, common, end, limits, limits.least_bytes if across_epochs else 0):
+        return _SNAP
+    if common == peer or is_new_epoch(peer):
+        return Decision(Kind.DIFF, end, common)
+    if not across_epochs and history.floor(epoch_of(peer) << 32 | COUNTER_MAX) == common:
+        return _SNAP  # the row above the learner's is of another epoch
+    return Decision(Kind.TRUNC, common, common)
+
+
+def _within(history: History, after: int, upto: int, limits: Limits, least_bytes: int) -> bool:
+    """Is it cheap enough to send the rows in between?"""
+    count, factor = limits.commit_log_count, limits.size_factor
+    if count_rows(history, after, upto, count) <= count or factor == 0:
+        return True
+    if factor < 0:
+        return False
+    budget = max(factor * history.tree_bytes(), least_bytes)
+    affordable = int(budget / max(1, history.row_bytes(after, upto)))
+    return count_rows(history, after, upto, affordable) <= affordable
+
+
+class Rows(Protocol):
+    """The part of `History` that is needed to count rows."""
+
+    def floor(self, zxid: int) -> int | None: ...
+
+
+def count_rows(history: Rows, after: int, upto: int, limit: int) -> int:
+    """How many rows are above `after` up to the row `upto`; any number above `limit` if more.
+
+    Epoch by epoch: within one the counters have no gap and begin at 1.
+    """
+    rows = 0
+    while epoch_of(upto) > epoch_of(after) and rows <= limit:
+        rows += counter_of(upto)
+        before = history.floor((epoch_of(upto) << 32) - 1)
+        if before is None or before <= after:
+            return rows
+        upto = before
+    return rows + max(upto - after, 0) if rows <= limit else rows

@@ -1,0 +1,1 @@
+"""A follower's or observer's side of discovery, synchronization and broadcast."""

@@ -1,0 +1,1 @@
+"""Client sessions in an ensemble: their expiry, owners and leases."""
