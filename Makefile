@@ -32,8 +32,8 @@ SYSTEM_PACKAGES := gcc zookeeper libzookeeper-mt-dev libssl-dev npm procps syste
     default-jdk-headless golang-go slapd iproute2 e2fsprogs
 # This file exists when the cache has the jars that these sources name. All checkouts share it.
 DOWNLOADED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/zkd/downloaded-$(firstword $(shell cat \
-    tests/downloads.py tests/clients/builds.py tests/harness/reference.py \
-    tests/applications/kafka/cluster.py 2>/dev/null | cksum))
+    tests/downloads.py tests/compatibility/clients/builds.py tests/harness/reference.py \
+    tests/compatibility/applications/kafka/cluster.py 2>/dev/null | cksum))
 
 PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt
 
@@ -55,7 +55,8 @@ quick: $(VENV)/.dev
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins
 	$(BIN)/python -m pytest -q -n $(JOBS) --dist loadfile --no-loadscope-reorder \
 	    -m 'not (slow or heavy or apache or skipif)' \
-	    tests/contract tests/integration/test_smoke.py tests/project tests/unit $(PYTEST_ARGS)
+	    tests/compatibility/contract tests/integration/requests/test_smoke.py \
+	    $(wildcard tests/project/test_*.py) tests/unit $(PYTEST_ARGS)
 
 # What `make test` is about to install, and how long each step takes.
 announce:
@@ -94,14 +95,14 @@ docs: $(VENV)/.docs $(VENV)/.dev
 # Installed as users do it, on fresh Debians, with and without a compiler.
 installs: $(VENV)/.dev
 	@./.ci/system-packages debootstrap git
-	$(BIN)/python -m tests.installs.run $(INSTALLS_ARGS)
+	$(BIN)/python -m tests.project.installs.run $(INSTALLS_ARGS)
 
 # Installed by pip into conda-forge's Pythons and Debian's, and used there. Needs micromamba and root.
 CONDA_PYTHONS ?= 3.11 3.12 3.13 3.14
 DEBIANS ?= bookworm trixie
 pythons: $(VENV)/.dev $(CONDA_PYTHONS:%=$(VENV)/conda-%/bin/python)
 	@./.ci/system-packages git openssl $(if $(DEBIANS),debootstrap)
-	$(BIN)/python -m tests.installs.pythons $(filter %/bin/python,$^) $(DEBIANS:%=--debian %) \
+	$(BIN)/python -m tests.project.installs.pythons $(filter %/bin/python,$^) $(DEBIANS:%=--debian %) \
 	    $(PYTHONS_ARGS)
 
 $(VENV)/conda-%/bin/python:
@@ -116,39 +117,39 @@ deb:
 packages: $(VENV)/.dev
 	@./.ci/system-packages build-essential debhelper python3-dev python3-venv python3-apt systemd \
 	    procps iproute2 ansible-core buildah debootstrap lintian
-	$(BIN)/python -m pytest -m slow tests/installs --ignore tests/installs/test_secured_pages.py \
+	$(BIN)/python -m pytest -m slow tests/project/installs --ignore tests/project/installs/test_secured_pages.py \
 	    $(PYTEST_ARGS)
 
 # docs/secure-ensemble.md and the pages on ensembles, backup and migration, typed with the package.
 secured-pages: $(VENV)/.dev system
 	@./.ci/system-packages build-essential debhelper python3-dev python3-venv iproute2 openssh-client
-	$(BIN)/python -m pytest -m slow tests/installs/test_secured_pages.py $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -m slow tests/project/installs/test_secured_pages.py $(PYTEST_ARGS)
 
 # Compares zkd with Apache ZooKeeper under load: docs/development/performance.md.
 bench: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m tests.bench.run $(BENCH_ARGS)
+	$(BIN)/python -m tests.performance.bench.run $(BENCH_ARGS)
 
 # Kafka, Solr, HBase and others under faults, on both servers: docs/development/applications.md.
 applications: $(VENV)/.dev $(VENV)/.compiled system
-	@tests/applications/patroni/install-postgresql
-	$(BIN)/python -m tests.applications $(APPLICATIONS)
+	@tests/compatibility/applications/patroni/install-postgresql
+	$(BIN)/python -m tests.compatibility.applications $(APPLICATIONS)
 
 # All clients on zkd and on Apache ZooKeeper, and Curator on ensembles of both.
 clients: $(VENV)/.dev $(VENV)/.compiled system
 	CLIENT_TESTS_SERVERS=zkd,apache39 $(BIN)/python -m pytest -m 'slow or not slow' \
-	    $(wildcard tests/clients/test_*.py) $(PYTEST_ARGS)
+	    $(wildcard tests/compatibility/clients/test_*.py) $(PYTEST_ARGS)
 
 # Further seeds and variants of tests of `make test` that no other target runs.
 repetitions: $(VENV)/.dev $(VENV)/.compiled system
-	ZKD_WRITER_PAUSE_S=0 $(BIN)/python -m pytest -m slow tests/chaos tests/simulation tests/unit \
+	ZKD_WRITER_PAUSE_S=0 $(BIN)/python -m pytest -m slow tests/faults/chaos tests/faults/simulation tests/unit \
 	    --ignore tests/unit/ops/archive/test_restore_model.py \
-	    tests/integration/test_apache_peers.py tests/integration/test_checks_by_root.py \
-	    tests/integration/test_config_check.py \
-	    tests/integration/test_duplicate_id.py tests/integration/test_ensemble_changes.py \
-	    tests/integration/test_ensemble_disk_full.py tests/integration/test_ensemble_roles.py \
-	    tests/integration/test_pipelined_requests.py tests/integration/test_subtree.py \
-	    tests/integration/test_sample_configurations.py tests/applications/test_kafka.py \
-	    tests/bench tests/conformance tests/elections tests/fuzz \
+	    tests/integration/replication/test_apache_peers.py tests/integration/commands/test_checks_by_root.py \
+	    tests/integration/commands/test_config_check.py \
+	    tests/integration/replication/test_duplicate_id.py tests/integration/commands/test_ensemble_changes.py \
+	    tests/integration/replication/test_ensemble_disk_full.py tests/integration/replication/test_ensemble_roles.py \
+	    tests/integration/requests/test_pipelined_requests.py tests/integration/commands/test_subtree.py \
+	    tests/integration/processes/test_sample_configurations.py tests/compatibility/applications/test_kafka.py \
+	    tests/performance/bench tests/compatibility/conformance tests/performance/elections tests/faults/fuzz \
 	    $(PYTEST_ARGS)
 
 # Random faults on random ensembles, one seed after the other: docs/development/chaos.md. Needs root.
@@ -156,33 +157,33 @@ MINUTES ?= 10
 SEED ?= 100
 chaos: $(VENV)/.dev $(VENV)/.compiled system
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins  # as installed; restarts are faster
-	$(BIN)/python -m tests.nemesis --minutes $(MINUTES) --seed $(SEED) $(NEMESIS_ARGS)
+	$(BIN)/python -m tests.faults.nemesis --minutes $(MINUTES) --seed $(SEED) $(NEMESIS_ARGS)
 
 # Every kind of crash of a standalone server, fifty times each: docs/development/chaos.md.
 crashes: $(VENV)/.dev $(VENV)/.compiled
-	$(BIN)/python -m tests.chaos.run $(CHAOS_ARGS)
+	$(BIN)/python -m tests.faults.chaos.run $(CHAOS_ARGS)
 
 # Three secured members under steady load with churn, and what grows: docs/development/chaos.md.
 soak: MINUTES = 120
 soak: $(VENV)/.dev $(VENV)/.compiled
-	$(BIN)/python -m tests.soak --minutes $(MINUTES) $(SOAK_ARGS)
+	$(BIN)/python -m tests.faults.soak --minutes $(MINUTES) $(SOAK_ARGS)
 
 # Three members under more load than they can serve: docs/development/overload.md.
 overload: $(VENV)/.dev $(VENV)/.compiled
 	@./.ci/system-packages gcc libssl-dev
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins  # as installed; restarts are faster
-	$(BIN)/python -m tests.overload $(OVERLOAD_ARGS)
+	$(BIN)/python -m tests.faults.overload $(OVERLOAD_ARGS)
 
 # Every HTTP route for every caller, and strangers at every port: docs/security.md.
 access: $(VENV)/.dev $(VENV)/.compiled
-	$(BIN)/python -m pytest -m 'slow or not slow' tests/integration/test_every_route.py \
-	    tests/integration/test_security_grade.py $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -m 'slow or not slow' tests/integration/security/test_every_route.py \
+	    tests/integration/security/test_security_grade.py $(PYTEST_ARGS)
 
 # Logins by LDAP and OIDC on ensembles, and 1,000 clients while the directory hangs.
 logins: $(VENV)/.ldap $(VENV)/.compiled system $(VENV)/current-ldap
 	@./.ci/system-packages samba samba-ad-dc samba-ad-provision
 	ZKD_CURRENT_LDAP=$(abspath $(VENV))/current-ldap \
-	    $(BIN)/python -m pytest -m 'slow or not slow' -s tests/logins $(PYTEST_ARGS)
+	    $(BIN)/python -m pytest -m 'slow or not slow' -s tests/integration/logins $(PYTEST_ARGS)
 
 # python-ldap with a current libldap. Needs micromamba.
 $(VENV)/current-ldap: | $(VENV)/.dev
@@ -191,20 +192,20 @@ $(VENV)/current-ldap: | $(VENV)/.dev
 
 # The Zab core under faults, each seed a life of an ensemble: docs/development/zab.md.
 simulation: $(VENV)/.dev
-	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS)
-	$(BIN)/python -m tests.simulation.earlier_core
+	$(BIN)/python -m tests.faults.simulation --seeds $(SEEDS) --jobs $(JOBS)
+	$(BIN)/python -m tests.faults.simulation.earlier_core
 
 # A directory with a million children: filled, listed, emptied. A start with ten million znodes.
 large: $(VENV)/.dev $(VENV)/.compiled
-	$(BIN)/python -m pytest -m slow -s tests/integration/test_large_directory.py \
-	    tests/integration/test_large_tree.py
+	$(BIN)/python -m pytest -m slow -s tests/integration/requests/test_large_directory.py \
+	    tests/integration/storage/test_large_tree.py
 
 # Restores to many random zxids under load, of the tree and of subtrees, against a model.
 moments: $(VENV)/.dev $(VENV)/.compiled
 	$(BIN)/python -m pytest -m slow -s tests/unit/ops/archive/test_restore_model.py
-	$(BIN)/python -m pytest -m slow tests/integration/test_deleted_data.py \
-	    tests/integration/test_restore_fencing.py \
-	    tests/integration/test_restore_moments.py
+	$(BIN)/python -m pytest -m slow tests/integration/backups/test_deleted_data.py \
+	    tests/integration/backups/test_restore_fencing.py \
+	    tests/integration/backups/test_restore_moments.py
 
 # The commands of docs/backup.md with restic and rclone: Debian's, and current ones in CURRENT/bin.
 # Those are installed if micromamba is there. To use your own: make backups CURRENT=/usr/local
@@ -213,84 +214,84 @@ backups: $(VENV)/.dev $(VENV)/.compiled system
 	@[ -d $(CURRENT)/bin ] || ! command -v micromamba >/dev/null || \
 	    micromamba create -q -y -p $(abspath $(CURRENT)) -c conda-forge 'restic>=0.17' 'rclone>=1.65'
 	ZKD_CURRENT=$(abspath $(CURRENT))/bin $(BIN)/python -m pytest -m 'slow or not slow' -s \
-	    tests/integration/test_backup_programs.py $(PYTEST_ARGS)
+	    tests/integration/backups/test_backup_programs.py $(PYTEST_ARGS)
 
 # 10,000 clients that come back at once, and a million watches.
 crowds: $(VENV)/.dev $(VENV)/.compiled
-	$(BIN)/python -m pytest -m slow -s tests/integration/test_many_clients.py
+	$(BIN)/python -m pytest -m slow -s tests/integration/requests/test_many_clients.py
 
 # zkd import and export with Apache ZooKeeper 3.9.5 and 3.8.0.
 apache-folders: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m pytest -m 'slow or not slow' -s tests/integration/test_apache_folders.py
+	$(BIN)/python -m pytest -m 'slow or not slow' -s tests/integration/backups/test_apache_folders.py
 
 # Ensembles of zkd and Apache ZooKeeper in every role, every way back, over broken networks.
 ensembles: $(VENV)/.dev $(VENV)/.compiled system
 	ZKD_LOAD_PACE_S=0.02 ZKD_WRITER_PAUSE_S=0 \
-	    $(BIN)/python -m pytest -m 'slow or not slow' tests/ensembles \
-	    tests/integration/test_ensemble_apache.py tests/integration/test_tenants.py \
-	    tests/integration/test_diagnosis.py tests/nemesis/test_nemesis.py $(PYTEST_ARGS)
+	    $(BIN)/python -m pytest -m 'slow or not slow' tests/integration/ensembles \
+	    tests/integration/replication/test_ensemble_apache.py tests/integration/requests/test_tenants.py \
+	    tests/integration/commands/test_diagnosis.py tests/faults/nemesis/test_nemesis.py $(PYTEST_ARGS)
 
 # A region behind a line of 200 ms and 20 Mbit/s, with zkd and with Apache ZooKeeper. Needs root.
 regions: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m tests.regions $(REGIONS_ARGS)
+	$(BIN)/python -m tests.performance.regions $(REGIONS_ARGS)
 
 # What writing clients notice of 100 elections, beside Apache ZooKeeper: docs/development/tests.md.
 elections: $(VENV)/.dev $(VENV)/.compiled system
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins  # as installed; restarts are faster
-	$(BIN)/python -m tests.elections $(ELECTIONS_ARGS)
+	$(BIN)/python -m tests.performance.elections $(ELECTIONS_ARGS)
 
 # Spark's standalone master through elections: docs/development/applications.md.
 spark: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m pytest -m slow tests/applications/test_spark.py $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -m slow tests/compatibility/applications/test_spark.py $(PYTEST_ARGS)
 
 # Every command of docs/runbooks, typed on servers in the state that the page is about.
 runbooks: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m pytest -m slow tests/systemd
+	$(BIN)/python -m pytest -m slow tests/project/systemd
 
 # Every alert, provoked on real servers with a real Prometheus and Alertmanager: docs/monitoring.md.
 alerts: $(VENV)/.dev $(VENV)/.compiled system
 	@./.ci/system-packages prometheus-alertmanager
-	$(BIN)/python -m pytest -m slow tests/integration/test_alerts.py
-	$(BIN)/python -m tests.alerts.run $(ALERTS_ARGS)
+	$(BIN)/python -m pytest -m slow tests/integration/alerts/test_alerts.py
+	$(BIN)/python -m tests.integration.alerts.run $(ALERTS_ARGS)
 
 # The sample for rsyslog, with a real rsyslog and a real server's log: docs/logs.md.
 log-shipping: $(VENV)/.dev
 	@./.ci/system-packages rsyslog rsyslog-elasticsearch
-	$(BIN)/python -m pytest -m slow tests/integration/test_log_shipping.py
+	$(BIN)/python -m pytest -m slow tests/integration/monitoring/test_log_shipping.py
 
 # The console in Chromium, also with a million children: docs/console.md.
 console: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m pytest -m 'slow or not slow' -s tests/console
+	$(BIN)/python -m pytest -m 'slow or not slow' -s tests/integration/console
 
 # Each page of the console under load, in build/console.
 console-screenshots: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m tests.console.screenshots build/console
+	$(BIN)/python -m tests.integration.console.screenshots build/console
 
-# The console's libraries, after a change of tests/console/node/package.json.
+# The console's libraries, after a change of tests/integration/console/node/package.json.
 console-libraries: $(VENV)/.dev system
-	$(BIN)/python -m tests.console.libraries
+	$(BIN)/python -m tests.integration.console.libraries
 
 # 100,000 random requests to zkd and to Apache ZooKeeper, every reply compared:
 # docs/development/conformance.md.
 differential: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m tests.conformance.differential $(DIFFERENTIAL_ARGS)
-	$(BIN)/python -m tests.conformance.reconfigs $(RECONFIGS_ARGS)
+	$(BIN)/python -m tests.compatibility.conformance.differential $(DIFFERENTIAL_ARGS)
+	$(BIN)/python -m tests.compatibility.conformance.reconfigs $(RECONFIGS_ARGS)
 
 # zoo.cfg files read by zkd and by Apache ZooKeeper's parser: docs/development/conformance.md.
 configurations: $(VENV)/.dev system
-	$(BIN)/python -m tests.conformance.configurations $(CONFIGURATIONS)
+	$(BIN)/python -m tests.compatibility.conformance.configurations $(CONFIGURATIONS)
 
 # kazoo's own integration tests against zkd: docs/development/conformance.md.
 kazoo: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m tests.conformance.kazoo_suite $(KAZOO_ARGS)
+	$(BIN)/python -m tests.compatibility.conformance.kazoo_suite $(KAZOO_ARGS)
 
 # The tests that Apache ZooKeeper and Curator publish, against zkd: docs/development/published-tests.md.
 published-tests: $(VENV)/.dev $(VENV)/.compiled system
-	$(BIN)/python -m tests.clients.published $(PUBLISHED_TESTS)
+	$(BIN)/python -m tests.compatibility.clients.published $(PUBLISHED_TESTS)
 
 # Changed inputs for all ports and parsers: docs/development/conformance.md.
 fuzz: $(VENV)/.dev
-	$(BIN)/python -m tests.fuzz $(FUZZ_ARGS)
+	$(BIN)/python -m tests.faults.fuzz $(FUZZ_ARGS)
 
 setup: $(VENV)/.ldap $(VENV)/.compiled downloads
 

@@ -22,10 +22,7 @@ from tests.harness.sources import sources_process
 ROOT = Path(__file__).resolve().parents[1]
 LOG_END_CHARS = 6000
 TESTS = ROOT / "tests"
-FORKING = (
-    "applications", "chaos", "clients", "conformance", "console", "contract", "elections",
-    "ensembles", "integration", "logins", "unit",
-)  # fmt: skip
+FORKING = ("compatibility", "faults/chaos", "integration", "performance/elections", "unit")
 """The directories whose servers are forked (harness/forking.py), except in slow tests."""
 ROOM: pytest.StashKey[IO[str] | None] = pytest.StashKey()
 """The locked file of a worker whose next test runs alone, too."""

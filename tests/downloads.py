@@ -8,10 +8,10 @@ from __future__ import annotations
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.applications.kafka import cluster as kafka
-from tests.clients import builds
+from tests.compatibility.applications.kafka import cluster as kafka
+from tests.compatibility.clients import builds
+from tests.faults.nemesis import linearizability
 from tests.harness.maven import BuildFailed
-from tests.nemesis import linearizability
 
 
 def main() -> None:

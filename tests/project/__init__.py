@@ -1,0 +1,1 @@
+"""The repository, the manual's commands, and the ways to install zkd."""

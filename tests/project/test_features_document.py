@@ -22,7 +22,9 @@ def test_every_test_that_it_names_is_there() -> None:
 
 def test_every_recording_that_it_names_is_there() -> None:
     named = set(re.findall(r"test_zkd_answers_as_recorded` \((\w+)\)", TEXT))
-    recorded = {path.stem for path in (ROOT / "tests/conformance/recorded").glob("*.xz")}
+    recorded = {
+        path.stem for path in (ROOT / "tests/compatibility/conformance/recorded").glob("*.xz")
+    }
     assert named
     assert named <= recorded
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.systemd.pages import steps
+from tests.project.systemd.pages import steps
 
 SHOWN = "0x1a  2026-12-26 17:03:11  setData  /app  1.5 kB  leader\n...\n2 changes in 980 ms"
 OTHER_RUN = "0x100000003 2027-01-02 03:04:05 setData /app 980 B follower\nmore\n12 changes in 1.2 s"

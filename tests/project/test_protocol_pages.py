@@ -179,9 +179,9 @@ def test_what_the_files_cite_is_in_the_repository(files: str) -> None:
 
 
 def test_the_sections_of_the_sequences_are_there() -> None:
-    """`Spec:` in tests/scenarios names sections of the protocol between servers."""
+    """`Spec:` in tests/faults/scenarios names sections of the protocol between servers."""
     there = HEADING.findall((ROOT / "docs/development/quorum-protocol.md").read_text())
-    for scenario in sorted((ROOT / "tests/scenarios").glob("*.txt")):
+    for scenario in sorted((ROOT / "tests/faults/scenarios").glob("*.txt")):
         spec = re.search(r"^Spec: (\d+(?:\.\d+)?)", scenario.read_text(), re.MULTILINE)
         assert spec, scenario
         assert spec[1] in there, scenario

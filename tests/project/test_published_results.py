@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.clients.published.results import judge, parse
-from tests.clients.published.suites import SUITES, Exclusion
+from tests.compatibility.clients.published.results import judge, parse
+from tests.compatibility.clients.published.suites import SUITES, Exclusion
 
 FAILS = Exclusion("reads the objects of the Java server", run=True)
 NOT_RUN = Exclusion("starts Java servers", run=False)

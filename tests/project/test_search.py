@@ -6,7 +6,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from tests.console.browser import PATIENCE_MS, chromium
+from tests.integration.console.browser import PATIENCE_MS, chromium
 
 ROOT = Path(__file__).parents[2]
 TERMS = {

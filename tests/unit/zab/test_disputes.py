@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import Hand, ack_epoch, bare, leader_info, of, sent
+from tests.faults.zab.rows import Rows, z
 from tests.unit.zab.test_leader import joined, leading
-from tests.zab.group import membership
-from tests.zab.hand import Hand, ack_epoch, bare, leader_info, of, sent
-from tests.zab.rows import Rows, z
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, differs
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o

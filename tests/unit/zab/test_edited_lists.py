@@ -8,9 +8,9 @@ from itertools import permutations
 
 import pytest
 
-from tests.zab.group import Group, membership_of
-from tests.zab.hand import SETTINGS, Hand, of
-from tests.zab.rows import rows
+from tests.faults.zab.group import Group, membership_of
+from tests.faults.zab.hand import SETTINGS, Hand, of
+from tests.faults.zab.rows import rows
 from zkd.config.servers import Membership, PeerAddress
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o

@@ -1,10 +1,10 @@
-"""Groups of servers, by scenario; by seed: tests/simulation."""
+"""Groups of servers, by scenario; by seed: tests/faults/simulation."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.zab.group import Group
+from tests.faults.zab.group import Group
 from zkd.base.jute.quorum import Kind
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from tests.faults.zab.group import membership_of
+from tests.faults.zab.hand import SETTINGS, Hand, bare, leader_info, new_leader, of, sent
 from tests.unit.zab.test_disputes import leader_of_two
 from tests.unit.zab.test_identities import OURS
 from tests.unit.zab.test_reconfiguration import ack, leading, propose
-from tests.zab.group import membership_of
-from tests.zab.hand import SETTINGS, Hand, bare, leader_info, new_leader, of, sent
 from zkd.base.jute.quorum import Kind, Packet, appoint
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o

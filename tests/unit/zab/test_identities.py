@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.zab.group import membership, membership_of
-from tests.zab.hand import SETTINGS, Hand, ack_epoch, bare, leader_info, new_leader, of, sent
-from tests.zab.rows import rows, z
+from tests.faults.zab.group import membership, membership_of
+from tests.faults.zab.hand import SETTINGS, Hand, ack_epoch, bare, leader_info, new_leader, of, sent
+from tests.faults.zab.rows import rows, z
 from zkd.base.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
 from zkd.base.jute.quorum import Kind, LearnerInfo
 from zkd.config.servers import parse_membership

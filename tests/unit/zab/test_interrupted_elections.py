@@ -7,10 +7,10 @@ from functools import partial
 
 import pytest
 
+from tests.faults.zab.group import Group
 from tests.harness.variants import slow
 from tests.unit.zab import test_silent_leader
 from tests.unit.zab.test_silent_leader import SETTINGS, outputs, roles, sever
-from tests.zab.group import Group
 from zkd.base.jute.election import OVER
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o

@@ -13,10 +13,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.simulation.plan import grouped
-from tests.zab.bodies import reconfiguration
-from tests.zab.checks import is_quorum
-from tests.zab.group import SETTINGS, Group, membership, membership_of
+from tests.faults.simulation.plan import grouped
+from tests.faults.zab.bodies import reconfiguration
+from tests.faults.zab.checks import is_quorum
+from tests.faults.zab.group import SETTINGS, Group, membership, membership_of
 from zkd.config.servers import Membership
 from zkd.zab.learning.catch_up import Phase
 

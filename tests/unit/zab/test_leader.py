@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.zab.group import membership
-from tests.zab.hand import Hand, ack_epoch, bare, of, sent
-from tests.zab.rows import rows, z
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import Hand, ack_epoch, bare, of, sent
+from tests.faults.zab.rows import rows, z
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, request, revalidate, revalidated, touches
 from zkd.zab import inputs as i
@@ -165,7 +165,7 @@ def test_without_a_quorum_within_initlimit_it_gives_up(joins: bool) -> None:
 
 
 def test_a_learner_gets_history_newleader_and_what_is_under_way() -> None:
-    """Not before NEWLEADER: see tests/integration/test_apache_learner.py."""
+    """Not before NEWLEADER: see tests/integration/replication/test_apache_learner.py."""
     hand = leading()
     hand.propose(b"a", b"b", b"c")
     hand.disk()

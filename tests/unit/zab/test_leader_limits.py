@@ -9,9 +9,9 @@ import dataclasses
 
 import pytest
 
-from tests.zab.group import membership
-from tests.zab.hand import SETTINGS, Hand, ack_epoch, bare, of, sent
-from tests.zab.rows import rows, z
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import SETTINGS, Hand, ack_epoch, bare, of, sent
+from tests.faults.zab.rows import rows, z
 from zkd.base.jute.quorum import Kind
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o

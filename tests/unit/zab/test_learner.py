@@ -9,8 +9,8 @@ import dataclasses
 
 import pytest
 
-from tests.zab.group import membership
-from tests.zab.hand import (
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import (
     SETTINGS,
     Hand,
     ack_epoch,
@@ -22,7 +22,7 @@ from tests.zab.hand import (
     proposals,
     sent,
 )
-from tests.zab.rows import Rows, rows, z
+from tests.faults.zab.rows import Rows, rows, z
 from zkd.base.jute.quorum import Kind, revalidate, revalidated
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.zab.group import membership_of
+from tests.faults.zab.group import membership_of
 from zkd.config.servers import Membership, PeerAddress, parse_membership
 from zkd.zab.electing.lists import (
     Served,

@@ -4,9 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from tests.zab.group import membership
-from tests.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader, of, proposals, sent
-from tests.zab.rows import rows, z
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import (
+    Hand,
+    ack_epoch,
+    bare,
+    leader_info,
+    new_leader,
+    of,
+    proposals,
+    sent,
+)
+from tests.faults.zab.rows import rows, z
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, LearnerInfo, request, revalidate, revalidated, touches
 from zkd.zab import inputs as i

@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from tests.zab.group import Group
+from tests.faults.zab.group import Group
 
 
 def serving(voters: int, seed: int) -> Group:

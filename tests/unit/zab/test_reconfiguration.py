@@ -9,10 +9,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.zab.bodies import reconfiguration
-from tests.zab.group import membership, membership_of
-from tests.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader, of, sent
-from tests.zab.rows import rows, z
+from tests.faults.zab.bodies import reconfiguration
+from tests.faults.zab.group import membership, membership_of
+from tests.faults.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader, of, sent
+from tests.faults.zab.rows import rows, z
 from zkd.base.jute.quorum import Kind, Packet
 from zkd.config.servers import Membership, PeerAddress
 from zkd.zab import inputs as i

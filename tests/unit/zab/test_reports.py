@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.zab.group import membership
-from tests.zab.hand import SETTINGS, Hand, ack_epoch, leader_info, of, sent
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import SETTINGS, Hand, ack_epoch, leader_info, of, sent
 from zkd.base.jute.quorum import Kind, Packet, touches
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o

@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from tests.zab.group import Group
+from tests.faults.zab.group import Group
 from zkd.zab import inputs as i
 from zkd.zab.settings import Settings
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.zab.group import Group, membership_of
+from tests.faults.zab.group import Group, membership_of
 from zkd.base.jute.election import OVER, SILENT, Doubt
 from zkd.base.jute.quorum import Kind
 from zkd.zab import inputs as i

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.zab.group import membership
-from tests.zab.hand import (
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import (
     SETTINGS,
     Hand,
     ack_epoch,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.zab.rows import Rows, rows, z
+from tests.faults.zab.rows import Rows, rows, z
 from zkd.base.jute.quorum import Kind
 from zkd.zab.leading.synchronize import Decision, Limits, count_rows, decide
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.zab.group import SETTINGS, TICK, Group, membership
-from tests.zab.hand import Hand, bare, leader_info, new_leader, of
-from tests.zab.rows import rows, z
+from tests.faults.zab.group import SETTINGS, TICK, Group, membership
+from tests.faults.zab.hand import Hand, bare, leader_info, new_leader, of
+from tests.faults.zab.rows import rows, z
 from zkd.base.jute import neighbors as wire
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn

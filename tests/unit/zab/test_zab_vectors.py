@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from tests.zab.hand import Hand, of, sent
-from tests.zab.rows import rows, z
+from tests.faults.zab.hand import Hand, of, sent
+from tests.faults.zab.rows import rows, z
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, PacketDecoder
 from zkd.config.servers import Membership, parse_membership
 from zkd.zab import inputs as i

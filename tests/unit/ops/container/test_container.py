@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.installs.kubelet import objects
+from tests.project.installs.kubelet import objects
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.cli import main

@@ -12,8 +12,8 @@ from typing import Any
 
 from peer_support import FRONT_END, Child, configured
 
-from tests.zab.group import membership
-from tests.zab.hand import Hand, bare, leader_info, new_leader
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import Hand, bare, leader_info, new_leader
 from zkd.base.bus import messages as bus
 from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.disk import Disk

@@ -6,7 +6,7 @@ from typing import Any
 
 from member_support import Carriers, Loop
 
-from tests.zab.hand import Hand
+from tests.faults.zab.hand import Hand
 from zkd.server.peer.member.driver import Driver, nothing, now_ms
 from zkd.server.peer.member.leader_move import LeaderMove
 from zkd.telemetry import logs

@@ -9,8 +9,8 @@ import pytest
 from member_support import Member
 from peer_support import FRONT_END, answers, transactions
 
+from tests.faults.zab.hand import ack_epoch
 from tests.harness import wire
-from tests.zab.hand import ack_epoch
 from zkd.base.bus import messages as bus
 from zkd.base.bus.txns import CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.base.jute import codec, quorum

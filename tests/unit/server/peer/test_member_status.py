@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.zab.group import membership
-from tests.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader
-from tests.zab.rows import rows, z
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader
+from tests.faults.zab.rows import rows, z
 from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member import status
 from zkd.telemetry.metrics.registry import Metrics

@@ -10,8 +10,8 @@ from unittest.mock import AsyncMock
 import pytest
 from member_support import LIMITS, SERVERS, Member
 
-from tests.zab.group import membership
-from tests.zab.hand import Hand
+from tests.faults.zab.group import membership
+from tests.faults.zab.hand import Hand
 from zkd.base.jute.quorum import Kind, LearnerInfo, PacketDecoder
 from zkd.config import Config, load
 from zkd.server.peer.member import network as network_module

@@ -12,7 +12,7 @@ import pytest
 from net_support import until
 from test_learner_net import OnLoop, Pair, on_loop, tls  # noqa: F401  (fixtures)
 
-from tests.regions.values import json_values
+from tests.performance.regions.values import json_values
 from zkd.base.jute.codec import Malformed, string
 from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire import sockets

@@ -1,4 +1,4 @@
-"""When a network counts as failed, over real sockets. One that has: tests/ensembles."""
+"""When a network counts as failed, over real sockets. One that has: tests/integration/ensembles."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""Crashes, broken networks, overload and hostile input, simulated and real."""

@@ -1,0 +1,79 @@
+"""Findings whose test needs more than the absence of an exception. The others are in found/."""
+
+from __future__ import annotations
+
+import io
+import tracemalloc
+from pathlib import Path
+
+import pytest
+
+from tests.faults.fuzz import samples
+from tests.faults.fuzz.imports import LOG, SNAPSHOT
+from zkd.base.errors import OperatorError
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.protocol import Op
+from zkd.config import load
+from zkd.ops.apache.folders import ApacheFolders
+from zkd.ops.apache.importing import ImportOptions, import_folders
+from zkd.storage.apache import apache_format, snappy
+from zkd.storage.apache.apache_log import FOLDER
+from zkd.storage.settings import StorageSettings
+from zkd.storage.snapshots import restore
+from zkd.storage.txnlog.replay import replayer
+from zkd.tree import acl as acls
+from zkd_snapshot_apache import ApacheFormat
+
+
+def test_a_transaction_that_no_start_can_apply_is_refused_before_any_file_is_valid(
+    tmp_path: Path,
+) -> None:
+    (source := tmp_path / "apache" / FOLDER).mkdir(parents=True)
+    with samples.tree() as tree:
+        ApacheFormat().write(tree, source / SNAPSHOT)
+    header = txn.TxnHeader(samples.SESSION, 1, samples.TREE_ZXID + 1, samples.TIME_MS, Op.DELETE)
+    with (source / LOG).open("wb") as log:
+        apache_format.write_txn_log(log, [txn.encode(header, rec.DeleteTxn("no slash"))])
+    data, settings = tmp_path / "data", StorageSettings(tree=samples.SETTINGS)
+    refusal = "transaction 0x9 cannot be read: a transaction without a path"
+    with pytest.raises(OperatorError, match=refusal):
+        restore.restore(
+            source / SNAPSHOT,
+            data,
+            data,
+            settings,
+            effects_of=replayer(settings),
+            progress=samples.quiet,
+        )
+    assert restore.files_of(data) == []
+    server = load(None, {"dataDir": str(data), "extendedTypesEnabled": "true"})
+    with pytest.raises(OperatorError, match=refusal):
+        import_folders(ApacheFolders(source, source), server, ImportOptions(), samples.quiet)
+    assert restore.files_of(data) == []
+
+
+def test_the_length_of_a_snappy_block_reserves_no_memory(tmp_path: Path) -> None:
+    path = tmp_path / "snapshot.1.snappy"
+    path.write_bytes(snappy.MAGIC + bytes(8) + snappy.BLOCK_MAX.to_bytes(4, "big"))
+    tracemalloc.start()
+    try:
+        assert not apache_format.is_snapshot(path)
+        assert tracemalloc.get_traced_memory()[1] < snappy.BLOCK_MAX // 10
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize("byte", [b"\x80", b"\xff"])
+def test_the_size_in_a_snappy_block_has_an_end(byte: bytes) -> None:
+    with pytest.raises(snappy.SnappyError, match="size"):
+        snappy.decode_block(byte * 3000 + b"\0")
+
+
+def test_the_limit_of_acls_holds_within_one_list(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(apache_format, "ACLS_MAX", 1000)
+    one_list = b"\0\0\0\1" + bytes(8) + acls.encode([(1, "world", "anyone")] * 1000)
+    source = apache_format.SummingReader(io.BytesIO(one_list), "snapshot")
+    with pytest.raises(apache_format.FormatError, match="more than 1000 bytes of ACLs"):
+        apache_format.read_acls(source)
+    assert source.offset < 1100

@@ -1,0 +1,22 @@
+"""A thousand inputs for each target, and all that was ever found; `make fuzz` does a million."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.faults.fuzz.__main__ import NAMES, fuzz
+from tests.faults.fuzz.one import UNGUIDED
+from tests.harness.variants import slow
+
+RUNS = 1000
+
+
+@pytest.mark.parametrize("guided", [False, slow(True)])
+def test_no_input_of_strangers_is_too_much(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, guided: bool
+) -> None:
+    monkeypatch.setenv(UNGUIDED, "" if guided else "1")
+    status, told = fuzz(NAMES, RUNS, 7, tmp_path)
+    assert status == 0, told

@@ -1,0 +1,59 @@
+"""Which logged errors, exits and refused requests the faults of an episode explain."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from tests.faults.nemesis.plan import Fault
+
+_STALLED = r"member\.disk_stalled"
+_REFUSED = r"process\.died name=(storage|peer) status=2 "
+"""The line before this one has the reason, which must be explained too."""
+_NO_SPACE = rf"log\.full|log\.not_accepting|disk is full|No space left|{_REFUSED}"
+_EXPLAINED = {
+    "disk-full": _NO_SPACE,
+    "disk-slow": _STALLED,
+    "disk-fails": r"",
+    "power": r"",
+    "power-all": r"",
+    "freeze-process": _STALLED,
+    "freeze": _STALLED,
+    "freeze-all": _STALLED,
+    "strand": _STALLED,
+    "bypass": _STALLED,
+}
+"""Patterns for the log of the member that is struck. A disk that is gone explains every error."""
+_EXPLAINED_ANYWHERE = {"foreign": r"member\.other_ensemble"}
+
+_MENDED = r'client\.failed error="IndexError: list index out of range"'
+"""Faults of the last release that this checkout has mended: see CHANGELOG.md."""
+
+
+def is_mended(line: str) -> bool:
+    """Whether an error of a member of the last release comes from a known fault of that release."""
+    return bool(re.search(_MENDED, line))
+
+
+def is_explained(line: str, sid: int, faults: Iterable[Fault]) -> bool:
+    """Whether one of these faults explains an error in the log of a member. No fault explains
+    `client.failed`, which is always a defect."""
+    if " client.failed " in line:
+        return False
+    for fault in faults:
+        own = _EXPLAINED.get(fault.kind) if sid in fault.members else None
+        pattern = _EXPLAINED_ANYWHERE.get(fault.kind, own)
+        if pattern is not None and re.search(pattern, line):
+            return True
+    return False
+
+
+def may_refuse(answer: str, faults: Iterable[Fault]) -> bool:
+    """Whether one of these faults explains a violation of the check `answers`. A member refuses a
+    request with DATAINCONSISTENCY if its disk cannot read the znode."""
+    return answer.endswith(": error -3") and any(fault.kind == "disk-fails" for fault in faults)
+
+
+def may_exit(sid: int, faults: Iterable[Fault]) -> bool:
+    """Whether one of these faults explains that a member has exited."""
+    return any(fault.kind == "disk-full" and sid in fault.members for fault in faults)

@@ -1,0 +1,285 @@
+"""The faults of processes, networks, disks and clocks. Each function does one and undoes it.
+
+A function may wait for as long as it likes: the run limits the whole episode.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import shutil
+import signal
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from tests.faults.nemesis.plan import Fault
+from tests.faults.nemesis.site import Site, last_release
+from tests.harness import process_tree, wire
+from tests.harness.ports import free_port
+from tests.harness.servers import ROOT, Zkd
+from tests.harness.waiting import until_async
+from tests.harness.words import four_letters_async
+
+FOREVER = float("inf")
+_RESETS_EVERY_S = 0.7
+_FILLS_WITHIN_S = 0.4
+"""The clients of a member have writes in flight after this time."""
+
+
+class NotDone(Exception):
+    """The fault has no target at the moment. It is not counted."""
+
+
+class Wrong(Exception):
+    """A member or an operation has done what it must not do."""
+
+
+# -- processes ---------------------------------------------------------------------------------
+
+
+def _process(site: Site, fault: Fault) -> int:
+    pid = site.servers[fault.members[0]].processes().get(fault.process)
+    if pid is None:
+        raise NotDone
+    return pid
+
+
+async def kill_process(site: Site, fault: Fault) -> None:
+    """The supervisor starts a process again. If it is killed itself, its children must end."""
+    pid = _process(site, fault)
+    if fault.process != "supervisor":
+        process_tree.signal_all([pid], signal.SIGKILL)
+        await until_async(lambda: not process_tree.lives(pid), FOREVER)
+        return
+    async with site.held(*fault.members):
+        pids = [pid, *process_tree.descendants(pid)]
+        process_tree.signal_all([pid], signal.SIGKILL)
+        await until_async(lambda: not any(map(process_tree.lives, pids)), FOREVER)
+        await asyncio.to_thread(process_tree.wait_gone, pids)
+        await site.crash(*fault.members)
+
+
+async def kill(site: Site, fault: Fault) -> None:
+    async with site.held(*fault.members):
+        await site.crash(*fault.members)
+        await asyncio.sleep(fault.lasts_s)
+
+
+async def freeze_process(site: Site, fault: Fault) -> None:
+    pids = [_process(site, fault)]
+    process_tree.signal_all(pids, signal.SIGSTOP)
+    await asyncio.sleep(fault.lasts_s)
+    process_tree.signal_all(pids, signal.SIGCONT)
+
+
+async def freeze(site: Site, fault: Fault) -> None:
+    await asyncio.gather(*(asyncio.to_thread(site.freeze, sid) for sid in fault.members))
+    await asyncio.sleep(fault.lasts_s)
+    for sid in fault.members:
+        site.thaw(sid)
+
+
+async def vanish(site: Site, fault: Fault) -> None:
+    """The machine stops, and no peer or client gets a reset until it has started again."""
+    (sid,) = fault.members
+    async with site.held(sid):
+        await asyncio.to_thread(site.network.vanish, sid)
+        await site.crash(sid)
+        await asyncio.sleep(fault.lasts_s)
+        await asyncio.to_thread(site.network.reappear, sid)
+
+
+async def strand(site: Site, fault: Fault) -> None:
+    """The member loses its role at once, and freezes while it waits for a leader."""
+    (sid,) = fault.members
+    waits_s = fault.lasts_s / 6
+    await asyncio.to_thread(site.network.cut, fault.cuts)
+    await asyncio.to_thread(site.network.reset, sid)
+    await asyncio.sleep(waits_s)
+    await freeze(site, replace(fault, lasts_s=fault.lasts_s - waits_s))
+    await asyncio.to_thread(site.network.mend, fault.cuts)
+
+
+async def bypass(site: Site, fault: Fault) -> None:
+    """A relay or an observer master is frozen with an observer's writes in its socket. The observer
+    finds another way to the leader, and then the old writes arrive too."""
+    for sid in site.places.keys() - site.voters:
+        feeder = await site.feeder(sid)
+        if feeder and await site.mode(feeder) in ("follower", "observer"):
+            break
+    else:
+        raise NotDone
+    await asyncio.to_thread(site.freeze, feeder)
+    await asyncio.sleep(_FILLS_WITHIN_S)
+    await asyncio.to_thread(site.network.reset, sid)
+    await asyncio.sleep(fault.lasts_s - _FILLS_WITHIN_S)
+    site.thaw(feeder)
+
+
+async def rolling_restart(site: Site, fault: Fault) -> None:
+    for sid in fault.members:
+        async with site.held(sid):
+            await site.stop(sid)
+        await until_async(partial(site.mode, sid), FOREVER)
+
+
+async def change_release(site: Site, fault: Fault) -> None:
+    """A member of this checkout gets the last release, or the other way round."""
+    (sid,) = fault.members
+    if not site.runs_zkd(sid):
+        raise NotDone
+    async with site.held(sid):
+        await site.stop(sid)
+        if not site.sources.pop(sid, None):
+            site.sources[sid] = last_release()
+
+
+# -- the network -------------------------------------------------------------------------------
+
+
+async def partition(site: Site, fault: Fault) -> None:
+    await _cut_for(site, fault, fault.lasts_s)
+
+
+async def flapping(site: Site, fault: Fault) -> None:
+    """At least twice, the links are down and then up for `amount` milliseconds."""
+    half_s = fault.amount / 1000
+    for _ in range(max(2, round(fault.lasts_s / half_s / 2))):
+        await _cut_for(site, fault, half_s)
+        await asyncio.sleep(half_s)
+
+
+async def _cut_for(site: Site, fault: Fault, seconds: float) -> None:
+    await asyncio.to_thread(site.network.cut, fault.cuts)
+    await asyncio.sleep(seconds)
+    await asyncio.to_thread(site.network.mend, fault.cuts)
+
+
+async def reset(site: Site, fault: Fault) -> None:
+    """The member's connections are reset again and again, so also while it rejoins."""
+    once = site.network.reset if fault.kind == "reset" else site.network.reset_clients
+    for _ in range(math.ceil(fault.lasts_s / _RESETS_EVERY_S)):
+        await asyncio.to_thread(once, *fault.members)
+        await asyncio.sleep(_RESETS_EVERY_S)
+
+
+async def cut_clients(site: Site, fault: Fault) -> None:
+    await asyncio.to_thread(site.network.hide, *fault.members)
+    await asyncio.sleep(fault.lasts_s)
+    await asyncio.to_thread(site.network.show, *fault.members)
+
+
+async def bad_line(site: Site, fault: Fault) -> None:
+    (sid,) = fault.members
+    ms, loss = (fault.amount, 0.0) if fault.kind == "delay" else (0, fault.amount / 100)
+    await asyncio.to_thread(site.network.delay, sid, ms, loss)
+    await asyncio.sleep(fault.lasts_s)
+    await asyncio.to_thread(site.network.undelay, sid)
+
+
+# -- disks and volumes -------------------------------------------------------------------------
+
+
+async def disk_full(site: Site, fault: Fault) -> None:
+    disk = site.disks[fault.members[0]]
+    await asyncio.to_thread(disk.fill)
+    await asyncio.sleep(fault.lasts_s)
+    await asyncio.to_thread(disk.heal)
+
+
+async def disk_slow(site: Site, fault: Fault) -> None:
+    disk = site.disks[fault.members[0]]
+    await asyncio.to_thread(disk.slow, fault.amount)
+    await asyncio.sleep(fault.lasts_s)
+    await asyncio.to_thread(disk.heal)
+
+
+async def disk_fails(site: Site, fault: Fault) -> None:
+    """The member runs on a failed disk. Its machine is then restarted with the disk repaired."""
+    disk = site.disks[fault.members[0]]
+    async with site.held(*fault.members):
+        await asyncio.to_thread(disk.fail)
+        await asyncio.sleep(fault.lasts_s)
+        await site.crash(*fault.members)
+        await asyncio.to_thread(disk.heal)
+
+
+async def power(site: Site, fault: Fault) -> None:
+    """The processes stop first, without a wait for their syncs: a machine without power does not
+    tell its clients that reads fail."""
+    disks = [site.disks[sid] for sid in fault.members]
+    async with site.held(*fault.members):
+        for server in (site.servers[sid] for sid in fault.members):
+            process_tree.signal_all(server.pids() if server.alive else (), signal.SIGSTOP)
+        await asyncio.gather(*(asyncio.to_thread(disk.power_off) for disk in disks))
+        await site.crash(*fault.members)
+        returns = (asyncio.to_thread(disk.power_on) for disk in disks)
+        await asyncio.gather(asyncio.sleep(fault.lasts_s), *returns)
+
+
+async def wipe(site: Site, fault: Fault) -> None:
+    """With Apache ZooKeeper in the ensemble, the empty member starts only when the others have a
+    leader: Apache ZooKeeper would count its vote."""
+    (sid,) = fault.members
+    async with site.held(sid):
+        await site.crash(sid)
+        await asyncio.to_thread(site.drop_data, sid)
+        await asyncio.sleep(fault.lasts_s)
+        if not all(map(site.runs_zkd, site.places)):
+            others = [other for other in site.places if other != sid]
+            await site.leader(*others, within_s=FOREVER)
+            await site.healthy(*others)
+
+
+async def foreign(site: Site, fault: Fault) -> None:
+    """The member runs on the data of another ensemble. Then it gets its own data back."""
+    (sid,) = fault.members
+    data, own = site.data(sid), site.volume(sid) / "own"
+    async with site.held(sid):
+        await site.crash(sid)
+        data.rename(own)
+        await asyncio.to_thread(shutil.copytree, _foreign_folder(site) / "data", data)
+        (data / "myid").unlink()
+    await until_async(lambda: four_letters_async(site.address(sid), "srvr"), FOREVER)
+    await asyncio.sleep(fault.lasts_s)
+    if mode := await site.mode(sid):
+        raise Wrong(f"member {sid} serves as {mode} with the data of another ensemble")
+    async with site.held(sid):
+        await site.crash(sid)
+        await asyncio.to_thread(site.drop_data, sid)
+        own.rename(data)
+        await asyncio.to_thread(site.sync, sid)
+
+
+def _foreign_folder(site: Site) -> Path:
+    return site.folder / "foreign"
+
+
+async def make_foreign_data(site: Site) -> None:
+    """Let another ensemble, of one member, write the directory that `foreign` mounts."""
+    line = f"127.0.0.1:{free_port()}:{free_port()}"
+    settings = {"standaloneEnabled": "false", "server.1": line, "frontends": "1"}
+    server = Zkd(_foreign_folder(site), settings | {"initLimit": "100", "syncLimit": "100"})
+    (server.folder / "data" / "myid").write_text("1\n")
+
+    def write() -> None:
+        with wire.Client(server.port, 60.0) as client:
+            client.ask(wire.CREATE, wire.create("/foreign", b"", wire.OPEN, 0))
+
+    server.spawn({"PYTHONPATH": str(ROOT)})
+    try:
+        await server.ready()
+        await asyncio.to_thread(write)
+    finally:
+        await asyncio.to_thread(server.stop)
+
+
+# -- clocks ------------------------------------------------------------------------------------
+
+
+async def clock(site: Site, fault: Fault) -> None:
+    """The clock keeps its offset until the next jump."""
+    assert site.clocks is not None
+    site.clocks.set(fault.members[0], fault.amount)
+    await asyncio.sleep(fault.lasts_s)

@@ -1,0 +1,140 @@
+"""Shows that the nemesis notices when a safeguard of zkd is missing.
+
+Each safeguard is switched off in a temporary copy of the sources. Some episodes of a seed must then
+fail in the expected way within five minutes. The same episodes must pass with the safeguard.
+"""
+
+from __future__ import annotations
+
+import compileall
+import re
+import shutil
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from tests.faults.nemesis.plan import Plan, plan
+from tests.faults.nemesis.run import Options, run
+from tests.harness.servers import ROOT, folder_for
+
+NOTICED_WITHIN_S = 300.0
+
+
+class Outdated(Exception):
+    """A substitution does not match the sources any longer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Substitution:
+    """`old` must occur exactly once in the file `path`."""
+
+    path: str
+    old: str
+    new: str
+
+    def applied(self, root: Path) -> str:
+        """The changed text of the file below `root`. Raises Outdated."""
+        text = (root / self.path).read_text()
+        if (count := text.count(self.old)) != 1:
+            raise Outdated(
+                f"{self.path} has {self.old!r} {count} times, not once; "
+                "adapt SAFEGUARDS in tests/faults/nemesis/safeguards.py"
+            )
+        return text.replace(self.old, self.new)
+
+
+@dataclass(frozen=True, slots=True)
+class Safeguard:
+    """`expected` is a pattern for a violation that the missing safeguard must cause."""
+
+    seed: int
+    episodes: tuple[int, ...]
+    expected: str
+    substitutions: tuple[Substitution, ...]
+
+    @property
+    def plan(self) -> Plan:
+        return plan(self.seed).only(self.episodes)
+
+
+_LEASES, _RESUMPTION = "zkd/zab/sessions/leases.py", "zkd/zab/sessions/resumption.py"
+SAFEGUARDS = {
+    "leases": Safeguard(
+        102,
+        (2,),
+        r"^locks: .* while client \d+ holds ",
+        (
+            Substitution(_LEASES, "\nSILENT_SHARE = ", "\nSILENT_SHARE = 1000 * "),
+            Substitution(_LEASES, "\nUNCONFIRMED_SHARE = ", "\nUNCONFIRMED_SHARE = 1000 * "),
+            Substitution(_LEASES, "\nREPLY_SHARE = ", "\nREPLY_SHARE = 1000 * "),
+        ),
+    ),
+    "fence": Safeguard(
+        100,
+        (3, 13),
+        r"^history: member \d+: twice: ",
+        (
+            Substitution(_RESUMPTION, "return epoch == earlier_epoch\n", "return False\n"),
+            Substitution(_RESUMPTION, "or not (local or relayed)\n", "or True\n"),
+        ),
+    ),
+    "relay-order": Safeguard(
+        100,
+        (2, 4),
+        r"^log: .* client\.failed .*reply \d+ to request \d+",
+        (
+            Substitution(
+                "zkd/zab/leading/observer_master.py",
+                "self._inform_upto(zxid)\n",
+                "self._inform_upto(self.state.positions.delivered)\n",
+            ),
+        ),
+    ),
+    "ensemble-id": Safeguard(
+        108,
+        (4,),
+        r"^recovery: .* with the data of another ensemble",
+        (
+            Substitution(
+                "zkd/base/ensemble_identity.py", "return self.id != other.id\n", "return False\n"
+            ),
+            Substitution(
+                "zkd/zab/leading/admission.py", "if own is None or theirs is None:", "if True:"
+            ),
+            Substitution(
+                "zkd/zab/learning/catch_up.py", "own.settled and own.id != theirs.id:", "False:"
+            ),
+        ),
+    ),
+}
+
+
+def switch_off(safeguard: Safeguard, target: Path) -> None:
+    """Copy the package zkd to `target` without the safeguard, and without compiled modules."""
+    shutil.copytree(ROOT / "zkd", target / "zkd", ignore=shutil.ignore_patterns("*.so", "*.pyc"))
+    for substitution in safeguard.substitutions:
+        (target / substitution.path).write_text(substitution.applied(target))
+    compileall.compile_dir(target, quiet=1)
+
+
+def is_noticed(name: str, options: Options, say: Callable[[str], object]) -> bool:
+    """Whether the episodes fail without the safeguard, and pass with it. Raises Outdated."""
+    safeguard = SAFEGUARDS[name]
+    with folder_for("sources") as sources:
+        switch_off(safeguard, sources)
+        without = replace(options, sources=sources, out=options.out / f"without-{name}")
+        began, found = time.monotonic(), ""
+        while not found and time.monotonic() - began < NOTICED_WITHIN_S:
+            violations = run(safeguard.plan, without).violations
+            found = next((one for one in violations if re.search(safeguard.expected, one)), "")
+        seconds = time.monotonic() - began
+    if not found or seconds > NOTICED_WITHIN_S:
+        say(f"FAIL {name} off: no violation {safeguard.expected!r} within {NOTICED_WITHIN_S:g} s")
+        return False
+    say(f"ok   {name} off: noticed after {seconds:.0f} s: {found}")
+    if violations := run(safeguard.plan, options).violations:
+        say(f"FAIL {name} on: {violations[0]}; kept in {options.kept(safeguard.seed)}")
+        return False
+    say(f"ok   {name} on: the same episodes pass")
+    return True

@@ -1,0 +1,323 @@
+"""The members of a topology on machines of their own: network namespace, disk and wall clock.
+
+A member keeps its zoo.cfg over restarts, because reconfigurations rewrite that file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import compileall
+import contextlib
+import os
+import re
+import shutil
+import ssl
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from functools import partial
+from pathlib import Path
+
+from tests.compatibility.contract.record import RELEASES
+from tests.faults.nemesis.topology import APACHE, PREVIOUS, ZKD, Layout, Topology
+from tests.harness import clocks, process_tree
+from tests.harness.certificates import Authority
+from tests.harness.disks import Disk
+from tests.harness.maven import cached
+from tests.harness.mixed_ensemble import FLAGS, MixedEnsemble
+from tests.harness.network import Network
+from tests.harness.reference import Reference
+from tests.harness.release_sources import unpacked
+from tests.harness.servers import Server, Zkd
+from tests.harness.trees import READER
+from tests.harness.waiting import until_async
+from tests.harness.words import four_letters_async
+
+SECURE_PORT = 2281
+OBSERVER_MASTER_PORT = 2191
+SUPERUSER = b"super:test"
+SETTINGS = {
+    "tickTime": "250",
+    "initLimit": "60",
+    "syncLimit": "10",
+    "maxSessionTimeout": "600000",
+    "reconfigEnabled": "true",
+    "standaloneEnabled": "false",
+    "DigestAuthenticationProvider.superDigest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
+}
+_APACHE_SETTINGS = {
+    "preAllocSize": "1024",  # in KB; several logs of the default size would fill a disk
+}
+_APACHE_FLAGS = (*FLAGS, "-Dzookeeper.fips-mode=false")  # that mode forbids DIGEST-MD5
+_JAAS = """\
+QuorumServer {
+    org.apache.zookeeper.server.auth.DigestLoginModule required user_member="shared";
+};
+QuorumLearner {
+    org.apache.zookeeper.server.auth.DigestLoginModule required
+    username="member" password="shared";
+};
+"""
+_UNREADABLE = "Unable to load database on disk"
+_REMOVED = "not in the peer list"
+_RESTART_AFTER_S = 0.5
+
+
+def last_release() -> Path:
+    """The sources of the last release, with their bytecode."""
+    commit = list(RELEASES.values())[-1]
+
+    def build(target: Path) -> None:
+        compileall.compile_dir(unpacked(commit, target / "sources"), quiet=1)
+
+    return cached("release", f"{commit} {sys.version}".encode(), build) / "sources"
+
+
+def _mode_settings(topology: Topology) -> dict[str, str]:
+    modes = topology.modes
+    settings = {
+        Layout.PLAIN: {},
+        Layout.RELAY: {"region.home": "1,2,3", "region.east": "4,5"},
+        Layout.MASTERS: {"observerMasterPort": str(OBSERVER_MASTER_PORT)},
+        Layout.FOLLOWER_RELAY: {"region.home": "2,3", "region.east": "1,4"},
+        Layout.GROUPS: {"group.1": "1:2", "group.2": "3", "group.3": "4"},
+    }[modes.layout]
+    if modes.max_staleness_s:
+        settings["observer.maxStaleness"] = f"{modes.max_staleness_s}s"
+    if modes.local_sessions:
+        settings |= {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
+    if modes.preferred_leader:
+        settings |= {"leader.preferred": "2,1", "leader.preferred.after": "5s"}
+    if modes.zeromq:
+        settings["bus.transport"] = "zeromq"
+    return settings
+
+
+class Site(MixedEnsemble):
+    """Use it inside `equipped`. Without `own_disks`, data directories are on the machine's disk.
+    `checkout` has the sources of the members that do not run a release."""
+
+    def __init__(
+        self, folder: Path, topology: Topology, network: Network, *, own_disks: bool, checkout: Path
+    ) -> None:
+        observers = range(topology.voters + 1, topology.size + 1)
+        kinds = topology.releases.replace(PREVIOUS, ZKD)
+        super().__init__(folder, kinds, observers=observers, settings=SETTINGS, hosts=network)
+        self.topology = topology
+        self.network = network
+        self.checkout = checkout
+        self.disks = {sid: Disk(self.volume(sid)) for sid in self.places if own_disks}
+        self.clocks: clocks.Clocks | None = None
+        self.tls: ssl.SSLContext | None = None
+        """The context of clients, if they use TLS."""
+        self.login = (READER[0].decode(), READER[1]) if topology.logins else None
+        self.exits: list[tuple[int, int]] = []
+        """The members that have ended by themselves, each with its exit status."""
+        self._held: set[int] = set(self.places)
+
+    # -- equipment -----------------------------------------------------------------------------
+
+    @contextlib.contextmanager
+    def equipped(self) -> Iterator[None]:
+        """The members can be started meanwhile. All are killed at the end."""
+        self._secure()
+        self.settings |= _mode_settings(self.topology)
+        (self.folder / "log.yaml").write_text("level: debug\n")  # says why a connection was closed
+        if self.topology.clocks:
+            (self.folder / "clocks").mkdir()
+            self.clocks = clocks.Clocks(self.folder / "clocks", self.places)
+        for sid, release in enumerate(self.topology.releases, 1):
+            if release == PREVIOUS:
+                self.sources[sid] = last_release()
+        with contextlib.ExitStack() as stack:
+            for disk in self.disks.values():
+                stack.enter_context(disk)
+            stack.callback(self.end)
+            self.servers = {sid: self._server(sid) for sid in self.places}
+            yield
+
+    def end(self) -> None:
+        """Kill all members, and make their disks readable."""
+        self._held.update(self.places)
+        for disk in self.disks.values():
+            disk.slow(0)  # a process that waits for its disk takes no signal
+        self.kill(*self.servers)
+        for disk in self.disks.values():
+            disk.heal()
+
+    def _secure(self) -> None:
+        # Certificates must be valid on clocks that are days behind.
+        authority = Authority(self.folder, age_days=5)
+        hosts = [self.network.peer_host(sid) for sid in self.places]
+        hosts += [f"198.18.{sid}.{end}" for sid in self.places for end in (1, 2)]
+        stores = {"keyStore": authority.issue("all", hosts), "trustStore": authority.trusted}
+        if self.topology.quorum_tls:
+            self.settings["sslQuorum"] = "true"
+            self.settings |= {f"ssl.quorum.{key}.location": str(at) for key, at in stores.items()}
+        if self.topology.client_tls:
+            self.settings["secureClientPort"] = str(SECURE_PORT)
+            self.settings |= {f"ssl.{key}.location": str(at) for key, at in stores.items()}
+            self.tls = ssl.create_default_context(cafile=authority.trusted)
+            self.tls.load_cert_chain(stores["keyStore"])
+        if self.topology.logins:
+            jaas = self.folder / "jaas.conf"
+            jaas.write_text(_JAAS)
+            self.settings["java.security.auth.login.config"] = str(jaas)
+            for key in ("enableSasl", "learnerRequireSasl", "serverRequireSasl"):
+                self.settings[f"quorum.auth.{key}"] = "true"
+
+    def volume(self, sid: int) -> Path:
+        """Where the member's disk is mounted."""
+        return self.member_folder(sid) / "volume"
+
+    def data(self, sid: int) -> Path:
+        return self.volume(sid) / "data"
+
+    def line(self, sid: int) -> str:
+        """The value of a member's server line at the beginning."""
+        host, port = self.address(sid)
+        return f"{self.places[sid].line};{host}:{port}"
+
+    def membership(self) -> dict[str, str]:
+        return {f"server.{sid}": self.line(sid) for sid in self.places}
+
+    def load_addresses(self) -> list[tuple[str, int]]:
+        """Where the clients of the load connect. All others use the ports without TLS."""
+        return [(host, SECURE_PORT if self.tls else port) for host, port in self.addresses()]
+
+    def runs_zkd(self, sid: int) -> bool:
+        return self.kinds[sid] != APACHE
+
+    def _prefix(self, sid: int) -> tuple[str, ...]:
+        return (*self.network.prefix(sid), *(self.clocks.prefix(sid) if self.clocks else ()))
+
+    def _environment(self, sid: int) -> dict[str, str]:
+        sources = self.sources.get(sid)
+        return {"PYTHONPATH": f"{sources}:{sources}/plugins" if sources else str(self.checkout)}
+
+    def _server(self, sid: int) -> Server:
+        folder, address, prefix = self.member_folder(sid), self.address(sid), self._prefix(sid)
+        lines = self.settings | self.membership() | {"dataDir": str(self.data(sid))}
+        if self.runs_zkd(sid):
+            lines["frontends"] = str(self.topology.frontends)
+            lines["log.config"] = str(self.folder / "log.yaml")
+            return Zkd(folder, lines, address=address, prefix=prefix)
+        if self.tls:
+            lines["serverCnxnFactory"] = "org.apache.zookeeper.server.NettyServerCnxnFactory"
+        lines |= _APACHE_SETTINGS
+        return Reference(folder, lines, address=address, prefix=prefix, flags=_APACHE_FLAGS)
+
+    # -- life ----------------------------------------------------------------------------------
+
+    def spawn(self, *sids: int) -> None:
+        for sid in sids or self.places:
+            if not (self.data(sid) / "myid").exists():
+                self.data(sid).mkdir(parents=True, exist_ok=True)
+                (self.data(sid) / "myid").write_text(f"{sid}\n")
+                self.sync(sid)
+            self.servers[sid].spawn(self._environment(sid))
+            self._held.discard(sid)
+
+    def sync(self, sid: int) -> None:
+        """Make durable what the nemesis has written to a member's disk."""
+        if disk := self.disks.get(sid):
+            disk.sync()
+
+    def drop_data(self, sid: int) -> None:
+        shutil.rmtree(self.data(sid))
+
+    @contextlib.asynccontextmanager
+    async def held(self, *sids: int) -> AsyncIterator[None]:
+        """The block ends these members. They are started after it, and not before."""
+        self._held.update(sids)
+        yield
+        self.spawn(*sids)
+
+    async def crash(self, *sids: int) -> None:
+        """SIGKILL to all processes of these members; none sees another one die."""
+
+        def kill() -> None:
+            for sid in sids:
+                if self.servers[sid].alive:
+                    process_tree.freeze_tree(self.servers[sid].pid)
+            self.kill(*sids)
+
+        await asyncio.to_thread(kill)
+
+    async def restart_what_exits(self) -> None:
+        """Do what a service manager does, until this is canceled."""
+        while True:
+            await asyncio.sleep(_RESTART_AFTER_S)
+            for sid, server in self.servers.items():
+                if sid not in self._held and server.process and not server.alive:
+                    if not (_REMOVED in server.tail() and self._list_as_joiner(sid)):
+                        self.exits.append((sid, server.process.returncode))
+                    if _UNREADABLE in server.tail():
+                        await self._rebuild(sid)
+                    if sid not in self._held and not server.alive:
+                        self.spawn(sid)
+
+    def _list_as_joiner(self, sid: int) -> bool:
+        """Add a removed member of Apache ZooKeeper to its own configuration, without which it
+        does not start. False if the configuration has its line."""
+        named = re.search(r"(?m)^dynamicConfigFile=(.*)", self.servers[sid].config.read_text())
+        if not named or f"server.{sid}=" in (lines := Path(named[1]).read_text()):
+            return False
+        Path(named[1]).write_text(f"{lines}\nserver.{sid}={self.line(sid)}\n")
+        return True
+
+    async def _rebuild(self, sid: int) -> None:
+        """Empty a member of Apache ZooKeeper that cannot read its files, if another one leads."""
+        modes = await asyncio.gather(*map(self.mode, self.places))
+        if "leader" in modes and sid not in self._held and not self.servers[sid].alive:
+            self.drop_data(sid)
+
+    async def command(self, sid: int, *words: object) -> subprocess.CompletedProcess[str]:
+        """Run a command of a member's release on its machine. Both outputs are in `stdout`."""
+        command = [*self._prefix(sid), sys.executable, "-m", "zkd", *map(str, words)]
+        process = await asyncio.create_subprocess_exec(
+            *command,
+            cwd=self.folder,
+            env=os.environ | self._environment(sid),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            preexec_fn=process_tree.die_with_parent,
+        )
+        try:
+            printed, _ = await process.communicate()
+        finally:
+            if process.returncode is None:
+                process.kill()
+                await process.wait()
+        return subprocess.CompletedProcess(command, await process.wait(), printed.decode())
+
+    # -- what it looks like --------------------------------------------------------------------
+
+    async def is_healthy(self, sid: int) -> bool:
+        """Whether all processes of a member run, and it serves in its role."""
+        server = self.servers[sid]
+        modes = ("leader", "follower") if sid in self.voters else ("observer",)
+        return server.processes().keys() >= set(server.parts) and await self.mode(sid) in modes
+
+    async def healthy(self, *sids: int) -> None:
+        """Wait until each of these members (by default, of all) has been seen healthy."""
+        for sid in sids or self.places:
+            await until_async(partial(self.is_healthy, sid), float("inf"))
+
+    async def feeder(self, sid: int) -> int:
+        """The member from which a member gets its transactions, or 0."""
+        answer = await four_letters_async(self.address(sid), "mntr")
+        found = re.search(r"zkd_fed_by\t(\d+)", answer)
+        return int(found[1]) if found else 0
+
+    async def ranks(self) -> list[int]:
+        """The server IDs in the order of the ranks of a plan."""
+        leader = await self.leader(within_s=float("inf"))
+        return [leader, *(sid for sid in self.places if sid != leader)]
+
+    async def states(self) -> str:
+        """What each member says of itself, for a report."""
+        answers = await asyncio.gather(*(four_letters_async(at, "srvr") for at in self.addresses()))
+        states = (re.sub(r"(?s).*Mode: (\w+).*", r"\1", answer).strip() for answer in answers)
+        return "; ".join(f"member {n}: {one or 'no answer'}" for n, one in enumerate(states, 1))

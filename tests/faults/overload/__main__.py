@@ -1,0 +1,81 @@
+"""Plays scenes of overload and prints their table: docs/development/overload.md.
+
+The exit status is 1 if a scene fails.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import resource
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+import uvloop
+
+from tests.faults.overload.scenes import SCENES
+from tests.faults.overload.stage import Row, Stage
+from tests.performance.bench import generator
+
+SCENE_WITHIN_S = 240
+
+
+def _report(loop: asyncio.AbstractEventLoop, context: dict[str, object]) -> None:
+    """uvloop would print a traceback for each TLS handshake that a client gives up."""
+    if not isinstance(context.get("exception"), ConnectionResetError):
+        loop.default_exception_handler(context)
+
+
+async def _play(stage: Stage) -> None:
+    asyncio.get_running_loop().set_exception_handler(_report)
+    try:
+        async with asyncio.timeout(SCENE_WITHIN_S):
+            await stage.begin()
+            await SCENES[stage.row.name](stage)
+            await stage.check()
+    except (AssertionError, TimeoutError, generator.BenchError) as error:
+        stage.row.faults.append(" ".join(str(error).split()) or "it did not end in time")
+    finally:
+        stage.bystanders.ended = True
+
+
+def play(name: str, scale: float, out: Path, *, tls: bool) -> Row:
+    """Play one scene on a new ensemble, and keep the members' logs in `out`."""
+    with tempfile.TemporaryDirectory(prefix="zkd-overload-") as folder:
+        stage = Stage(Row(name), scale, Path(folder) if tls else None)
+        with stage.ensemble:
+            uvloop.run(_play(stage))
+            (out / f"{name}-memory.txt").write_text("\n".join([*stage.peak, ""]))
+            for sid, server in stage.ensemble.servers.items():
+                shutil.copy(server.log, out / f"{name}-{sid}.log")
+    return stage.row
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.faults.overload", description=__doc__)
+    parser.add_argument("--only", nargs="+", choices=SCENES, default=list(SCENES))
+    parser.add_argument("--tls", action="store_true", help="with TLS and logins")
+    parser.add_argument("--scale", type=float, default=1, help="of clients, processes and seconds")
+    parser.add_argument("--out", type=Path, default=Path("build/overload"))
+    options = parser.parse_args()
+    if not 0 < options.scale <= 5:
+        parser.error("--scale must be above 0 and at most 5")
+    _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if files < (needed := round(10_000 * options.scale) + 500):
+        parser.error(f"{needed} open files are needed: raise `ulimit -Hn`, or lower --scale")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
+    options.out.mkdir(parents=True, exist_ok=True)
+    generator.build()
+    print(Row.HEAD, flush=True)
+    rows = []
+    for name in options.only:
+        rows.append(play(name, options.scale, options.out, tls=options.tls))
+        print(rows[-1], flush=True)
+    (options.out / "table.md").write_text("\n".join([Row.HEAD, *map(str, rows), ""]))
+    return int(any(row.faults for row in rows))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,398 @@
+"""What a seed decides before anything happens: who takes part, and how bad the world is.
+
+Each seed turns on some of the faults and leaves others out, at rates of its own: what only a calm
+world with one kind of fault shows, and what only a storm shows, both get their seeds.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import random
+from dataclasses import dataclass
+
+from tests.faults.zab.group import SETTINGS, Group, membership
+from zkd.config.servers import Membership
+from zkd.zab.leading.synchronize import Limits
+from zkd.zab.settings import Settings
+
+RECONFIGURED = 10_000
+"""From this seed on members change. The seeds below were chosen for what they find without that."""
+EDITED = 20_000
+"""From this seed on operators edit the lists in the files, and restart servers in any order."""
+FLUSHED = 30_000
+"""From this seed on what a server sends before it closes a connection arrives, as a rule of TCP. In
+the lives below it is lost. Of three lives one has no change of members, one has reconfigurations,
+and one has edited lists."""
+OPERATED = 40_000
+"""From this seed on lives of all three kinds also have wiped, foreign and old volumes, recoveries,
+restores, stalled disks, saturated links and holders of locks, and `guarantees.py` is checked."""
+RESUMED = 50_000
+"""From this seed up to BEATING the clients' connections outlast a role, and `ledger.py` is checked
+too. These lives are shorter. Some have heartbeats, and a fifth have regions."""
+GENTLE = 4
+"""Few connections live through a storm, so every fourth of those seeds has none of `_STORMS`."""
+_STORMS = (
+    *("loss", "crash_at_write", "crash_at_output", "crash", "crash_twice", "blackout", "trap"),
+    *("partition", "one_way", "orphan", "ahead", "forget", "differ", "jump", "slow_disks"),
+    *("wipe", "foreign", "old_volume", "recover", "restore", "stall_disk", "saturate"),
+)
+BEATING = 60_000
+"""From this seed on some servers or all use heartbeats and short elections."""
+RELAYED = 90_000
+"""From this seed on there are more observers, and the servers have regions."""
+STALE = 100_000
+"""From this seed on the connections of those lives outlast a role, observers serve old data, and
+some clients own locks. These lives are the shortest."""
+
+TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
+"""Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
+
+_NOT_SHOWN = ("=0", "=0.0", "=False", "=()", "=", "=None")
+
+
+@dataclass(frozen=True)
+class Plan:
+    """Chances are per message, write or output; weights are of one thing that is done now and then
+    (`run.py`)."""
+
+    seed: int
+    voters: int
+    observers: int
+    by_master: tuple[int, ...]  # observers that ask followers
+    groups: bool  # hierarchical quorums
+    oracle: bool  # a pair of servers with an oracle
+    clients: int
+    rounds: int  # so often something is done
+    delay_ms: tuple[int, int]
+    late: tuple[float, int]  # chance, and how late
+    loss: float
+    repeats: float  # of the election's messages
+    wire: bool
+    disk_ms: int
+    slow_disk_ms: int
+    slow_disks: int  # so many servers have one
+    snapshot_ms: int
+    flush: float
+    purge: float
+    diff_rows_max: int
+    snap_syncs_max: int
+    diff_syncs_max: int
+    epoch_wait_ms: int
+    crash_at_write: float
+    crash_at_output: float
+    crash: int
+    crash_leader: int
+    crash_twice: int  # a server that has just come back, or a candidate's supporters
+    partition: int
+    one_way: int
+    heal: int
+    cut: int
+    stall: int
+    jump: int
+    forget: int
+    orphan: int
+    ahead: int
+    trap: int
+    hand_over: int
+    differ: int
+    calm: int
+    blackout: int
+    reconfigure: int
+    spares: int  # servers that the first configuration does not name
+    edit: int
+    versions: bool  # reconfigurations are enabled, whether there are any or not
+    flushes: bool = False  # what was sent before a connection is closed arrives
+    wipe: int = 0
+    foreign: int = 0
+    old_volume: int = 0
+    recover: int = 0
+    restore: int = 0
+    stall_disk: int = 0
+    saturate: int = 0
+    identities: bool = False  # all servers know them from the start
+    upgrade: int = 0  # or they learn to, one by one
+    leases: bool = False  # each session is served only under its own lease
+    side_connections: bool = False
+    holders: tuple[int, ...] = ()  # the session timeout of each holder of a lock
+    beating: tuple[int, ...] = ()  # the least heartbeat timeout of each server in turn; 0: none
+    trial: str = ""  # what the healed ensemble has to bear at the end (`trials.py`)
+    regions: tuple[tuple[int, ...], ...] = ()
+    election_wait_ms: int | None = None  # None: the clients of `clients.py`
+    staleness_ms: int = 0  # observer.maxStaleness
+    local_clients: int = 0  # so many of the clients have local sessions
+    delay_link: int = 0
+    strand: int = 0
+    restart_peer: int = 0
+    fall_behind: int = 0
+
+    def group(self) -> Group:
+        members = membership(self.voters, self.observers)
+        if self.groups:
+            members = grouped(members)
+        group = Group(
+            seed=self.seed,
+            settings=self.settings(),
+            members=members,
+            by_master=self.by_master,
+            spares=self.spares if self.reconfigure or self.edit else 0,
+            leases=self.leases,
+            election_wait_ms=self.election_wait_ms,
+            staleness_ms=self.staleness_ms,
+        )
+        group.regions = tuple(frozenset(one) & frozenset(group.nodes) for one in self.regions)
+        network = group.network
+        network.delay_ms, network.loss, network.repeats = self.delay_ms, self.loss, self.repeats
+        network.late_chance, network.late_ms = self.late
+        network.wire = self.wire
+        network.flushes = self.flushes
+        group.guarantees.checked = self.seed >= OPERATED
+        if self.identities:
+            group.identifying = set(group.nodes)
+        timeouts = zip(group.nodes, itertools.cycle(self.beating))
+        group.beating = {sid: timeout_ms for sid, timeout_ms in timeouts if timeout_ms}
+        group.snapshot_ms = self.snapshot_ms
+        group.flush_chance, group.purge_chance = self.flush, self.purge
+        group.disk_ms = dict.fromkeys(group.nodes, self.disk_ms)
+        for sid in group.random.sample(sorted(members.servers), self.slow_disks):
+            group.disk_ms[sid] = self.slow_disk_ms
+        return group
+
+    def settings(self) -> Settings:
+        return dataclasses.replace(
+            SETTINGS,
+            sync_limits=Limits(self.diff_rows_max, -1),
+            snap_syncs_max=self.snap_syncs_max,
+            diff_syncs_max=self.diff_syncs_max,
+            epoch_wait_ms=self.epoch_wait_ms or None,
+            side_connections=self.side_connections,
+            observer_master=bool(self.by_master),
+            reconfig_enabled=self.versions,
+            election=dataclasses.replace(SETTINGS.election, reconfig_enabled=self.versions),
+        )
+
+    def __str__(self) -> str:
+        fields = [f"{field.name}={getattr(self, field.name)}" for field in dataclasses.fields(self)]
+        return "  ".join(part for part in fields if not part.endswith(_NOT_SHOWN))
+
+
+def grouped(members: Membership) -> Membership:
+    """Three groups of voters, some of whom weigh twice, and of the last one nothing."""
+    voters = sorted(line.id for line in members.voters())
+    groups = {g: tuple(voters[g - 1 :: 3]) for g in (1, 2, 3)}
+    weights = dict.fromkeys(voters, 1)
+    weights[voters[0]] = 2
+    if len(voters) > 5:
+        weights[voters[-1]] = 0
+    return Membership(members.servers, groups, weights)
+
+
+def plan(seed: int) -> Plan:
+    the_plan = _with_operations(seed)
+    if seed < RESUMED:
+        return the_plan
+    if seed >= STALE:
+        return _with_old_data(_with_lasting_clients(_with_heartbeats(the_plan, seed), seed))
+    if seed >= BEATING:
+        the_plan = _with_heartbeats(the_plan, seed)
+        splits = seed >= RELAYED and seed % 3 == 0 and the_plan.trial
+        return dataclasses.replace(the_plan, trial="split_region") if splits else the_plan
+    beats = random.Random(f"beats {seed}").random() < (0.2 if seed % GENTLE else 0.5)
+    return _with_lasting_clients(_with_heartbeats(the_plan, seed) if beats else the_plan, seed)
+
+
+def seeds_with(trial: str, count: int) -> list[int]:
+    """The first seeds from STALE on that end with this trial."""
+    seeds = (seed for seed in itertools.count(STALE) if plan(seed).trial == trial)
+    return list(itertools.islice(seeds, count))
+
+
+def _with_heartbeats(the_plan: Plan, seed: int) -> Plan:
+    dice = random.Random(f"heartbeats {seed}")
+    if dice.random() < 0.4:
+        mixed = tuple(dice.choices((0, 0, 200, 300, 600), k=7))
+        return dataclasses.replace(the_plan, side_connections=True, beating=mixed)
+    trial = the_plan.trial and dice.choice((the_plan.trial, "frozen_leader", "bad_link"))
+    return dataclasses.replace(the_plan, side_connections=True, beating=(300,), trial=trial)
+
+
+def _with_lasting_clients(the_plan: Plan, seed: int) -> Plan:
+    dice = random.Random(f"connections {seed}")
+    wait_ms = dice.choice((0, 300, 1000, 3000, 3000, 3000, 3000, 3000))
+    plain = wait_ms and the_plan.trial and dice.random() < 0.4
+    the_plan = dataclasses.replace(
+        the_plan,
+        election_wait_ms=wait_ms,
+        rounds=the_plan.rounds // 2,
+        local_clients=dice.choice((0, 0, 1, 2)),
+        delay_link=dice.randint(0, 12),
+        strand=dice.randint(0, 4),
+        fall_behind=dice.randint(0, 4),
+        restart_peer=dice.randint(0, 3),
+        trial="plain_election" if plain else the_plan.trial,
+    )
+    if seed % GENTLE:
+        trial = the_plan.trial if dice.random() < 0.4 else ""
+        return dataclasses.replace(the_plan, trial=trial, rounds=the_plan.rounds * 4 // 5)
+    rare = dice.choice(("late_member", "old_snapshot"))
+    return dataclasses.replace(
+        the_plan,
+        **dict.fromkeys(_STORMS, 0),
+        trial=the_plan.trial and ("plain_election" if plain else rare),
+        calm=min(the_plan.calm, 4),
+    )
+
+
+def _with_old_data(the_plan: Plan) -> Plan:
+    dice = random.Random(f"old data {the_plan.seed}")
+    trial = dice.choice(("", "", "cut_observer", "slow_observer", "unheard_owner"))
+    return dataclasses.replace(
+        the_plan,
+        election_wait_ms=the_plan.election_wait_ms or 300,
+        staleness_ms=dice.choice((1500, 4000, 60_000)),
+        rounds=the_plan.rounds // 2,
+        trial=the_plan.trial and trial,
+    )
+
+
+def _with_operations(seed: int) -> Plan:
+    the_plan = _with_members(seed)
+    if seed < OPERATED:
+        return the_plan
+    dice = random.Random(f"operations {seed}")
+
+    def often(chance: float, most: int) -> int:
+        return dice.randint(1, most) if dice.random() < chance else 0
+
+    the_plan = dataclasses.replace(
+        the_plan,
+        stall_disk=often(0.4, 3),
+        saturate=often(0.4, 3),
+        identities=True,
+        leases=True,
+        # Behind an observer master the leases are exact only with side connections.
+        side_connections=dice.random() < 0.7 or bool(the_plan.by_master or the_plan.regions),
+        holders=tuple(dice.choices(TIMEOUTS_MS, k=dice.randint(0, 2))),
+    )
+    if the_plan.oracle:
+        return the_plan
+    the_plan = dataclasses.replace(
+        the_plan, trial=dice.choice(("stalled_disk", "saturated_link", "cut_off"))
+    )
+    if dice.random() < 0.1:
+        return dataclasses.replace(the_plan, identities=False, upgrade=dice.randint(3, 12))
+    return dataclasses.replace(
+        the_plan,
+        wipe=often(0.5, 5),
+        foreign=often(0.4, 4),
+        old_volume=often(0.2, 8),
+        recover=often(0.25, 2),
+        restore=often(0.25, 2),
+    )
+
+
+def _with_regions(the_plan: Plan) -> Plan:
+    """Mostly the observers are one region. Otherwise any servers, spares too, form two."""
+    dice = random.Random(f"regions {the_plan.seed}")
+    voters, observers = min(the_plan.voters, 5), dice.randint(2, 4)
+    if the_plan.seed >= STALE and the_plan.seed % 5:  # old data need no large ensemble
+        voters, observers = min(voters, 3), min(observers, 3)
+        the_plan = dataclasses.replace(
+            the_plan, groups=False, slow_disks=min(the_plan.slow_disks, voters)
+        )
+    abroad = tuple(range(voters + 1, voters + observers + 1))
+    regions: tuple[tuple[int, ...], ...] = (abroad,)
+    if dice.random() < 0.5:
+        homes = {sid: dice.choice((0, 0, 1)) for sid in range(1, abroad[-1] + 5)}
+        regions = tuple(tuple(sid for sid in homes if homes[sid] == n) for n in (0, 1))
+    return dataclasses.replace(
+        the_plan,
+        voters=voters,
+        observers=observers,
+        by_master=abroad if dice.random() < 0.15 else (),
+        regions=regions,
+    )
+
+
+def _with_members(seed: int) -> Plan:
+    the_plan = dataclasses.replace(_plan(seed), flushes=seed >= FLUSHED)
+    if seed >= RELAYED or (RESUMED <= seed < BEATING and seed % 5 == 3):
+        the_plan = _with_regions(the_plan)
+    if seed >= FLUSHED and seed % 3 == 0:
+        return dataclasses.replace(the_plan, reconfigure=0, versions=False)
+    if the_plan.oracle or seed < EDITED or (seed >= FLUSHED and seed % 3 == 1):
+        return the_plan
+    dice = random.Random(f"edits {seed}")
+    versions = dice.random() < 0.4
+    return dataclasses.replace(
+        the_plan,
+        edit=dice.randint(2, 10),
+        spares=dice.randint(0, 4),
+        versions=versions,
+        reconfigure=dice.randint(1, 5) if versions and dice.random() < 0.5 else 0,
+    )
+
+
+def _plan(seed: int) -> Plan:
+    dice = random.Random(f"plan {seed}")
+
+    def some(chance: float, *values: float) -> float:
+        return dice.choice(values) if dice.random() < chance else 0
+
+    def often(chance: float, most: int) -> int:
+        return dice.randint(1, most) if dice.random() < chance else 0
+
+    oracle = dice.random() < 0.05
+    voters = 2 if oracle else dice.choice((3, 3, 3, 4, 5, 5, 6, 7))
+    observers = dice.randint(0, min(3, 7 - voters)) if dice.random() < 0.6 else 0
+    sids = range(voters + 1, voters + observers + 1)
+    by_master = tuple(sid for sid in sids if dice.random() < 0.4)
+    the_plan = Plan(
+        seed=seed,
+        voters=voters,
+        observers=observers,
+        by_master=by_master,
+        oracle=oracle,
+        groups=voters >= 5 and dice.random() < 0.25,
+        clients=dice.randint(1, 6),
+        rounds=dice.randint(20, 60),
+        delay_ms=dice.choice(((1, 5), (1, 20), (1, 20), (1, 80), (20, 150))),
+        late=dice.choice(((0.0, 0), (0.0, 0), (0.02, 500), (0.1, 200), (0.01, 3000))),
+        loss=some(0.3, 0.001, 0.005, 0.02),
+        repeats=some(0.3, 0.05, 0.2),
+        wire=dice.random() < 0.25,
+        disk_ms=dice.choice((2, 15, 15, 60)),
+        slow_disk_ms=dice.choice((100, 400, 1200)),
+        slow_disks=dice.choice((0, 0, 1, 1, 2, voters - 1)),
+        snapshot_ms=dice.choice((0, 30, 300)),
+        flush=dice.choice((0.0, 0.1, 0.3, 0.8)),
+        purge=some(0.6, 0.05, 0.3),
+        diff_rows_max=dice.choice((3, 5, 20, 1000)),
+        snap_syncs_max=dice.choice((1, 2, 10)),
+        diff_syncs_max=dice.choice((1, 2, 100, 100)),
+        epoch_wait_ms=dice.choice((0, 0, 100, 500)),
+        crash_at_write=some(0.6, 0.003, 0.01, 0.05),
+        crash_at_output=some(0.4, 0.0005, 0.002, 0.01),
+        crash=often(0.6, 4),
+        crash_leader=often(0.5, 3),
+        crash_twice=often(0.3, 3),
+        partition=often(0.5, 4),
+        one_way=often(0.3, 3),
+        heal=often(0.9, 8),
+        cut=often(0.4, 4),
+        stall=often(0.3, 3),
+        jump=often(0.2, 2),
+        forget=0 if oracle else often(0.15, 2),
+        orphan=often(0.4, 3),
+        ahead=often(0.4, 3),
+        trap=often(0.5, 4),
+        calm=dice.randint(1, 20),
+        hand_over=often(0.4, 3),
+        differ=often(0.3, 2),
+        blackout=often(0.3, 2),
+        reconfigure=0 if oracle or seed < RECONFIGURED else dice.randint(2, 8),
+        spares=dice.randint(0, 3),
+        edit=0,
+        versions=False,
+    )
+    return dataclasses.replace(the_plan, versions=bool(the_plan.reconfigure))

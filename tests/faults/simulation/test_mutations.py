@@ -1,0 +1,131 @@
+"""What the simulation is worth: the protocol is broken in one way at a time, and it finds out.
+
+`seeds` are fixed, and start shortly before the one that finds it where that is not among the first.
+From 40,000 on they are a few that each find it, because those lives are longer.
+`blind` leaves out the rules that would see the fault itself: then its result must show.
+`make test` has the first case for each rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from concurrent.futures import Executor
+from dataclasses import dataclass
+
+import pytest
+
+from tests.faults.simulation.mutations import MUTATIONS, mutated
+from tests.faults.simulation.plan import EDITED, RELAYED, seeds_with
+from tests.faults.simulation.run import Result, run
+from tests.harness.variants import slow
+
+TELLING = frozenset({"durable", "promises"})
+"""The rules on what a server says, whatever comes of it."""
+TAKING_PART = frozenset({"strangers", "history"})
+"""The rules that see a stranger before its data are delivered."""
+
+
+@dataclass(frozen=True)
+class Case:
+    name: str
+    rules: frozenset[str]
+    seeds: Sequence[int] = range(10)
+    blind: frozenset[str] = frozenset()
+
+    def __str__(self) -> str:
+        return self.name.replace(" ", "-") + ("-blind" if self.blind else "")
+
+
+def case(
+    name: str, *rules: str, seeds: Sequence[int] = range(10), blind: frozenset[str] = frozenset()
+) -> Case:
+    return Case(name, frozenset(rules), seeds, blind)
+
+
+EDITING = range(EDITED, EDITED + 20)
+SPLIT = range(RELAYED, RELAYED + 30, 3)
+
+CASES = [
+    case("acknowledge before sync", "durable"),
+    case("acknowledge before sync", "future", blind=TELLING),
+    case("leader acknowledges before sync", "future"),
+    case("promise before sync", "durable"),
+    case("forget the promised epoch", "promises"),
+    case("promise twice", "promises"),
+    case("count an observer in a quorum", "leaders", "future"),
+    case("skip trunc", "history", "future"),
+    case("commit out of order", "history", "future", "sessions"),
+    case("commit without a quorum", "future"),
+    case("count stale acks", "future", seeds=range(300, 320)),
+    case("commit before uptodate", "future", "history", "leaders", seeds=range(33, 43)),
+    case("follow a leader that is behind", "history", "leaders", blind=TELLING),
+    case("vote for what is not durable", "durable"),
+    case("serve before the quorum", "leaders"),
+    case("answer a sync at once", "syncs", seeds=range(26, 36)),
+    case("forward out of order", "sessions"),
+    case("install without the rows above", "durable", seeds=range(47, 57)),
+    case("install without the rows above", "future", "history", blind=TELLING),
+    case("commit a reconfiguration by the old quorum", "configurations", seeds=range(10018, 10030)),
+    case("activate what is proposed", "configurations", seeds=range(10033, 10038)),
+    case("lead by the edited list alone", "leaders", seeds=EDITING),
+    case("forget the old list when an epoch begins", "leaders", "future", seeds=EDITING),
+    case("count empty voters", "acknowledged", "history", "leaders", seeds=(40011, 40033, 40075)),
+    case("admit strangers", "strangers", seeds=(40007, 40020, 40026)),
+    case("admit strangers", "foreign", seeds=(40007, 40020, 40026), blind=TAKING_PART),
+    case("settle an id without a quorum", "identity", seeds=(40024, 40039)),
+    case("put nothing aside", "aside", seeds=(40045, 40120)),
+    case("ignore the floor", "zxids", seeds=(40015, 40037, 40054)),
+    case("serve without a lease", "locks", seeds=(40001, 40006, 40009)),
+    case("confirm without a quorum", "locks", seeds=(40002, 40022, 40029)),
+    case("offer no side connection", "heartbeats", seeds=(40003, 40056, 40087)),
+    case("overlook a stalled disk", "stalled disk", seeds=(40012, 40016, 40035)),
+    case("resume without a barrier", "once", seeds=(50044,)),
+    case("resume without a revalidation", "kept", seeds=(50044,)),
+    case("resend without a fence", "once", seeds=(50000,)),
+    case("resend everything", "once", seeds=(50012,)),
+    case("resend nothing", "order", seeds=(50012,)),
+    case("resume without a presence check", "abandoned", seeds=(50016,)),
+    case("assume that replies arrive", "abandoned", seeds=(50016,)),
+    case("confirm without a claim", "locks", seeds=(50008, 50012)),
+    case("attach without a sync", "results", seeds=(50068,)),
+    case("reply with sessionmoved", "results", "order", seeds=(50068,)),
+    case("keep watches over a snapshot", "watches", seeds=(50068,)),
+    case("keep writes over a snapshot", "once", seeds=(50136,)),
+    case("read from an older snapshot", "reads", seeds=(50032, 50112)),
+    case("go on behind a lost request", "order", seeds=seeds_with("cut_observer", 6)),
+    case("spare no session", "spared", seeds=seeds_with("cut_observer", 6)),
+    case("take any mark for delivered", "age", seeds=seeds_with("slow_observer", 6)),
+    case("reply for the whole lease", "timers", seeds=seeds_with("unheard_owner", 6)),
+    case("keep a second stream", "one stream", seeds=SPLIT),
+    case("confirm at the relay", "locks", seeds=SPLIT),
+    case("never suspect the leader", "silence", seeds=(60001, 60008, 60000)),
+    case("agree with every suspicion", "silence", seeds=(60009, 60014, 60027)),
+]
+
+
+def first_found(which: Case) -> Result | None:
+    with mutated(which.name):
+        for seed in which.seeds:
+            result = run(seed, without=which.blind)
+            if result.failure:
+                return result
+    return None
+
+
+def is_first_of_its_rules(which: Case) -> bool:
+    return which is next(one for one in CASES if one.rules >= which.rules)
+
+
+@pytest.mark.parametrize(
+    "which", [one if is_first_of_its_rules(one) else slow(one) for one in CASES], ids=str
+)
+def test_a_broken_protocol_is_found_out(which: Case, sources: Executor) -> None:
+    """The seed that finds the fault holds without the fault."""
+    result = sources.submit(first_found, which).result()
+    assert result is not None, f"not within {which.seeds}"
+    assert result.rule in which.rules, result.failure
+    assert run(result.plan.seed).failure is None
+
+
+def test_every_mutation_has_a_case() -> None:
+    assert {which.name for which in CASES} == set(MUTATIONS)

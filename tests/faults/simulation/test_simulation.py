@@ -1,0 +1,270 @@
+"""The first seeds hold, and meet everything that can happen; `make simulation` does 20,000."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections import Counter
+
+import pytest
+
+from tests.faults.simulation.plan import (
+    BEATING,
+    EDITED,
+    FLUSHED,
+    GENTLE,
+    OPERATED,
+    RECONFIGURED,
+    RELAYED,
+    RESUMED,
+    STALE,
+    plan,
+    seeds_with,
+)
+from tests.faults.simulation.run import run
+from tests.harness.variants import slow
+
+SEEDS = range(300)
+
+MET = [
+    *("DIFF", "TRUNC", "SNAP", "epochs", "OBSERVING", "expired", "refused", "synced"),
+    *("crash:torn", "crash:lost", "crash:kept", "crash points:output", "crash points:Append"),
+    *("crash points:SaveEpochs", "crash points:InstallSnapshot", "crash points:Stream"),
+    "crash points:Truncate",
+    *("partitions", "one-way partitions", "connections cut", "losses", "stalls", "clock jumps"),
+    *("hand-overs", "hand-overs refused", "trees differ", "leaders outvoted", "blackouts"),
+    *("logs lost", "orphans", "ahead of the leader's disk", "oracle's words"),
+    *("traps:ACKEPOCH", "traps:LEADERINFO", "traps:NEWLEADER", "traps:ACK", "traps:UPTODATE"),
+]
+
+
+def test_nothing_is_lost_and_all_heal() -> None:
+    assert [(r.plan.seed, r.failure) for r in map(run, SEEDS[:80]) if r.failure] == []
+
+
+@pytest.mark.slow
+def test_all_seeds_hold_and_meet_whatever_can_happen() -> None:
+    results = [run(seed) for seed in SEEDS]
+    assert [(r.plan.seed, r.failure) for r in results if r.failure] == []
+    counts: Counter[str] = Counter()
+    for result in results:
+        counts += result.counts
+    assert [what for what in MET if not counts[what]] == []
+    assert counts["transactions"] > 100 * len(SEEDS) // 2
+
+
+@pytest.mark.parametrize("seeds", [20, slow(60)])
+def test_members_may_change_meanwhile(seeds: int) -> None:
+    """Also the leader, most voters at once, and while servers crash and networks break."""
+    counts: Counter[str] = Counter()
+    for seed in range(RECONFIGURED, RECONFIGURED + seeds):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    assert counts["reconfigurations"] > seeds // 2
+
+
+@pytest.mark.parametrize("seeds", [10, slow(40)])
+def test_operators_may_edit_the_lists_meanwhile(seeds: int) -> None:
+    """In the files of all servers or of some, and restart them in any order."""
+    counts: Counter[str] = Counter()
+    for seed in range(EDITED, EDITED + seeds):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    assert counts["edited lists serve"] > seeds
+
+
+def test_what_is_sent_before_a_connection_is_closed_may_arrive() -> None:
+    """Then a leader that hands over is followed by the one that it names."""
+    counts: Counter[str] = Counter()
+    for seed in range(FLUSHED, FLUSHED + 30):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    assert counts["leaders appointed"] > 2
+
+
+def test_the_guarantees_hold_while_operators_change_volumes() -> None:
+    """Also while disks stall and links are saturated, among all other faults."""
+    counts: Counter[str] = Counter()
+    for seed in range(OPERATED, OPERATED + 20):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    met = (
+        *("wiped volumes", "foreign volumes", "old volumes", "recoveries", "restores"),
+        *("stalled disks", "saturated links", "strangers refused", "expiries checked"),
+        *("leases ended", "side connections"),
+    )
+    assert [what for what in met if not counts[what]] == []
+
+
+def test_some_servers_or_all_use_heartbeats() -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(BEATING, BEATING + 10):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    met = ("silent leaders left", "trials:frozen leader", "trials:bad link")
+    assert [what for what in met if not counts[what]] == []
+
+
+@pytest.mark.parametrize("seeds", [6, slow(100)])
+def test_regions_return_to_one_stream(seeds: int) -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(RELAYED, RELAYED + seeds):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    assert counts["relays joined"] > seeds
+
+
+def test_connections_outlast_roles() -> None:
+    """Mostly gentle lives, in which many do."""
+    counts: Counter[str] = Counter()
+    for seed in (*range(RESUMED + 1, RESUMED + GENTLE), *range(RESUMED, RESUMED + 60, GENTLE)):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    met = (
+        *("resumed:in a later epoch", "resumed:in the same epoch", "resumed:syncs resent"),
+        *("resumed:writes answered from the history", "resumed:writes resent"),
+        *("closed:snapshot", "closed:no fence", "closed:SESSIONMOVED", "closed:lease"),
+        *("closed:the client may have left", "closed:election.wait is over"),
+        *("late requests of an old link", "clients that have moved unnoticed"),
+        *("restarts of a peer with connections", "reads without a role", "watch events"),
+    )
+    assert [what for what in met if not counts[what]] == []
+
+
+def test_observers_serve_old_data() -> None:
+    counts: Counter[str] = Counter()
+    for seed in (
+        *range(STALE, STALE + 8),
+        *seeds_with("cut_observer", 4),
+        *seeds_with("slow_observer", 4),
+    ):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    met = (
+        *("connections cut off", "sessions attached without a leader", "sessions created again"),
+        *("closed:a write or sync cannot reach the leader", "closed:the data are too old"),
+        *("withheld replies sent", "relays joined"),
+    )
+    assert [what for what in met if not counts[what]] == []
+
+
+def test_the_plans_are_of_every_kind() -> None:
+    plans = [plan(seed) for seed in SEEDS]
+    assert {p.voters for p in plans} == {2, 3, 4, 5, 6, 7}
+    assert {p.voters for p in plans if p.oracle} == {2}
+    assert {len(p.by_master) for p in plans} >= {0, 1, 2}
+    assert any(p.groups for p in plans)
+
+
+def traced(seed: int, hash_seed: str) -> bytes:
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.faults.simulation", str(seed), "--trace"],
+        env=os.environ | {"PYTHONHASHSEED": hash_seed},
+        stdout=subprocess.PIPE,
+        check=True,
+    )
+    return done.stdout
+
+
+def test_a_seed_is_one_run_in_every_process() -> None:
+    assert traced(5, "1") == traced(5, "2")
+    assert traced(OPERATED + 7, "1") == traced(OPERATED + 7, "2")
+
+
+LATER = ("blackout",)
+"""Deeds that came after all of these seeds: with them they would live other lives."""
+
+NAMED = {
+    2911: "an observer and a voter without its database answered each other's votes for ever",
+    8855: "a promise two epochs above the leader's keeps a server out for two elections",
+    9119: "the same",
+    9245: "an observer with a leader and a voter without one answered each other for ever",
+    6670: "a request came to a server that had not yet heard that its leader was gone",
+}
+
+
+@pytest.mark.parametrize("seed", NAMED, ids=str)
+def test_seeds_that_found_something(seed: int) -> None:
+    """As they were."""
+    assert run(seed, undone=("hand_over", "differ", *LATER)).failure is None, NAMED[seed]
+
+
+def test_a_leader_that_was_contradicted_is_no_obstacle_afterwards() -> None:
+    """It had a row more than all others, who sent it away where they needed its vote."""
+    assert run(11161, undone=LATER).failure is None
+
+
+def test_a_wiped_voter_does_not_elect_a_restored_one_that_has_missed_the_first_epoch() -> None:
+    """The two settled a second ID, without the writes since the restore."""
+    assert run(40866).failure is None
+
+
+def test_a_wiped_voter_does_not_elect_one_that_crashed_before_the_first_transaction() -> None:
+    """That one had neither a transaction nor a settled ID, and passed for a founder."""
+    assert run(41806).failure is None
+
+
+def test_an_ensemble_is_recovered_after_an_old_volume_has_cost_the_quorum() -> None:
+    """Two of three voters put their data aside, and then wait for an operator."""
+    assert run(41530).failure is None
+
+
+@pytest.mark.parametrize("seed", [101434, 102694])
+def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed: int) -> None:
+    result = run(seed)
+    assert (result.failure, result.counts["emptied observers"]) == (None, 2)
+
+
+def test_a_configuration_whose_transaction_never_came_is_not_activated() -> None:
+    """A learner had it from NEWLEADER, and was elected."""
+    assert run(43057).failure is None
+
+
+def test_a_server_with_a_new_role_puts_nothing_aside() -> None:
+    """It judged its leader by a vote from before the ensemble had an ID."""
+    assert run(40975).failure is None
+
+
+def test_an_empty_voter_counts_by_the_lists_of_a_candidate_that_keeps_the_same() -> None:
+    """It counted by an edited list that had never served, and waited for a voter without a log."""
+    assert run(48080).failure is None
+
+
+def test_a_leader_that_is_elected_again_after_its_retirement_retires_again() -> None:
+    """Until then a member did not find it, because all lists called it an observer."""
+    assert run(46796).failure is None
+
+
+def test_all_servers_rank_the_voters_of_a_list_alike_that_is_both_kept_and_proposed() -> None:
+    """The servers that kept it voted for one candidate, and those that heard of it for another."""
+    assert run(44372).failure is None
+
+
+def test_nobody_votes_for_what_a_server_was() -> None:
+    """A server out of reach repeated the vote for one that had dropped its last rows since."""
+    assert run(8961, undone=LATER).failure is None
+
+
+@pytest.mark.parametrize("seed", [10628, 11575])
+def test_the_best_vote_is_repeated_though_others_repeat_theirs(seed: int) -> None:
+    """Members had been changed, and the server with the longest log was silent for ever."""
+    assert run(seed).failure is None
+
+
+def test_an_observer_that_becomes_a_voter_is_there_for_the_leader() -> None:
+    """It asked followers alone, and none of them served before it had followed."""
+    assert run(16513).failure is None
+
+
+def test_a_server_that_must_not_lead_votes_for_none_that_has_to_refuse_it() -> None:
+    """Its log was the longest, and its votes let the other two lead in turn, never together."""
+    assert run(11368).failure is None

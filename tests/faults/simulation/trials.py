@@ -1,0 +1,242 @@
+"""One fault in an ensemble that is otherwise healthy, so that a bound in time can be demanded.
+
+    stalled disk  a server whose disk hangs stops serving within `STEP_BACK_MS`, and the others
+                  commit a write without it
+    heartbeats    the session of a living client does not expire because a link is saturated;
+                  at an observer with a side connection the client also keeps its connection
+    silence       with heartbeats, the voters leave a frozen leader well before syncLimit, and a
+                  learner that alone does not hear the leader stays
+
+`cut_off` demands nothing itself: it leads to the moment at which the rule `locks` is checked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tests.faults.simulation import regions
+from tests.faults.simulation.clients import Holder
+from tests.faults.simulation.plan import TIMEOUTS_MS
+from tests.faults.zab.bodies import Kind, read_body
+from tests.faults.zab.checks import is_quorum
+from tests.faults.zab.group import Group
+from tests.faults.zab.network import Conn
+from tests.faults.zab.node import Node
+from zkd.zab.electing.votes import ServerState
+
+STEP_BACK_MS = 3000
+"""Three times syncLimit."""
+GO_ON_MS = 10_000
+SATURATED_MS = 3000
+TXN_MS = 200
+EARLY_MS = 700
+"""More than twice the least heartbeat timeout, and less than syncLimit."""
+
+
+def saturate(group: Group, conn: Conn, ms: int) -> None:
+    """The link of a connection is too slow for a while: in one direction, or in both."""
+    learner, leader = conn.ends
+    down, up = (leader, learner), (learner, leader)
+    links = group.random.choice(([down], [down], [up], [down, up]))
+    group.count("saturated links")
+    group.log(0, f"saturated for {ms} ms:", links)
+    group.network.saturated.update(dict.fromkeys(links, (TXN_MS, group.now + ms)))
+
+
+def _dispensable(group: Group) -> list[Node]:
+    """The servers without which the others are a quorum."""
+    leader = group.leader()
+    if leader is None:
+        return []
+    sids = set(group.nodes)
+    return [n for n in group.nodes.values() if is_quorum(leader.members, sids - {n.sid})]
+
+
+def _victim(group: Group) -> Node | None:
+    """A dispensable server; half of the time the leader."""
+    nodes, leader = _dispensable(group), group.leader()
+    if leader in nodes and group.random.random() < 0.5:
+        return leader
+    return group.random.choice(nodes) if nodes else None
+
+
+def _some_timeouts(group: Group) -> list[int]:
+    return group.random.sample(TIMEOUTS_MS[:-1], 2)
+
+
+def _holders(group: Group, node: Node, timeouts_ms: Sequence[int]) -> list[Holder]:
+    """Holders of locks with a session at this server, or at the next one if that is refused."""
+    holders = [Holder(group, 100 + n, ms, node.sid) for n, ms in enumerate(timeouts_ms)]
+    for holder in holders:
+        holder.begin()
+    group.run(2000, lambda: all(holder.attached for holder in holders))
+    group.run(group.random.randint(0, 400))
+    return holders
+
+
+def _release(group: Group, holders: Sequence[Holder]) -> None:
+    for holder in holders:
+        holder.active = False
+        holder.restart()
+
+
+def stalled_disk(group: Group) -> None:
+    node = _victim(group)
+    if node is None:
+        return
+    role = node.role.name
+    group.count(f"trials:stalled disk, {role}")
+    group.log(node.sid, "has a stalled disk", None)
+    node.disk_stalled_until_ms = group.now + STEP_BACK_MS + GO_ON_MS
+    group.write(b"stalled")
+    group.run(STEP_BACK_MS)
+    group.checks.demand(
+        not node.front.may_serve(),
+        "stalled disk",
+        f"server {node.sid} ({role}) still serves after {STEP_BACK_MS} ms without its disk",
+    )
+    voters = [n for n in group.nodes.values() if n is not node and n.sid in group.checks.voters]
+
+    def done() -> bool:
+        have = {n.sid for n in voters if any(body == b"without it" for _, body in n.applied[-20:])}
+        return is_quorum(group.checks.membership, have)
+
+    for _ in range(GO_ON_MS // 1000):
+        group.write(b"without it")
+        if group.run(1000, done):
+            break
+    what = f"no write is committed while the disk of server {node.sid} ({role}) hangs"
+    group.checks.demand(done(), "stalled disk", what)
+    node.disk_stalled_until_ms = 0
+
+
+def saturated_link(group: Group) -> None:
+    learners = {node.sid for node in _dispensable(group) if node is not group.leader()}
+    conns = [c for sid in sorted(learners) for c in group.nodes[sid].conns.values()]
+    conns = [conn for conn in conns if conn.open and conn.ends[0] in learners]
+    if not conns:
+        return
+    observed = [c for c in conns if group.nodes[c.ends[0]].role is ServerState.OBSERVING]
+    conn = group.random.choice(observed if observed and group.random.random() < 0.5 else conns)
+    node = group.nodes[conn.ends[0]]
+    group.count(f"trials:saturated link, {node.role.name}")
+    group.network.delay_ms = (1, 4)  # a round trip is short against the shortest timeout
+    writer, *holders = _holders(group, node, (TIMEOUTS_MS[-1], *_some_timeouts(group)))
+    sessions = {holder.session: holder.timeout_ms for holder in holders if holder.attached}
+    before, observes = len(node.applied), node.role is ServerState.OBSERVING
+    connected = {holder: holder.since_ms for holder in holders if holder.node is node}
+    saturate(group, conn, SATURATED_MS)
+    writer.write(SATURATED_MS // TXN_MS)
+    group.run(SATURATED_MS + 500)
+    for _, raw in max((one.applied for one in group.nodes.values()), key=len)[before:]:
+        body = read_body(raw)
+        if body is not None and body.kind is Kind.CLOSE and body.session in sessions:
+            what = f"a session of {sessions[body.session]} ms expires at server {node.sid}"
+            group.checks.demand(False, "heartbeats", f"{what} behind a saturated link")
+    if group.settings.side_connections and observes:
+        kept = all(holder.attached and holder.since_ms == ms for holder, ms in connected.items())
+        what = f"observer {node.sid} closes connections behind a saturated link"
+        group.checks.demand(kept, "heartbeats", what)
+    _release(group, (writer, *holders))
+
+
+def cut_off(group: Group) -> None:
+    """A server with holders of locks is cut off from the others, alone or with its observers."""
+    node = _victim(group)
+    if node is None:
+        return
+    group.count(f"trials:cut off, {node.role.name}")
+    side = [node.sid]
+    if group.random.random() < 0.5:
+        learners = {conn.ends[0] for conn in node.conns.values()}
+        side = sorted({node.sid} | learners - group.checks.voters)
+    holders = _holders(group, group.nodes[group.random.choice(side)], _some_timeouts(group))
+    group.log(0, "partition", side)
+    group.partition(*side)
+    if group.random.random() < 0.5:  # only the others get a reset, and notice the cut at once
+        for other in group.nodes.values():
+            for conn in list(other.conns.values()):
+                if other.sid not in side and conn.other(other.sid) in side:
+                    other.ended(conn)
+    group.run(3500)
+    group.heal()
+    _release(group, holders)
+
+
+def _calm_leader(group: Group) -> Node | None:
+    """A dispensable leader whose learners have measured no fault, and with whom all agree on the
+    members. Each server has heard the others since its start."""
+    group.network.delay_ms = (1, 10)
+    for node in group.nodes.values():
+        node.crash()
+    group.start()
+    group.run(GO_ON_MS, group.all_serve)
+    group.run(500)
+    if group.regions:
+        regions.one_stream(group)
+    leader = group.leader()
+    if not group.all_serve() or leader not in _dispensable(group):
+        return None
+    return leader
+
+
+def _roles(group: Group) -> dict[int, object]:
+    return {sid: node.peer and node.peer.role for sid, node in group.nodes.items()}
+
+
+def frozen_leader(group: Group) -> None:
+    leader = _calm_leader(group)
+    if leader is None:
+        return
+    group.count("trials:frozen leader")
+    group.log(leader.sid, "is frozen", None)
+    before = _roles(group)
+    leader.stall(STEP_BACK_MS)
+    group.run(EARLY_MS)
+    stay = [sid for sid, role in _roles(group).items() if role is before[sid]]
+    stay = [sid for sid in stay if sid != leader.sid and sid in leader.members.servers]
+    what = f"servers {stay} follow a leader that has been frozen for {EARLY_MS} ms"
+    group.checks.demand(not stay, "silence", what)
+    group.run(STEP_BACK_MS)
+
+
+def bad_link(group: Group) -> None:
+    leader = _calm_leader(group)
+    learners = [node.sid for node in _dispensable(group) if node is not leader]
+    if leader is None or not learners:
+        return
+    sid = group.random.choice(learners)
+    group.count("trials:bad link")
+    group.log(sid, "does not hear the leader", None)
+    before = _roles(group)
+    group.network.cut_links |= {(sid, leader.sid), (leader.sid, sid)}
+    group.run(EARLY_MS)
+    left = [one for one, role in _roles(group).items() if role is not before[one]]
+    what = f"servers {left} leave their roles because server {sid} does not hear the leader"
+    group.checks.demand(not left, "silence", what)
+    group.heal()
+    group.run(STEP_BACK_MS)
+
+
+def split_region(group: Group) -> None:
+    """An observer starts without reaching its neighbours. When the region has one stream again, it
+    is cut off with holders of locks behind its relay."""
+    fed = regions.fed(group)
+    if not fed:
+        return
+    group.count("trials:split region")
+    sid = group.random.choice(fed)
+    region = next(one for one in group.regions if sid in one)
+    group.network.cut_links |= {link for one in region for link in ((sid, one), (one, sid))}
+    group.nodes[sid].crash()
+    group.nodes[sid].start()
+    group.run(GO_ON_MS, group.all_serve)
+    group.heal()
+    regions.one_stream(group)
+    fed = [one for one in regions.fed(group) if one in region]
+    holders = _holders(group, group.nodes[fed[0]], TIMEOUTS_MS[:2]) if fed else []
+    group.log(0, "partition", sorted(region))
+    group.partition(*region)
+    group.run(3500)
+    group.heal()
+    _release(group, holders)

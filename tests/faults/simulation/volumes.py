@@ -1,0 +1,321 @@
+"""What operators do with the servers' volumes: wipe them, mix them up, recover and restore.
+
+    one volume at a time is wiped or foreign: the next one waits until every voter has data again
+    an old volume of the same ensemble cannot be detected, so it ends the rules of `ONE_HISTORY`
+    a recovery or a restore begins a timeline; the volumes of the timeline before are strangers
+
+The configuration files are not on the volume.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+
+from tests.faults.simulation.clients import Client
+from tests.faults.zab import ledger
+from tests.faults.zab.checks import Checks
+from tests.faults.zab.disk import Disk
+from tests.faults.zab.group import Group, membership_of
+from tests.faults.zab.guarantees import FOREIGN
+from tests.faults.zab.node import Node
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.config.servers import Membership
+from zkd.zab.electing.lists import Served
+from zkd.zab.inputs import Txn
+from zkd.zab.zxid import epoch_of
+
+ONE_HISTORY = frozenset(
+    {
+        *("history", "leaders", "future", "promises", "sessions", "syncs", "configurations"),
+        *("acknowledged", "locks"),
+        *ledger.RULES,
+    }
+)
+"""The rules that need voters to remember what they have promised and acknowledged."""
+
+
+class Volumes:
+    def __init__(self, group: Group, clients: Sequence[Client]) -> None:
+        self.group = group
+        self.dice = group.random
+        self.clients = clients
+        self.rolled_back = False
+        """A server has got an old volume of the present timeline."""
+        self.before_recovery: Membership | None = None
+        """The members to which the ensemble is to grow again."""
+        self._without = group.without
+        self._files = group.membership
+        """The list with which the present timeline began."""
+        self._copy: tuple[Node, Disk] | None = None
+
+    # ---- what an operator knows
+
+    def _is_stranger(self, node: Node) -> bool:
+        return node.disk.timeline != self.group.timeline
+
+    def without_history(self) -> set[int]:
+        """The servers that have taken part in no epoch of the present timeline."""
+        nodes = self.group.nodes.values()
+        return {node.sid for node in nodes if self._is_stranger(node) or not node.disk.current}
+
+    def _voters(self) -> list[set[int]]:
+        """The voters of each list by which a server counts, now or after its next start."""
+        lists = [*self.group.files.values()]
+        for node in self.group.nodes.values():
+            disk = node.disk
+            lists += [node.members, *(one.membership for one in disk.lists)]
+            lists += [one for one in (disk.committed, disk.seen) if one is not None]
+        return [{line.id for line in one.voters()} for one in lists]
+
+    def at_risk(self) -> bool:
+        """Whether a loss of data would be one too many. A voter that has never served counts as
+        one, because it cannot be told from a wiped voter."""
+        return self.group.guarantees.checked and not self._can_bear_a_loss()
+
+    def _can_bear_a_loss(self) -> bool:
+        disks = [node.disk for node in self.group.nodes.values()]
+        if self.rolled_back or any(not one.trusted or not one.sound or one.doubts for one in disks):
+            return False
+        empty = self.without_history()
+        return all(len(voters) >= 3 and not voters & empty for voters in self._voters())
+
+    def rollback_has_cost_the_quorum(self) -> bool:
+        """Whether most voters have put their data aside because of an old volume."""
+        voters = self.group.checks.voters
+        aside = self.group.guarantees.servers_with_data_aside()
+        return self.rolled_back and 2 * len(aside.intersection(voters)) > len(voters)
+
+    def empty_observers_that_are_ahead(self) -> None:
+        """After an old volume a leader may use an epoch again. An observer that has more of that
+        epoch takes its source for slow, and stays out until the operator empties it."""
+        group, leader = self.group, self.group.leader()
+        if not self.rolled_back or leader is None:
+            return
+        for node in group.nodes.values():
+            is_same_epoch = node.disk.current == leader.disk.current
+            is_ahead = (
+                is_same_epoch and max(node.delivered, node.disk.last() or 0) > leader.delivered
+            )
+            if is_ahead and node.sid not in group.checks.voters:
+                self._exchange(node, self._empty(node), (), "emptied observers")
+
+    def _all_know_their_id(self) -> bool:
+        """Whether each server that has data and knows identities has a settled ID."""
+        disks = [self.group.nodes[sid].disk for sid in self.group.identifying]
+        return all(disk.identity.settled for disk in disks if disk.current)
+
+    # ---- one volume
+
+    def _empty(self, node: Node) -> Disk:
+        disk = Disk(self.group.timeline)
+        disk.committed = node.disk.committed
+        return disk
+
+    def _victim(self) -> Node:
+        """Any server, most often a voter."""
+        group = self.group
+        sids = group.checks.voters if self.dice.random() < 0.7 else group.nodes
+        return group.nodes[self.dice.choice(sorted(sids))]
+
+    def _leave_some_behind(self, but: Node) -> list[Node]:
+        """Often a minority of the voters goes down first, and misses some writes."""
+        group, dice = self.group, self.dice
+        if dice.random() < 0.3:
+            return []
+        group.heal()
+        voters = group.checks.voters
+        sids = dice.sample(sorted(voters - {but.sid}), (len(voters) - 1) // 2)
+        behind = [group.nodes[sid] for sid in sids]
+        for node in group.nodes.values():
+            if node in behind:
+                node.crash()
+            elif node.sid in voters:
+                group.restart(node)
+        known = len(group.history)
+        for _ in range(8):
+            group.write(b"missed")
+            group.run(dice.randint(100, 400))
+            if len(group.history) > known + 1:
+                break
+        return behind
+
+    def _exchange(self, node: Node, disk: Disk, behind: Sequence[Node], what: str) -> None:
+        """If some are `behind`, all servers stop, and those with the most data come back last."""
+        group, dice = self.group, self.dice
+        group.count(what)
+        group.log(node.sid, "gets one of the", what)
+        group.mount(node, disk)
+        ahead = [one for one in group.nodes.values() if behind and one.peer is not None]
+        for one in ahead:
+            if not one.writing and dice.random() < 0.8:
+                one.disk.flush(one.delivered)  # an orderly stop
+            one.crash()
+        for one in (node, *behind):
+            group.after(dice.randint(10, 300), partial(group.restart, one))
+        if ahead and group.run(dice.randint(500, 2000), lambda: group.leader() is not None):
+            group.write(*[b"meanwhile"] * dice.randint(1, 3))
+        for one in ahead:
+            group.after(dice.randint(10, 500), partial(group.restart, one))
+
+    def wipe(self) -> None:
+        if self._can_bear_a_loss():
+            node = self._victim()
+            behind = self._leave_some_behind(node)
+            self._exchange(node, self._empty(node), behind, "wiped volumes")
+
+    def mount_foreign(self) -> None:
+        """Later the operator notices the mistake, and mounts the right volume or an empty one. Only
+        a server with a settled ID can tell that a volume is foreign."""
+        if not self._can_bear_a_loss() or not self._all_know_their_id():
+            return
+        node = self._victim()
+        behind = self._leave_some_behind(node)
+        own, foreign = node.disk, self._foreign(node)
+        self._exchange(node, foreign, behind, "foreign volumes")
+        right = own if self.dice.random() < 0.5 else None
+        self.group.after(self.dice.randint(1000, 8000), partial(self._mend, node, foreign, right))
+
+    def _foreign(self, node: Node) -> Disk:
+        """The volume of another ensemble with the same list, and a lower epoch or a higher one."""
+        dice = self.dice
+        disk = self._empty(node)
+        disk.timeline = -1
+        disk.identity = EnsembleIdentity(f"{dice.getrandbits(64):016x}", settled=True)
+        disk.accepted = disk.current = max(1, node.disk.accepted + dice.choice((-2, 0, 1, 50)))
+        disk.rows = [(disk.current << 32 | n, FOREIGN) for n in range(1, dice.randint(2, 30))]
+        disk.flush(dice.choice(disk.rows)[0])
+        disk.lists = (Served(node.members, disk.current),)
+        return disk
+
+    def _mend(self, node: Node, wrong: Disk, right: Disk | None = None) -> None:
+        group = self.group
+        if node.disk is not wrong:
+            return
+        if right is None or right.timeline != group.timeline:
+            right = Disk(group.timeline)
+        right.committed = right.committed if right.current else wrong.committed
+        if wrong.timeline >= 0:
+            right.committed = None  # it gets the files of the present timeline
+            group.files[node.sid] = self._files
+        group.log(node.sid, "gets", "its own volume" if right.current else "an empty volume")
+        group.mount(node, right)
+        group.after(self.dice.randint(10, 500), partial(group.restart, node))
+
+    def remove_strangers(self) -> None:
+        for node in self.group.nodes.values():
+            if self._is_stranger(node):
+                self._mend(node, node.disk)
+
+    def copy_or_mount_old(self) -> None:
+        """An operator takes a snapshot of a volume, or goes back to that snapshot, or both."""
+        group = self.group
+        if self._copy is None or self._copy[1].timeline != group.timeline:
+            node = self._victim()
+            if node.disk.current and node.disk.trusted and not self._is_stranger(node):
+                self._copy = (node, node.disk.copy())
+            if self.dice.random() < 0.5:
+                return
+        if self._copy and not self._copy[1].identity.id and self._copy[1].identity.floor:
+            self._copy = None  # from before the timeline had an ID: it could found a second one
+        if self._copy and self._copy[1].timeline == group.timeline and self._can_bear_a_loss():
+            (node, disk), self._copy = self._copy, None
+            behind = self._leave_some_behind(node)
+            self.rolled_back = True
+            group.without |= ONE_HISTORY
+            disk.committed = node.disk.committed
+            self._exchange(node, disk, behind, "old volumes")
+
+    # ---- timelines
+
+    def _sources(self) -> list[Node]:
+        """The servers from whose data an operator can begin."""
+        empty, nodes = self.without_history(), self.group.nodes.values()
+        return [n for n in nodes if n.sid not in empty and n.disk.trusted and n.disk.sound]
+
+    def _stop_all(self) -> None:
+        for node in self.group.nodes.values():
+            node.crash()
+
+    def _latecomer(self, but: Node | None = None) -> Node | None:
+        """A machine that comes back with its data and its files, and is no majority by itself. Only
+        a timeline that has settled its ID can be told from the next one."""
+        if self.dice.random() < 0.5 or not (self._can_bear_a_loss() and self._all_know_their_id()):
+            return None
+        return self.dice.choice([node for node in self._sources() if node is not but])
+
+    def _versioned(self, members: Membership, zxid: int) -> Membership:
+        """With a version above all that the transactions up to `zxid` name."""
+        enabled = self.group.settings.reconfig_enabled
+        return replace(members, version=max(zxid, members.version + 1) if enabled else 0)
+
+    def recover(self) -> None:
+        """`zkd ensemble recover` on any server, however far it is behind. The others come back
+        empty, and follow without a vote until the ensemble grows again."""
+        group, sources = self.group, self._sources()
+        if not sources:
+            return
+        self._stop_all()
+        survivor = self.dice.choice(sources)
+        group.count("recoveries")
+        group.log(survivor.sid, "is recovered as the only member", None)
+        disk = survivor.disk.copy()
+        disk.identity = disk.identity.renewed(max(disk.end(), disk.accepted << 32))
+        alone = replace(membership_of([survivor.sid]), version=survivor.members.version)
+        members = self._versioned(alone, disk.end())
+        disk.lists, disk.seen, disk.doubts = (Served(members, disk.current),), None, None
+        self.before_recovery = self.before_recovery or replace(group.checks.membership, version=0)
+        self._begin(disk.everything(), members, {survivor.sid: disk}, self._latecomer(survivor))
+
+    def restore(self) -> None:
+        """`zkd restore` to one moment on every member, but for one that may be forgotten."""
+        group, dice, sources = self.group, self.dice, self._sources()
+        source = max(sources, key=lambda node: node.delivered, default=None)
+        if source is None:
+            return
+        moment = source.applied[: dice.randint(0, len(source.applied))]
+        if not moment:
+            return
+        self._stop_all()
+        zxid = moment[-1][0]
+        group.count("restores")
+        group.log(0, "all are restored to", f"{zxid:#x}")
+        members = self._versioned(group.checks.membership, zxid)
+        disks = {}
+        for sid in members.servers:
+            old = group.nodes[sid].disk
+            own = [old] if old.timeline == group.timeline else []
+            highest = max(source.delivered, *(one.end() for one in own), 0)
+            disk = disks[sid] = Disk()
+            disk.identity = source.disk.identity.renewed(highest, [one.identity for one in own])
+            disk.tree, disk.tree_zxid = list(moment), zxid
+            disk.accepted = disk.current = epoch_of(zxid)
+            disk.lists = (Served(members, disk.current),)
+        self._begin(moment, members, disks, self._latecomer())
+
+    def _begin(
+        self, history: list[Txn], members: Membership, disks: dict[int, Disk], late: Node | None
+    ) -> None:
+        """The next timeline. A server that has none of the `disks` is empty."""
+        group, dice = self.group, self.dice
+        guarantees = group.guarantees
+        guarantees.seen_before = max(guarantees.seen_before, group.checks.told)
+        group.timeline += 1
+        group.checks = Checks(group)
+        group.checks.begin_with(history, members)
+        self.rolled_back, group.without = False, self._without
+        self._files = members
+        for client in self.clients:
+            client.restart()
+        for node in group.nodes.values():
+            if node is late:
+                group.count("volumes of an ended timeline")
+                group.files.setdefault(node.sid, group.membership)
+                group.after(dice.randint(1000, 8000), partial(self._mend, node, node.disk))
+            else:
+                disk = disks.get(node.sid) or Disk()
+                disk.timeline, disk.committed = group.timeline, None
+                group.mount(node, disk)
+                node.members = group.files[node.sid] = members
+            group.after(dice.randint(10, dice.choice((100, 1500))), partial(group.restart, node))

@@ -1,0 +1,130 @@
+"""The ensemble of a soak, and what the operating system says of its processes and files."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from tests.faults.soak.samples import Figures, kind_of_file
+from tests.harness.process_tree import die_with_parent, kill_tree, processes
+from tests.harness.secured import Secured
+
+MEMBERS = (1, 2, 3)
+SETTINGS = (
+    "tickTime=2000",
+    "syncLimit=10",
+    "initLimit=20",
+    "cache.bytes=8MB",
+    "pathStats.slotCapacity=8",
+    "log.retain=10000",
+    "preAllocSize=4096",
+    "history.retain=4MB",
+    "plugin.audit.json.maxBytes=1000000",
+    "plugin.audit.json.backups=2",
+)
+"""Caches and files have small limits, so that they are full before the half that is judged."""
+MB = 1 << 20
+
+
+@contextmanager
+def running(out: Path, settings: Sequence[str]) -> Iterator[tuple[Secured, dict[int, int]]]:
+    """An ensemble of `zkd ensemble create`, and the process ID of each member. The members end with
+    this process. Their logs stay in `out`; their data are removed."""
+    ensemble = Secured(out / "ensemble")
+    with ExitStack() as stack:
+        stack.callback(shutil.rmtree, ensemble.directory, ignore_errors=True)
+        ensemble.create("--user", "app", *(f"--set={one}" for one in (*SETTINGS, *settings)))
+        pids = {}
+        for member in MEMBERS:
+            ensemble.install(member, "--start", "no")
+            with log_of(out, member).open("ab") as log:
+                server = subprocess.Popen(
+                    [sys.executable, "-m", "zkd", "serve", str(ensemble.config(member))],
+                    stdin=subprocess.DEVNULL,
+                    stdout=log,
+                    stderr=log,
+                    start_new_session=True,
+                    preexec_fn=die_with_parent,
+                )
+            stack.callback(_stop, server)
+            pids[member] = server.pid
+        yield ensemble, pids
+
+
+def log_of(out: Path, member: int) -> Path:
+    return out / f"member-{member}.log"
+
+
+def _stop(server: subprocess.Popen[bytes]) -> None:
+    server.terminate()
+    try:
+        server.wait(20)
+    except subprocess.TimeoutExpired:
+        kill_tree(server.pid)
+        server.wait()
+
+
+class Meter:
+    """Reads the figures of the members' processes and files."""
+
+    def __init__(self, ensemble: Secured, pids: dict[int, int], out: Path) -> None:
+        self._ensemble = ensemble
+        self._pids = pids
+        self._out = out
+        self._known: dict[str, int] = {}
+        """The ID of each process at the last reading."""
+        self._cpu: dict[str, tuple[float, float]] = {}
+        """The time of the last reading of each process, and its CPU seconds then."""
+        self._restarts = 0
+
+    def read(self) -> Figures:
+        figures: dict[tuple[str, str], float] = {}
+        found = {
+            f"{member} {name.removesuffix(' 1')}": pid
+            for member, root in self._pids.items()
+            for name, pid in processes(root).items()
+        }
+        for subject, pid in self._known.items():
+            if found.get(subject) != pid:
+                self._restarts += 1
+                self._cpu.pop(subject, None)
+        self._known = found
+        for subject, pid in found.items():
+            with suppress(OSError, KeyError):  # it has just ended
+                figures |= {(subject, name): one for name, one in self._process(subject, pid)}
+        for member in self._pids:
+            for kind, size in self._files(member).items():
+                figures[f"{member} {kind}", "disk_mb"] = size / MB
+        return figures | {("ensemble", "restarts"): self._restarts}
+
+    def _process(self, subject: str, pid: int) -> Iterator[tuple[str, float]]:
+        proc = Path(f"/proc/{pid}")
+        rows = map(str.split, (proc / "smaps_rollup").read_text().splitlines()[1:])
+        kb = {row[0]: int(row[1]) for row in rows}
+        yield "anonymous_mb", (kb["Anonymous:"] + kb["Swap:"]) / 1024
+        yield "pss_mb", kb["Pss:"] / 1024
+        yield "descriptors", len(list((proc / "fd").iterdir()))
+        stat = (proc / "stat").read_text().rpartition(")")[2].split()
+        yield "threads", int(stat[17])
+        now, cpu_s = time.monotonic(), (int(stat[11]) + int(stat[12])) / os.sysconf("SC_CLK_TCK")
+        if before := self._cpu.get(subject):
+            yield "cpu_percent", 100 * (cpu_s - before[1]) / (now - before[0])
+        self._cpu[subject] = now, cpu_s
+
+    def _files(self, member: int) -> Counter[str]:
+        sizes: Counter[str] = Counter()
+        data = self._ensemble.data(member)
+        for folder, _, names in os.walk(data):
+            for path in (Path(folder, name) for name in names):
+                with suppress(OSError):  # it has just been removed
+                    sizes[kind_of_file(str(path.relative_to(data)))] += path.stat().st_blocks * 512
+        with suppress(OSError):
+            sizes["server log"] = log_of(self._out, member).stat().st_size
+        return sizes

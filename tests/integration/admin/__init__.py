@@ -1,0 +1,1 @@
+"""The admin process and the four-letter words."""

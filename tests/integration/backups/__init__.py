@@ -1,0 +1,1 @@
+"""The history, snapshots, backups and restores."""

@@ -1,0 +1,1 @@
+"""The commands of `zkd` against running servers."""

@@ -1,0 +1,82 @@
+"""`zkd ensemble` on ensembles that run: the members from one address on, lost ones too."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from pathlib import Path
+
+from tests.harness.ensemble import Ensemble, copy_data
+from tests.harness.servers import Zkd
+from tests.harness.waiting import until
+from tests.integration.commands.test_ensemble_changes import members
+from tests.integration.conftest import RunZkd
+from zkd.testing import Server
+
+
+def test_all_members_are_shown_whoever_answers(run_zkd: RunZkd) -> None:
+    with Ensemble(3, 1) as ensemble:
+        hosts = ",".join(server.hosts for server in ensemble.servers.values())
+        leader = ensemble.leader()
+        status, text = run_zkd("ensemble", hosts)
+        assert status == 0, text
+        assert max(map(len, text.splitlines())) <= 80
+        assert "3 of 3 voters are serving: can tolerate 1 failure" in text
+        lost = next(sid for sid in (1, 2, 3) if sid != leader)
+        ensemble.kill(lost)
+        status, text = run_zkd("ensemble", "status", "-s", hosts, "--json")
+        assert status == 1
+        found = json.loads(text)
+        members = {one["id"]: one for one in found["members"]}
+        assert (found["quorum"], found["may_be_lost"], found["current"]) == (True, 0, True)
+        assert [members[sid]["serving"] for sid in (lost, leader, 4)] == [False, True, True]
+        assert (members[4]["mode"], members[4]["votes"], members[4]["lag"]) == (
+            "observer",
+            False,
+            0,
+        )
+
+
+def test_one_address_is_enough_where_only_srvr_is_allowed(tmp_path: Path, run_zkd: RunZkd) -> None:
+    """The members are read in a session then. Their lines have the client ports."""
+    with members(Zkd, tmp_path) as found:
+        found.start(1, 2, 3, **{"4lw.commands.whitelist": "srvr"})
+
+        def in_step() -> dict | None:
+            """A follower may not have applied the end of the command's own session yet."""
+            status, text = run_zkd("ensemble", found.servers[2].hosts, "--json")
+            shown = json.loads(text)
+            if any(one["lag"] for one in shown["members"]):
+                return None
+            assert status == 0, text
+            return shown
+
+        shown = until(in_step)
+        assert [one["id"] for one in shown["members"]] == [1, 2, 3]
+        assert [one["disk_bytes"] for one in shown["members"]] == [None] * 3
+        assert [one["lag"] for one in shown["members"]] == [0] * 3
+
+
+def test_a_server_alone_is_a_table_of_one(run_zkd: RunZkd, zookeeper: Server) -> None:
+    status, text = run_zkd("ensemble", zookeeper.hosts)
+    assert status == 0, text
+    assert "standalone" in text
+
+
+def test_a_command_that_is_mistyped_is_no_address(run_zkd: RunZkd) -> None:
+    status, text = run_zkd("ensemble", "stauts")
+    assert (status, "Did you mean 'ensemble status'?" in text) == (2, True)
+
+
+def test_a_standalone_copy_of_a_member_does_not_lead_to_the_original(run_zkd: RunZkd) -> None:
+    """Its /zookeeper/config still lists the original members, which a restart must not reach."""
+    with Ensemble(2) as original:
+        original.client().create("/app")
+        member = original.servers[1]
+        member.stop()
+        only_srvr = {"4lw.commands.whitelist": "srvr", "4lw.loopback.whitelist": "srvr"}
+        with closing(Server(only_srvr)) as copy:
+            copy_data(member.data_dir, copy.data_dir)
+            copy.start()
+            status, text = run_zkd("ensemble", "restart", copy.hosts, "--plan")
+            assert (status, "not a member of an ensemble" in text) == (2, True), text

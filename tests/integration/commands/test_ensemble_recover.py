@@ -1,0 +1,77 @@
+"""`zkd ensemble recover`: the last server of three goes on with all that it has."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from kazoo.client import KazooClient
+
+from tests.harness.servers import Zkd
+from tests.harness.waiting import until
+from tests.harness.words import four_letters, role
+from tests.integration.commands.test_ensemble_changes import Members, members
+from tests.integration.conftest import RunZkd
+
+
+def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> None:
+    with members(Zkd, tmp_path) as found:
+        found.start(1, 2, 3)
+        last, config = found.servers[1], found.servers[1].config
+        client = KazooClient(last.hosts)
+        client.start()
+        client.create("/kept", b"x")
+        client.stop()
+        client.close()
+        recover = ("ensemble", "recover", config)
+        found.servers.pop(2).kill()
+        status, text = run_zkd(*recover, "--plan")
+        assert (status, "servers 1, 3 are a majority of the old" in text) == (1, True), text
+        found.servers.pop(3).kill()
+        until(lambda: "Last transaction: 0x10000000" in four_letters(last.port, "srvr"))
+        status, text = run_zkd("ensemble", config)
+        assert (status, "waiting" in text, "no quorum" in text) == (1, True, True), text
+        status, text = run_zkd(*recover, "--yes")
+        assert (status, "is using this directory" in text) == (2, True), text
+        last.stop()
+        before = config.read_text()
+        other = tmp_path / "2" / "data"
+        status, text = run_zkd(*recover, "--also", other, "--plan", "--json")
+        plan = json.loads(text)
+        assert (status, plan["refused"], plan["running"]) == (0, [], []), text
+        assert plan["held"][0]["time"] > 1.7e9
+        status, text = run_zkd(*recover)
+        assert (status, "confirmation is required" in text) == (2, True), text
+        assert config.read_text() == before
+        status, text = run_zkd(*recover, "--yes")
+        assert (status, "is now the only member" in text) == (0, True), text
+        assert config.with_name("zoo.cfg.before-recovery").read_text() == before
+        last.start()
+        assert role(last.port) == "leader"
+        client = KazooClient(last.hosts)
+        client.start()
+        assert client.get("/kept")[0] == b"x"
+        client.create("/new", b"y")
+        client.stop()
+        client.close()
+        assert run_zkd("ensemble", last.hosts)[0] == 0
+        add_fourth(found, run_zkd)
+        status, text = run_zkd("ensemble", last.hosts)
+        assert (status, "2 of 2 voters are serving" in text) == (0, True), text
+
+
+def add_fourth(found: Members, run_zkd: RunZkd) -> None:
+    """A new server with the configuration that is written for it."""
+    config, port = found.servers[1].config, found.ports[4][2]
+    new = Zkd(found.folder / "4", address=("127.0.0.1", port))
+    (new.folder / "data" / "myid").write_text("4\n")
+    new.config.unlink()
+    add = ("ensemble", "add", f"4={found.line(4)}", "-s", config)
+    status, text = run_zkd(*add, "--write", new.config)
+    assert status == 0, text
+    homes = f"{found.folder}/1/", f"{found.folder}/4/"  # on one machine: of data and of sockets
+    new.config.write_text(new.config.read_text().replace(*homes))
+    found.servers[4] = new
+    new.start()
+    status, text = run_zkd(*add)
+    assert (status, "done: " in text) == (0, True), text

@@ -1,0 +1,126 @@
+"""The commands and the console on an ensemble with Apache ZooKeeper and release 0.8.0."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.compatibility.contract import record
+from tests.harness import wire
+from tests.harness.admin import port_of
+from tests.harness.console_api import Api
+from tests.harness.mixed_ensemble import QUICK, MixedEnsemble, ensemble
+from tests.harness.release_sources import unpacked
+from tests.harness.waiting import until
+from tests.integration.ensembles.scenes import need
+from tests.integration.ensembles.test_rolling_upgrade import pytestmark
+
+__all__ = ["pytestmark"]
+
+SETTINGS = QUICK | {"4lw.commands.whitelist": "*"}
+CONSOLE = {"admin.enableServer": "true", "admin.serverPort": "0", "console.write": "true"}
+NAMED = (
+    "server 3 did not answer: it runs zkd 0.8.0 or earlier",
+    "server 4 did not answer: it runs Apache ZooKeeper",
+)
+SILENT = {3: "older", 4: "apache"}
+"""A member that held anything up would have the reason `timeout`."""
+EPHEMERAL_SEQUENTIAL = 3
+
+
+def check_commands(members: MixedEnsemble) -> None:
+    def shows(sid: int, words: list[str], *wanted: str) -> str:
+        data, said = members.member_folder(sid) / "data", [""]
+
+        def look() -> bool:
+            command = [sys.executable, "-m", "zkd", *words, "--data", str(data)]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            said[0] = done.stdout + done.stderr
+            return done.returncode == 0 and all(one in said[0] for one in wanted)
+
+        until(look, why=lambda: f"{words}\n{said[0]}")
+        return said[0]
+
+    addresses = "127.0.1.1:", "127.0.1.2:"
+    shows(1, ["sessions"], *addresses, *NAMED)
+    shows(1, ["locks", "/lock"], *addresses, *NAMED)
+    shows(1, ["top", "--once", "-i", "200ms"], "Server 3 is not", "Server 4 is not")
+    shows(1, ["timeline"], "server 1", "server 2", *NAMED)
+    shows(1, ["sql", "SELECT address FROM sessions"], *addresses, *NAMED)
+    shows(1, ["doctor"], "server 2: serving", *NAMED)
+    older, apache = "server 3, which runs an earlier release", "server 4, which runs Apache"
+    shows(1, ["history", "/lock", "-R"], *addresses, older, apache)
+
+    # The new commands beside a server of the old release.
+    shows(3, ["sessions"], "127.0.1.3:")
+    shows(3, ["locks", "/lock"], "127.0.1.3:")
+    shows(3, ["top", "--once", "-i", "200ms"])
+    shows(3, ["timeline"], "server 3")
+    shows(3, ["sql", "SELECT address FROM sessions"], "127.0.1.3:")
+    shows(3, ["doctor"], "serving")
+    shows(3, ["history", "/lock", "-R"], "127.0.1.3:", "This server runs an earlier release")
+
+    top = shows(1, ["top", "-i", "200ms", "--json", "--members", "all"], '"older"', '"apache"')
+    silent = json.JSONDecoder().raw_decode(top)[0]["silent_members"]
+    assert {one["id"]: one["reason"] for one in silent} == SILENT
+
+
+def check_console(api: Api, clients: dict[int, wire.Client]) -> None:
+    def names_both(route: str, **query: str) -> None:
+        def reasons() -> dict[int, str]:
+            return {one["id"]: one["reason"] for one in api.get(route, **query)["silent_members"]}
+
+        until(lambda: reasons() == SILENT, why=lambda: (route, reasons()))
+
+    sessions = {sid: hex(one.session.session) for sid, one in clients.items()}
+    for route in ("/sessions", f"/sessions/{sessions[4]}", "/top", "/slow", "/timeline"):
+        names_both(route, members="all")
+    for route in ("/overview", "/locks", "/tenants", "/backups"):
+        names_both(route)
+    for sid, client in clients.items():
+        (name,) = (one for one in api.pages("/children", "children", path="/lock")
+                   if one["ephemeral_owner"] == hex(client.session.session))  # fmt: skip
+        (change,) = api.get("/history", path=f"/lock/{name['name']}")["changes"]
+        assert f"server {sid}" in (change["author_unknown"] or f"server {change['server']}")
+
+    operator = api.user("digest ops:secret")
+    for sid in SILENT:
+        refusal = operator.send("DELETE", f"/sessions/{sessions[sid]}").json["error"]
+        assert "not connected to a server that has answered" in refusal
+    assert operator.code("DELETE", f"/sessions/{sessions[2]}") == "ok"
+
+
+def test_every_view_names_the_members_that_cannot_answer(tmp_path: Path) -> None:
+    need("ZZZA")
+    old = unpacked(record.RELEASES["0.8.0"], tmp_path / "old")
+
+    def look(members: MixedEnsemble) -> None:
+        clients = {
+            sid: wire.Client(members.address(sid)[1], source=f"127.0.1.{sid}")
+            for sid in members.places
+        }
+        try:
+            clients[1].ask(wire.CREATE, wire.create("/lock", b"", wire.OPEN, 0))
+            for client in clients.values():
+                request = wire.create("/lock/lock-", b"", wire.OPEN, EPHEMERAL_SEQUENTIAL)
+                client.ask(wire.CREATE, request)
+            check_commands(members)
+            check_console(Api(port_of(members.servers[1])), clients)
+        finally:
+            for client in clients.values():
+                client.drop()
+
+    async def work() -> None:
+        lasting = {"minSessionTimeout": "600000", "maxSessionTimeout": "600000"}
+        async with ensemble("ZZZA", settings=SETTINGS | lasting) as members:
+            members.sources = {3: old}
+            members.spawn(2, 3, 4)
+            members.settings |= CONSOLE
+            await members.start(1)
+            await members.serving()
+            await asyncio.to_thread(look, members)
+
+    asyncio.run(work())

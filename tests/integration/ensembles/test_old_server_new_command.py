@@ -1,0 +1,66 @@
+"""After an upgrade of the package, its commands talk to servers that were not restarted yet."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+
+import pytest
+from kazoo.client import KazooClient
+
+from tests.compatibility.contract import record
+from tests.harness.mixed_ensemble import ensemble
+from tests.harness.release_sources import unpacked
+from tests.integration.ensembles.test_rolling_upgrade import pytestmark
+from zkd import config as configuration
+from zkd.base.bus.queries import Statistics
+from zkd.ops.local.processes import ask, committed_of
+
+__all__ = ["pytestmark"]
+
+RELEASES = {version: commit for version, commit in record.RELEASES.items() if version != "0.1.0"}
+
+
+def operate(data, address):
+    """Give the questions and orders of the commands to the follower 1."""
+
+    def zkd(*words):
+        command = [sys.executable, "-m", "zkd", *words, "--json"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    config = configuration.load(None, {"dataDir": str(data)})
+    client = KazooClient("{}:{}".format(*address))
+    client.start()
+    try:
+        client.create("/a")
+        session = client.client_id[0]
+        assert committed_of(config) >= client.exists("/a").czxid
+        replies = ask(config, ("frontend",), Statistics(clients=[session], owners=[session]))
+        assert any(
+            session in one["clients"] and session in one["owners"] for one in replies.values()
+        )
+        assert f"{session:x}" in zkd("sessions", "--data", data)
+        assert "/a" in zkd("history", "/a", data)
+        assert json.loads(zkd("shed", "--percent", "100", "--data", data))["closed"] == 1
+    finally:
+        client.stop()
+        client.close()
+    assert json.loads(zkd("leader", "move", "1", data.parent / "zoo.cfg"))["leader"] == 1
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_commands_reach_an_old_server_by_its_sockets(release, tmp_path):
+    sources = unpacked(RELEASES[release], tmp_path / "old")
+
+    async def work():
+        async with ensemble("ZZ") as members:
+            members.sources = dict.fromkeys(members.places, sources)
+            await members.start_led_by(2)
+            await asyncio.to_thread(operate, members.member_folder(1) / "data", members.address(1))
+            assert await members.leader() == 1
+
+    asyncio.run(work())

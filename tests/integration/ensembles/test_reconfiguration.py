@@ -1,0 +1,356 @@
+"""A running ensemble is changed by `reconfig`, as Apache ZooKeeper's clients ask for it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.exceptions import (
+    BadArgumentsError,
+    BadVersionError,
+    ConnectionLoss,
+    NewConfigNoQuorumError,
+    NoAuthError,
+)
+
+from tests.harness import apache
+from tests.harness.ensemble import RETRY, Ensemble, Writer, lines, member
+from tests.harness.ports import free_port
+from tests.harness.servers import folder_for
+from tests.harness.trees import CONFIG
+from tests.harness.variants import slow
+from tests.harness.waiting import until
+from tests.harness.words import mode
+from tests.integration.ensembles.load import clients
+from tests.integration.ensembles.scenes import cases, need, same_trees
+from tests.integration.ensembles.test_dynamic_file import Dynamic
+
+SUPER = [("digest", "super:test")]
+SETTINGS = {
+    "reconfigEnabled": "true",
+    "DigestAuthenticationProvider.superDigest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
+}
+
+
+class Changing(Ensemble):
+    """An ensemble that gets new members, and loses some."""
+
+    def __init__(self, voters: int = 3, observers: int = 0, **settings: object) -> None:
+        self.settings = {**SETTINGS, **settings}
+        super().__init__(voters, observers, **self.settings)
+
+    def add(self, sid: int, role: str = "participant") -> str:
+        """Start a further server, which knows the present members; its line."""
+        self.lines |= lines(
+            [] if role == "observer" else [sid], [sid] if role == "observer" else []
+        )
+        self.servers[sid] = member(sid, self.lines, self.settings)
+        self.servers[sid].start()
+        self.all_serve()
+        return self.line(sid)
+
+    def line(self, sid: int, role: str | None = None) -> str:
+        """The line of a server with its client port, perhaps in another role."""
+        line = self.lines[sid]
+        if role is not None:
+            line = line.rpartition(":")[0] + f":{role}"
+        return f"server.{sid}={line};127.0.0.1:{self.servers[sid].port}"
+
+
+def members(client: KazooClient) -> dict[int, str]:
+    """The roles in /zookeeper/config, after a sync."""
+    client.retry(client.sync, "/")
+    found = {}
+    for line in client.get(CONFIG)[0].decode().split("\n"):
+        key, _, value = line.partition("=")
+        if key.startswith("server."):
+            found[int(key[7:])] = value.partition(";")[0].rpartition(":")[2]
+    return found
+
+
+@contextlib.contextmanager
+def writing(ensemble: Ensemble) -> Iterator[None]:
+    """Clients write all the time; every acknowledged write is there at the end."""
+    writer = Writer(ensemble.client())
+    try:
+        writer.more()
+        yield
+        writer.more()
+    finally:
+        written = writer.stop()
+    client = ensemble.client()
+    client.sync("/")
+    assert written <= set(client.get_children("/w"))
+
+
+def test_servers_join_change_their_role_and_leave() -> None:
+    with Changing() as ensemble, writing(ensemble):
+        client = ensemble.client(auth_data=SUPER)
+        seen: list[bytes] = []
+        client.DataWatch(CONFIG, lambda data, stat: seen.append(data) or True)
+        joining = ensemble.add(4)
+        data, stat = client.reconfig(joining=joining, leaving=None, new_members=None)
+        assert joining in data.decode().split("\n")
+        assert data.endswith(b"\nversion=%x" % stat.mzxid)
+        assert stat.version == -1
+        assert members(client) == dict.fromkeys((1, 2, 3, 4), "participant")
+        until(lambda: seen[-1] == data)
+        as_observer = ensemble.line(4, "observer")
+        client.reconfig(joining=as_observer, leaving=None, new_members=None)
+        assert members(client)[4] == "observer"
+        ensemble.all_serve()
+        until(lambda: ensemble.modes()[4] == "observer")
+        client.reconfig(joining=None, leaving="4", new_members=None)
+        assert members(client) == dict.fromkeys((1, 2, 3), "participant")
+
+
+def test_the_leader_leaves_and_another_leads() -> None:
+    with Changing() as ensemble, writing(ensemble):
+        client = ensemble.client(auth_data=SUPER)
+        joining = ensemble.add(4)
+        leader = ensemble.leader()
+        with contextlib.suppress(ConnectionLoss):  # the leader ends its role as it commits this
+            client.reconfig(joining=joining, leaving=str(leader), new_members=None)
+        until(lambda: "leader" in {m for sid, m in ensemble.modes().items() if sid != leader})
+        ensemble.servers[leader].stop()
+        assert leader not in members(client)
+
+
+def test_from_one_server_to_three_and_back() -> None:
+    with Changing(1, standaloneEnabled="false") as ensemble, writing(ensemble):
+        client = ensemble.client(auth_data=SUPER)
+        for sid in (2, 3):
+            client.reconfig(joining=ensemble.add(sid), leaving=None, new_members=None)
+        assert set(members(client)) == {1, 2, 3}
+        ensemble.all_serve()
+        ensemble.kill(1)  # two of three go on
+        until(lambda: "leader" in ensemble.modes().values())
+        ensemble.servers[1].start()
+        ensemble.all_serve()
+        with contextlib.suppress(
+            ConnectionLoss
+        ):  # server 3 led, and the client was connected to it
+            client.reconfig(joining=None, leaving="2,3", new_members=None)
+        for sid in (2, 3):
+            ensemble.servers[sid].stop()
+        assert set(members(ensemble.client(1))) == {1}
+
+
+def test_all_members_begin_again_with_the_last_configuration() -> None:
+    with Changing() as ensemble:
+        client = ensemble.client(auth_data=SUPER)
+        client.reconfig(joining=ensemble.add(4), leaving="1", new_members=None)
+        client.stop()
+        ensemble.servers[1].stop()
+        for sid in (2, 3, 4):
+            ensemble.servers[sid].stop()
+        ensemble.start(2, 3, 4)
+        ensemble.all_serve()
+        assert set(members(ensemble.client(2))) == {2, 3, 4}
+
+
+@pytest.mark.apache
+def test_apaches_shell_changes_the_members() -> None:
+    need("A")
+    with Changing() as ensemble:
+        line = ensemble.add(4)
+        typed = f"addauth digest super:test\nreconfig -add {line}\nreconfig -remove 4\n"
+        typed += "reconfig -remove 1,2\nquit\n"  # this one is refused
+        _, printed, errors = apache.shell(ensemble.servers[1], stdin=typed)
+        assert printed.count("Committed new configuration") == 2
+        assert line in printed.split("\n")
+        assert "Arguments are not valid" in printed + errors
+        assert set(members(ensemble.client(2))) == {1, 2, 3}
+
+
+def test_a_server_gets_another_client_port() -> None:
+    with Changing() as ensemble:
+        old, new = ensemble.servers[1].port, free_port()
+        client = ensemble.client(2, auth_data=SUPER)
+        line = ensemble.line(1).replace(f";127.0.0.1:{old}", f";127.0.0.1:{new}")
+        client.reconfig(joining=line, leaving=None, new_members=None)
+        until(lambda: answers(new) and not answers(old))
+        ensemble.servers[1].stop()  # its own settings still name the old port
+        ensemble.servers[1].start()
+        until(lambda: answers(new))
+
+
+def answers(port: int) -> bool:
+    """Whether a server that is in its ensemble has this client port."""
+    with contextlib.suppress(OSError):
+        return mode(port) in ("leader", "follower")
+    return False
+
+
+def test_what_cannot_be_done_is_refused_and_changes_nothing() -> None:
+    with Changing() as ensemble:
+        client = ensemble.client(auth_data=SUPER)
+        before = client.get(CONFIG)[0]
+        version = int(before.rpartition(b"=")[2], 16)
+        absent = "server.9=127.0.0.1:1:2:participant;127.0.0.1:3"
+        wanted = {
+            NoAuthError: (ensemble.client(), absent, None, None, -1),
+            BadVersionError: (client, absent, None, None, version + 1),
+            BadArgumentsError: (client, None, "2,3", None, -1),
+            NewConfigNoQuorumError: (
+                client,
+                None,
+                None,
+                f"{absent},{absent.replace('9=', '8=').replace(':1', ':4')}",
+                -1,
+            ),
+        }
+        for error, (who, joining, leaving, whole, expected) in wanted.items():
+            with pytest.raises(error):
+                who.reconfig(joining, leaving, whole, from_config=expected)
+        with pytest.raises(BadArgumentsError):
+            client.reconfig("some thing", None, None)
+        assert client.get(CONFIG)[0] == before
+
+
+class Growing(Dynamic):
+    """Members 1 to 3 know each other at the start; the fourth also knows itself. Each has a dynamic
+    file of its own, which reconfigurations replace."""
+
+    version = None
+    known = 3
+
+    @property
+    def file(self) -> Path:
+        return self.folder / f"members-{self.known}.dynamic"
+
+    def lines(self) -> list[str]:
+        return super().lines()[: self.known]
+
+    def membership(self) -> dict[str, str]:
+        return super().membership() | SETTINGS
+
+    def line(self, sid: int) -> str:
+        return Dynamic.lines(self)[sid - 1]
+
+    async def change(self, joining: str | None, leaving: str | None, *sids: int) -> None:
+        """Send a reconfig to one of these members. Its answer may be lost with the leader."""
+        hosts = ",".join(f"{host}:{port}" for host, port in self.addresses(*sids))
+        client = KazooClient(hosts, auth_data=SUPER, connection_retry=RETRY)
+        await asyncio.to_thread(client.start, 60)
+        with contextlib.suppress(ConnectionLoss):
+            await asyncio.to_thread(client.reconfig, joining, leaving, None)
+        await asyncio.to_thread(client.stop)
+        client.close()
+
+    async def begin(self) -> int:
+        """Three members serve, and the fourth follows them without being one; who leads."""
+        await self.start(1, 2)
+        await self.start(3)
+        leader = await self.leader(1, 2, 3)
+        self.known = 4
+        await self.start(4)
+        return leader
+
+
+@cases("ZAZA", "AZAZ", "AAAA", slow=["ZAZA", "AZAZ"])
+def test_apaches_shell_changes_mixed_ensembles(kinds: str) -> None:
+    """Typed at a follower of either kind, under a leader of either kind."""
+    need(kinds)
+
+    async def work(members: Growing) -> None:
+        leader = await members.begin()
+
+        async def typed(at: int, *lines: str) -> str:
+            """What the shell prints; each line is a change that is made."""
+            text = "\n".join(("addauth digest super:test", *lines, "quit\n"))
+            server = members.servers[at]
+            _, printed, errors = await asyncio.to_thread(apache.shell, server, stdin=text)
+            assert printed.count("Committed new configuration") == len(lines), printed + errors
+            return printed
+
+        one, other = (sid for sid in (1, 2, 3) if sid != leader)
+        as_observer = members.line(4).replace(":participant;", ":observer;")
+        printed = await typed(
+            one, f"reconfig -add {members.line(4)}", f"reconfig -add {as_observer}"
+        )
+        assert as_observer in printed.split("\n")
+        await members.mode_is(4, "observer")
+        assert members.line(4) not in await typed(other, "reconfig -remove 4")
+        whole = ",".join(members.lines())
+        assert members.line(4) in await typed(other, f"reconfig -members {whole}")
+        await members.mode_is(4, "follower")
+        await members.serving()
+        for sid in members.places:
+            found = {line for line in members.shown(sid)[0] if line.startswith("server.")}
+            assert found == set(members.lines()), sid
+
+    asyncio.run(with_members(kinds, work))
+
+
+@cases("ZAZA", "ZZAZ", "AZZZ", "AAAA", slow=["ZZAZ", "AZZZ"])
+def test_ensembles_with_apache_zookeeper_change_as_well(kinds: str) -> None:
+    """Under a leader of either kind a server joins, and the leader leaves."""
+    need(kinds)
+
+    async def work(members: Growing) -> None:
+        leader = await members.begin()
+
+        def shown(sid: int) -> set[str]:
+            return {line for line in members.shown(sid)[0] if line.startswith("server.")}
+
+        await members.change(members.line(4), None, 1, 2, 3)
+        await members.serving()
+        for sid in members.places:
+            assert shown(sid) == set(members.lines()), sid
+        rest = [sid for sid in members.places if sid != leader]
+        await members.change(None, str(leader), *rest)
+        await members.leader(*rest)
+        await members.stop(leader)
+        await members.serving(*rest)
+        async with clients(members, at=rest) as load:
+            await load.served()
+            await load.come_to_rest()
+            await same_trees(members, *rest)
+        for sid in rest:
+            assert shown(sid) == {members.line(other) for other in rest}, sid
+
+    asyncio.run(with_members(kinds, work))
+
+
+async def with_members(kinds: str, work: Callable[[Growing], Awaitable[None]]) -> None:
+    """Do this with members that do not run yet; the ends of their logs are printed if it fails."""
+    with folder_for("growing") as folder:
+        members = Growing(folder, kinds)
+        try:
+            await work(members)
+        except BaseException:
+            print(members.tails())
+            raise
+        finally:
+            await members.close()
+
+
+@pytest.mark.parametrize("size", [3, slow(5)])
+def test_an_ensemble_of_one_grows_and_shrinks_again(size: int) -> None:
+    """Under load: what its clients see is checked from the first to the last member."""
+
+    async def work(members: Growing) -> None:
+        members.known = 1
+        await members.start(1)
+        async with clients(members, at=[1]) as load:
+            for sid in range(2, size + 1):
+                members.known = sid
+                await members.start(sid)
+                await members.change(members.line(sid), None, 1)
+                load.note(f"{sid} has joined")
+                await load.served()
+            for sid in range(size, 1, -1):
+                await members.change(None, str(sid), 1)
+                load.note(f"{sid} has left")
+                await members.stop(sid)
+                await load.served()
+            await load.come_to_rest()
+        lines = [line for line in members.shown(1)[0] if line.startswith("server.")]
+        assert lines == [members.line(1)]
+
+    asyncio.run(with_members("Z" * size, work))

@@ -1,0 +1,54 @@
+"""The console restores while Apache ZooKeeper leads, unless a sequence counter is needed."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import ExitStack
+from typing import Any
+
+from kazoo.client import KazooClient
+
+from tests.harness.console_api import Api
+from tests.harness.mixed_ensemble import ensemble
+from tests.harness.ports import free_port
+from tests.integration.ensembles.scenes import cases, need
+
+
+def restores(hosts: str, port: int) -> None:
+    api, client = Api(port).user("digest ops:secret"), KazooClient(hosts)
+
+    def undo_deletion(path: str) -> Any:
+        query = {"path": path, "zxid": hex(client.set(path, b"kept").mzxid)}
+        client.delete(path, recursive=True)
+        plan = api.get("/restore", **query)
+        done = api.send("POST", "/restore", {"plan": plan["plan"]}, **query).json
+        assert plan["refusals"] == ([done["error"]] if "error" in done else [])
+        return done
+
+    with ExitStack() as stack:
+        client.start()
+        stack.callback(client.close)
+        stack.callback(client.stop)
+        client.create("/app/config", b"1", makepath=True)
+        assert undo_deletion("/app")["created"] == 2
+        assert (client.get("/app")[0], client.get("/app/config")[0]) == (b"kept", b"1")
+        client.delete(client.create("/app/item-", sequence=True))
+        assert "the leader is not running this version" in undo_deletion("/app")["error"]
+        assert client.exists("/app") is None
+
+
+@cases("ZA", slow=["ZA"])
+def test_a_follower_of_apache_zookeeper_restores(kinds: str) -> None:
+    need(kinds)
+    port = free_port()
+
+    async def work() -> None:
+        async with ensemble(kinds) as members:
+            members.spawn(2)
+            members.settings |= {"admin.enableServer": "true", "admin.serverPort": str(port)}
+            members.settings["console.write"] = "true"
+            await members.start(1)
+            assert await members.leader() == 2
+            await asyncio.to_thread(restores, "{}:{}".format(*members.address(1)), port)
+
+    asyncio.run(work())

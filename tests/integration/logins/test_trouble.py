@@ -1,0 +1,99 @@
+"""docs/runbooks/logins-fail.md: an outage or a wrong setting is seen before anybody logs in."""
+
+from __future__ import annotations
+
+import os
+from contextlib import contextmanager
+
+import pytest
+
+from tests.harness.admin import port_of
+from tests.harness.console_api import Api
+from tests.harness.plugin_packages import installed
+from tests.harness.ports import free_port
+from tests.harness.scrape import Scraped, exporting
+from tests.harness.waiting import until
+from tests.integration.conftest import run_zkd  # noqa: F401  a fixture
+from tests.integration.logins.identity_provider import IdentityProvider
+from tests.integration.logins.slapd import BASE, SERVICE_PASSWORD, Slapd
+from zkd import testing
+
+WEB = {"admin.enableServer": "true", "admin.serverPort": 0}
+
+
+@pytest.fixture(autouse=True)
+def plugins(monkeypatch):
+    directories = [installed(f"zkd-auth-{name}") for name in ("ldap", "oidc")]
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, directories)))
+    for directory in directories:
+        monkeypatch.syspath_prepend(directory)
+
+
+@contextmanager
+def down(provider):
+    provider.fault = "down"
+    yield
+    provider.fault = ""
+
+
+@pytest.fixture
+def check(run_zkd, tmp_path):  # noqa: F811
+    def check(settings, *options):
+        lines = {"dataDir": tmp_path / "data", "clientPort": free_port(), **settings}
+        (tmp_path / "zoo.cfg").write_text("".join(f"{k}={v}\n" for k, v in lines.items()))
+        return run_zkd("config", "check", tmp_path / "zoo.cfg", "-q", *options)
+
+    return check
+
+
+def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):  # noqa: F811
+    port = free_port()
+    with Slapd() as slapd, IdentityProvider() as provider:
+        settings = slapd.settings(recheck="1s", timeout="1s") | provider.settings(refresh="1s")
+        with testing.server(settings | WEB | exporting(port)) as server:
+            api, metrics = Api(port_of(server)), Scraped(server, port)
+
+            def problems():
+                found = api.get("/overview")["problems"]
+                return [one for one in found if one["code"] == "login_trouble"]
+
+            def troubled(scheme):
+                return metrics.samples()[f'zkd_auth_trouble{{scheme="{scheme}"}}']
+
+            for scheme, address, outage in (
+                ("ldap", slapd.url, slapd.frozen()),
+                ("oidc", provider.issuer, down(provider)),
+            ):
+                until(lambda scheme=scheme: not troubled(scheme) and not problems())
+                with outage:
+                    (problem,) = until(problems)
+                    assert address in problem["text"]
+                    assert api.get(f"/runbooks/{problem['runbook']}")
+                    assert troubled(scheme)
+                    status, said = run_zkd("doctor", "-s", server.hosts)
+                    assert status == 0
+                    assert f"scheme {scheme}" in said
+                    status, said = check(settings, "--connect")
+                    assert status == 1
+                    assert address in said
+                until(lambda scheme=scheme: not troubled(scheme) and not problems())
+
+
+def test_the_check_asks_the_directory_only_on_request(check):
+    with Slapd() as slapd:
+        slapd.add_user("ann", "secret")
+        slapd.set_group("ops", "ann")
+        status, said = check(slapd.settings(), "--connect")
+        assert status == 0, said
+        wrong = slapd.settings(group_base=f"ou=nowhere,{BASE}")
+        assert check(wrong)[0] == 0
+        status, said = check(wrong, "--connect")
+    assert status == 1
+    assert "group.base" in said
+    assert SERVICE_PASSWORD not in said
+
+
+def test_the_check_says_when_there_is_nothing_to_ask(check):
+    status, said = check({}, "--connect")
+    assert status == 0
+    assert "no auth plugin has a back end" in said

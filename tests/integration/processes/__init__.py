@@ -1,0 +1,1 @@
+"""Starting, supervising, reloading and stopping a server."""

@@ -1,0 +1,1 @@
+"""Ensembles on an intact network."""

@@ -1,0 +1,1 @@
+"""Clients' requests, sessions and limits."""

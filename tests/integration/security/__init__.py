@@ -1,0 +1,1 @@
+"""TLS, SASL, permissions and secrets."""

@@ -1,0 +1,1 @@
+"""A server's files on full, failing and damaged disks."""

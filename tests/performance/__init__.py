@@ -1,0 +1,1 @@
+"""Measurements beside Apache ZooKeeper, and tests that the measuring works."""

@@ -1,0 +1,212 @@
+"""Does a server stay as fast when its tree grows? The same servers with trees of several sizes.
+
+Each tree is written offline, with the znodes that zkbench would make. All clients use the same
+small part of it, so what differs is the size of the rest. The servers are measured in turn.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.harness import wire
+from tests.harness.generations import fill
+from tests.harness.raw_stat import RAW_STAT
+from tests.harness.servers import folder_for
+from tests.performance.bench import servers
+from tests.performance.bench.compare import Contender, Row, compare, markdown, rate
+from tests.performance.bench.generator import Case, Timing, run
+from zkd.storage.treefile.generation import NodeRow
+
+SIZE = 100
+"""Bytes of data of each znode."""
+PER_GROUP = 1000
+"""Of the znodes in zkbench's tree so many have the same parent."""
+HOT = 10_000
+"""So many of them are read and written in all trees."""
+SLOWER = 0.9
+"""Least ratio of the rate with a larger tree to the rate with the smallest."""
+START_S = 1.0
+CACHE_BYTES = 256 << 20
+BESIDE_CACHE_BYTES = 150 << 20
+"""What the processes of a server take beside `cache.bytes`, whatever the tree."""
+STARTS = 3
+BUSY_TICKS = 5
+"""Hundredths of a second of CPU time in each second; a server without clients uses fewer."""
+
+
+# -- the tree that zkbench expects ---------------------------------------------------------------
+
+
+def pattern(length: int, seed: int = 1) -> bytes:
+    """The random bytes from which zkbench cuts its values (xorshift64*)."""
+    mask = (1 << 64) - 1
+    state = seed * 0x9E3779B97F4A7C15 & mask | 1
+    found = bytearray()
+    for _ in range(length):
+        state ^= state >> 12
+        state ^= state << 25 & mask
+        state ^= state >> 27
+        found.append(state * 0x2545F4914F6CDD1D & 0xFF)
+    return bytes(found)
+
+
+PATTERN_SHIFTS = 4096
+PATTERN = pattern(SIZE + PATTERN_SHIFTS)
+
+
+def value(key: int) -> bytes:
+    """The first value of a key: its number, the number 0 of the write, a part of the pattern."""
+    at = key * 2654435761 & (PATTERN_SHIFTS - 1)
+    return key.to_bytes(8, "big") + bytes(8) + PATTERN[at : at + SIZE - 16]
+
+
+def znodes(keys: int) -> Iterator[NodeRow]:
+    """All znodes of a tree with so many keys."""
+    leaf = RAW_STAT.pack(1, 1, 1, 1, 0, 0, 0, 0, SIZE, 0, 1)
+    for path in ("/", "/zookeeper", "/zkbench", "/zkbench/keys"):
+        yield path, b"", bytes(68), None
+    for group in range(-(-keys // PER_GROUP)):
+        parent = f"/zkbench/keys/{group:05}"
+        yield parent, b"", bytes(68), None
+        first = group * PER_GROUP
+        for key in range(first, min(first + PER_GROUP, keys)):
+            yield f"{parent}/{key - first:03}", value(key), leaf, None
+
+
+# -- measuring -----------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class Grown:
+    """One server: how many znodes it has, its quickest start, its memory after all runs."""
+
+    znodes: int
+    start_s: float
+    pss_bytes: int
+
+    @property
+    def name(self) -> str:
+        return f"{self.znodes:,}"
+
+
+def started(server: servers.Contestant) -> float:
+    """Start it, and read a znode; the seconds until the answer."""
+    began = time.monotonic()
+    server.spawn()
+    while True:
+        try:
+            client = wire.Client(server.port)
+            break
+        except ConnectionError:
+            assert server.alive, server.tail()
+            time.sleep(0.002)  # between two tries
+    err, _ = client.call(wire.GET_DATA, wire.watched("/zkbench/keys/00000/000"))
+    took_s = time.monotonic() - began
+    assert err == 0, err
+    client.close()
+    return took_s
+
+
+def rest(server: servers.Contestant) -> None:
+    """Wait until it does nothing: after its first start it looks through the whole tree once, for
+    the highest counters."""
+    used, before = cpu_ticks(server.pids()), -BUSY_TICKS
+    while used - before >= BUSY_TICKS:
+        time.sleep(1.0)  # how much it does in a second
+        used, before = cpu_ticks(server.pids()), used
+
+
+def cpu_ticks(pids: Sequence[int]) -> int:
+    """The CPU time that these processes have used, in hundredths of a second."""
+    total = 0
+    for pid in pids:
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        total += int(fields[11]) + int(fields[12])
+    return total
+
+
+@contextmanager
+def _running(keys: int) -> Iterator[tuple[Contender, float]]:
+    """A server with a tree of this size, and its start time."""
+    with folder_for("growth") as folder:
+        server = servers.Contestant(folder, {"frontends": "1"}, servers.zkd_command())
+        fill(folder / "data", znodes(keys))
+        times = [started(server)]
+        try:
+            while len(times) < STARTS:
+                server.stop()
+                times.append(started(server))
+            rest(server)
+            options = ("--no-setup",)
+            yield Contender(f"{keys:,}", server.hosts, str(server.pid), options), min(times)
+        finally:
+            server.stop()
+
+
+def measure(sizes: Sequence[int], timing: Timing, rounds: int) -> tuple[list[Row], list[Grown]]:
+    """The cases on a server for each size, in turn. Then the whole tree is read for a while, which
+    fills the caches, and the memory is taken."""
+    cases = [Case(workload, 64, 1, SIZE, HOT) for workload in ("get", "set")]
+    with ExitStack() as stack:
+        running = [stack.enter_context(_running(keys)) for keys in sizes]
+        contenders = [contender for contender, _ in running]
+        compare(contenders, cases, timing, 1)  # fills the caches
+        rows = compare(contenders, cases, timing, rounds)
+        grown = []
+        for keys, (contender, start_s) in zip(sizes, running, strict=True):
+            everything = Case("get", 8, 100, SIZE, keys)
+            result = run(
+                contender.servers,
+                everything,
+                Timing(3 * timing.seconds, 0),
+                pids=contender.pids,
+                options=contender.options,
+            )
+            grown.append(Grown(keys, start_s, result.server_pss_kb << 10))
+    return rows, grown
+
+
+# -- the report ----------------------------------------------------------------------------------
+
+
+def misses(rows: Sequence[Row], grown: Sequence[Grown]) -> list[str]:
+    """The targets that were missed, a line each."""
+    found = []
+    for row in rows:
+        for one in grown[1:]:
+            ratio = row.ratio(grown[0].name, one.name, rate)
+            if ratio is None or ratio.median < SLOWER:
+                found.append(f"{row.case} with {one.name} znodes: {ratio} of the rate")
+    for one in grown:
+        if one.start_s > START_S:
+            found.append(f"{one.name} znodes: the start takes {one.start_s:.2f} s")
+        if one.pss_bytes > CACHE_BYTES + BESIDE_CACHE_BYTES:
+            found.append(f"{one.name} znodes: {one.pss_bytes >> 20} MB of memory")
+    return found
+
+
+def table(rows: Sequence[Row], grown: Sequence[Grown]) -> str:
+    """A line for each size; ratios are to the smallest tree."""
+    head = ["znodes", "start s", "memory MB"]
+    for row in rows:
+        head += [f"{row.case.workload} {row.case.conns}x{row.case.depth} ops/s", "ratio (min-max)"]
+    lines = []
+    for one in grown:
+        cells = [one.name, f"{one.start_s:.2f}", str(one.pss_bytes >> 20)]
+        for row in rows:
+            ratio = row.ratio(grown[0].name, one.name, rate)
+            cells += [f"{row.median(one.name, rate):,.0f}", str(ratio or "-")]
+        lines.append(cells)
+    return markdown(head, lines)
+
+
+def report(sizes: Sequence[int], timing: Timing, rounds: int) -> tuple[str, int]:
+    """The table with the missed targets below, and the number of wrong answers."""
+    rows, grown = measure(sizes, timing, rounds)
+    missed = misses(rows, grown)
+    verdict = "\n".join(f"- missed: {line}" for line in missed) or "All targets are met."
+    return f"{table(rows, grown)}\n\n{verdict}", sum(row.bad for row in rows)

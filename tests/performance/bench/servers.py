@@ -1,0 +1,130 @@
+"""Servers for the benchmark: Apache ZooKeeper and zkd, alone or three of a kind, on free ports.
+
+All force every write to the disk before they acknowledge it, as they do by default; a comparison
+with one that does not would be of promises, not of servers. Apache ZooKeeper is 3.9.5, with the
+heap limit that its own start script sets. APACHE_ZK_CLASSPATH chooses another release (see
+tests/harness/reference.py), and APACHE_ZK_JVMFLAGS adds flags.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from tests.harness import apache, reference
+from tests.harness.maven import BuildFailed
+from tests.harness.ports import free_port
+from tests.harness.servers import Server, ServerFailed, folder_for
+from tests.performance.bench.compare import Contender
+from tests.performance.bench.generator import BenchError
+
+LINES = {
+    "tickTime": "2000",
+    "clientPortAddress": "127.0.0.1",
+    "maxClientCnxns": "0",
+    "4lw.commands.whitelist": "*",
+    "admin.enableServer": "false",
+}
+
+
+def apache_command() -> list[str]:
+    """The start of Apache ZooKeeper, but for the configuration file; BenchError without one."""
+    try:
+        classpath = reference.chosen_classpath()
+    except (BuildFailed, OSError) as error:
+        raise BenchError(f"no jars of Apache ZooKeeper: {error}") from None
+    return [
+        "java", "-Xmx1000m", *os.environ.get("APACHE_ZK_JVMFLAGS", "").split(),
+        "-Dzookeeper.admin.enableServer=false", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+        "-cp", classpath, apache.MAIN_CLASS,
+    ]  # fmt: skip
+
+
+def zkd_command() -> list[str]:
+    return [sys.executable, "-m", "zkd", "serve"]
+
+
+class Contestant(Server):
+    """A server that is started by the command it is given and its configuration file."""
+
+    kind = "the server"
+
+    def __init__(self, folder: Path, settings: Mapping[str, str], command: Sequence[str]) -> None:
+        super().__init__(folder, LINES | dict(settings))
+        self._command = command
+
+    def command(self) -> list[str]:
+        return [*self._command, str(self.config)]
+
+    def processes(self) -> dict[str, int]:
+        return {}
+
+
+@contextmanager
+def running(
+    name: str, command: list[str], settings: Mapping[str, str] | None = None
+) -> Iterator[Contender]:
+    """Run one server in a folder of its own until the context ends; nothing is left behind."""
+    with ensemble(name, [command], settings) as contender:
+        yield contender
+
+
+@contextmanager
+def ensemble(
+    name: str,
+    commands: Sequence[list[str]],
+    settings: Mapping[str, str] | None = None,
+    *,
+    tls: Mapping[str, str] | None = None,
+) -> Iterator[Contender]:
+    """Run a server per command, members of one ensemble if there are several, until the context
+    ends; nothing is left behind. Clients may connect to any of them. `tls`: the settings of its
+    stores; then clients use TLS."""
+    common = (_members(len(commands)) if len(commands) > 1 else {}) | dict(settings or {})
+    common |= tls or {}
+    servers: list[Contestant] = []
+    with folder_for("bench") as folder, ExitStack() as stack:
+        for number, command in enumerate(commands, 1):
+            own = common | ({"secureClientPort": str(free_port())} if tls else {})
+            server = Contestant(folder / str(number), own, command)
+            (server.folder / "data" / "myid").write_text(f"{number}\n")
+            stack.callback(server.stop)
+            server.spawn()
+            servers.append(server)
+        try:
+            for server in servers:
+                asyncio.run(server.ready())
+        except ServerFailed as error:
+            raise BenchError(str(error)) from None
+        pids = ",".join(str(server.pid) for server in servers)
+        options = ("--tls", tls["ssl.keyStore.location"]) if tls else ()
+        port = "secureClientPort" if tls else "clientPort"
+        hosts = ",".join(f"127.0.0.1:{server.settings[port]}" for server in servers)
+        yield Contender(name, hosts, pids, options)
+
+
+@contextmanager
+def tls_stores() -> Iterator[dict[str, str]]:
+    """Settings with which servers of both kinds take clients by TLS; one certificate for all."""
+    from tests.harness.certificates import Authority  # it needs zkd's own modules
+
+    with tempfile.TemporaryDirectory(prefix="zkd-bench-tls-") as folder:
+        ca = Authority(Path(folder))
+        yield {
+            "ssl.keyStore.location": str(ca.issue("all")),
+            "ssl.trustStore.location": str(ca.trusted),
+            "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+        }
+
+
+def _members(count: int) -> dict[str, str]:
+    """The lines that make `count` servers an ensemble."""
+    lines = {"initLimit": "20", "syncLimit": "10"}
+    for sid in range(1, count + 1):
+        lines[f"server.{sid}"] = f"127.0.0.1:{free_port()}:{free_port()}"
+    return lines

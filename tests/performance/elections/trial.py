@@ -1,0 +1,180 @@
+"""An ensemble with its clients, and the rounds that are played on it."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tests.compatibility.applications import stage
+from tests.harness import reference, wire
+from tests.harness.mixed_ensemble import APACHE, ZKD
+from tests.harness.network import Network
+from tests.performance.elections import faults, judge
+from tests.performance.elections.crowd import TOP, Crowd, Shape, crowd, install
+from tests.performance.elections.faults import Kind, Scene
+from tests.performance.elections.judge import Plan, Tree, Znode
+
+ENSEMBLES = {"zkd": "ZZZ", "apache": "AAA", "mixed": "ZAA"}
+SETTINGS = stage.SETTINGS | faults.SETTINGS | {"maxClientCnxns": "0"}
+
+
+def is_possible(kind: Kind, ensemble: str) -> bool:
+    """In the mixed ensemble, Apache ZooKeeper leads at the start of each round."""
+    if ensemble == "zkd" or not kind.target_survives:
+        return True
+    return ensemble == "mixed" and not kind.of_leader
+
+
+@dataclass
+class Round:
+    faults: Counter[str] = field(default_factory=Counter)
+    details: list[str] = field(default_factory=list)
+    """One line for each client with a fault."""
+    wait_s: float = 0.0
+    elections: int = 0
+    connections: int = 0
+    """This and the next field count what the clients of surviving servers had to lose."""
+    leaderships: int = 0
+    writes: int = 0
+    writing_s: float = 0.0
+
+
+@contextmanager
+def members_of(
+    directory: Path, ensemble: str, settings: Mapping[str, str], *, namespaces: bool = False
+) -> Iterator[stage.Members]:
+    """Three voters that serve. With `namespaces`, the caller is in the clients' namespace."""
+    if APACHE in ENSEMBLES[ensemble]:
+        reference.JARS.directory()  # a namespace has no route to Maven Central
+    with ExitStack() as stack:
+        network = stack.enter_context(Network(3)) if namespaces else None
+        if network is not None:
+            stack.enter_context(network.inside())
+        lines = SETTINGS | dict(settings)
+        members = stage.Members(directory, ENSEMBLES[ensemble], settings=lines, hosts=network)
+        members.frontends = int(settings.get("frontends", 1))
+        stack.callback(lambda: asyncio.run(members.close()))
+        asyncio.run(members.start())
+        yield members
+
+
+def connect(members: stage.Members, sid: int) -> wire.Client:
+    host, port = members.address(sid)
+    return wire.Client(port, 60.0, host)
+
+
+def epoch(members: stage.Members) -> int:
+    """The epoch of the zxid that a new session's `sync` gets."""
+    with connect(members, 1) as client:
+        client.begin(wire.SYNC, wire.text("/"))
+        return client.next().zxid >> 32
+
+
+class Trial:
+    def __init__(self, members: stage.Members, clients: Crowd, plans: list[Plan], seed: int):
+        self.members = members
+        self.crowd = clients
+        self.plans = plans
+        self.chance = random.Random(seed)
+        self._begin_anew()
+
+    def play(self, kind: Kind) -> Round:
+        """Let the clients write through one fault and the recovery, and judge their reports."""
+        members = self.members
+        leader = self._leader()
+        followers = [sid for sid in members.voters if sid != leader and members.kinds[sid] == ZKD]
+        target = leader if kind.of_leader else self.chance.choice(followers)
+        first_epoch, began = epoch(members), time.monotonic()
+        self.crowd.tell("write")
+        time.sleep(self.chance.uniform(0.3, 0.6))
+        asyncio.run(kind.play(Scene(members, self.crowd, self.chance, target)))
+        self._served()
+        done = Round(writing_s=time.monotonic() - began)
+        reports, tree = self.crowd.reports(), self._take_tree()
+        done.elections = epoch(members) - first_epoch
+        for plan in self.plans:
+            report = reports[plan.path]
+            found = judge.wrong_writes(report, self._tree[plan.path], tree[plan.path])
+            done.writes += len(report.writes)
+            if kind.target_survives or plan.server != members.servers[target].hosts:
+                found += judge.disturbances(plan, report, self._tree, tree)
+                done.wait_s = max(done.wait_s, judge.longest_wait_s(report))
+                done.connections += 1
+                done.leaderships += self._reports[plan.path].leads
+            if found := +found:
+                done.faults += found
+                done.details.append(f"target {target}, {plan}: {dict(found)}, {report}")
+        self._reports, self._tree = reports, tree
+        return done
+
+    def _served(self) -> None:
+        asyncio.run(self.members.serving())
+        self.crowd.tell("served", *(server.hosts for server in self.members.servers.values()))
+
+    def _begin_anew(self) -> None:
+        """Forget what has happened since the last round."""
+        self.crowd.tell("write")
+        self._served()
+        self._reports, self._tree = self.crowd.reports(), self._take_tree()
+
+    def _leader(self) -> int:
+        """The leader. If zkd leads a mixed ensemble, it is first replaced."""
+        leader = asyncio.run(self.members.leader())
+        if self.members.kinds[leader] == ZKD and APACHE in self.members.kinds.values():
+            asyncio.run(faults.stop(Scene(self.members, self.crowd, self.chance, leader)))
+            self._begin_anew()
+            return self._leader()
+        return leader
+
+    def _take_tree(self) -> Tree:
+        """Read the clients' znodes from all members, and delete their children."""
+        tree, *others = [self._read(sid) for sid in self.members.voters]
+        differing = [path for other in others for path in tree if other[path] != tree[path]]
+        assert not differing, f"the members differ in {differing}"
+        paths = [f"{path}/{name}" for path, znode in tree.items() for name in znode.children]
+        with connect(self.members, 1) as client:
+            for at in range(0, len(paths), 500):
+                deletes = [(wire.DELETE, wire.versioned(path, -1)) for path in paths[at : at + 500]]
+                client.ask(wire.MULTI, wire.multi(deletes))
+        return tree
+
+    def _read(self, sid: int) -> Tree:
+        tree = {}
+        with connect(self.members, sid) as client:
+            client.ask(wire.SYNC, wire.text("/"))
+            for plan in self.plans:
+                client.begin(wire.GET_CHILDREN2, wire.watched(plan.path))
+            for plan in self.plans:
+                body = wire.Body(client.next().body)
+                children = frozenset(body.strings())
+                tree[plan.path] = Znode(body.stat().version, children)
+        return tree
+
+
+@contextmanager
+def trial(
+    directory: Path,
+    ensemble: str,
+    shape: Shape,
+    settings: Mapping[str, str],
+    *,
+    seed: int = 1,
+    namespaces: bool = False,
+) -> Iterator[Trial]:
+    """In the mixed ensemble, all clients are on the zkd member."""
+    install()
+    with members_of(directory, ensemble, settings, namespaces=namespaces) as members:
+        sids = [1] if ensemble == "mixed" else members.voters
+        plans = shape.plans([members.servers[sid].hosts for sid in sids])
+        with connect(members, 1) as client:
+            paths = ["/latches", TOP, *(plan.path for plan in plans)]
+            creates = [(wire.CREATE, wire.create(path, b"", wire.OPEN, 0)) for path in paths]
+            client.ask(wire.MULTI, wire.multi(creates))
+        with crowd(directory, plans, shape) as clients:
+            yield Trial(members, clients, plans, seed)

@@ -1,0 +1,1 @@
+"""Measurements of a remote region: `python -m tests.performance.regions`."""

@@ -1,0 +1,123 @@
+"""Runs the pods of conf/kubernetes/zkd.yaml as a kubelet would, by what the manifest says.
+
+Each pod has a network namespace on one bridge. A shared /etc/hosts stands for the cluster's DNS.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from tests.harness.network import Network
+from tests.project.installs.containers import Container, Image
+from tests.project.installs.run import ROOT
+
+MANIFEST = ROOT / "conf/kubernetes/zkd.yaml"
+NAMESPACE = "shop"
+
+
+def objects(kind: str) -> dict[str, Any]:
+    """The objects of one kind in the manifest, by name."""
+    found = yaml.safe_load_all(MANIFEST.read_text())
+    return {one["metadata"]["name"]: one for one in found if one["kind"] == kind}
+
+
+class Kubelet:
+    """The pods of the StatefulSet, by their ordinals."""
+
+    def __init__(self, image: Image, network: Network, folder: Path) -> None:
+        self._image, self._network, self._folder = image, network, folder
+        [(self._name, stateful_set)] = objects("StatefulSet").items()
+        self._set = stateful_set["spec"]
+        self._pod = self._set["template"]["spec"]
+        [self._container] = self._pod["containers"]
+        self.ordinals = range(self._set["replicas"])
+        self.pods: dict[int, Container] = {}
+        self._addresses: dict[int, str] = {}
+        self._records: dict[int, str] = {}
+        self._starts = 0
+        self._write_hosts()
+
+    def dns_name(self, ordinal: int) -> str:
+        return f"{self._name}-{ordinal}.{self._set['serviceName']}.{NAMESPACE}.svc.cluster.local"
+
+    def start(self, ordinal: int) -> None:
+        """Start a pod with an address that no pod has had. DNS does not know that address yet."""
+        self._starts += 1
+        self._addresses[ordinal] = f"198.18.0.{100 + self._starts}"
+        space = self._network.members[ordinal + 1]
+        space.ip("addr flush dev peer0")
+        space.ip(f"addr add {self._addresses[ordinal]}/24 dev peer0")
+        context = self._pod["securityContext"]
+        mounts = {"/etc/hosts": self._folder / "hosts"}
+        for mount in self._container["volumeMounts"]:
+            mounts[mount["mountPath"]] = self._volume(f"{mount['name']}-{ordinal}")
+        self.pods[ordinal] = Container(
+            self._image,
+            space,
+            self._folder / f"{ordinal}.log",
+            mounts=mounts,
+            env=self._environment(),
+            hostname=f"{self._name}-{ordinal}",
+            command=self._container["command"],
+            user=f"{context['runAsUser']}:{context['runAsGroup']}",
+        )
+
+    def publish(self, ordinal: int) -> None:
+        """Let a pod's name resolve to its present address, if the headless service does that."""
+        service = objects("Service")[self._set["serviceName"]]["spec"]
+        assert service["clusterIP"] == "None"
+        assert service["selector"].items() <= self._set["template"]["metadata"]["labels"].items()
+        if service.get("publishNotReadyAddresses") or self.probe(ordinal, "readiness"):
+            self._records[ordinal] = self._addresses[ordinal]
+            self._write_hosts()
+
+    def probe(self, ordinal: int, kind: str) -> bool:
+        """Whether the probe `startup`, `liveness` or `readiness` succeeds."""
+        probe = self._container[f"{kind}Probe"]
+        try:
+            done = self.pods[ordinal].run(
+                *probe["exec"]["command"], within_s=probe["timeoutSeconds"]
+            )
+        except subprocess.TimeoutExpired:
+            return False
+        return done.returncode == 0
+
+    def delete(self, ordinal: int) -> int:
+        """Stop a pod within its grace period; the exit status. Its name keeps the old address."""
+        return self.pods.pop(ordinal).stop(self._pod["terminationGracePeriodSeconds"])
+
+    def logs(self) -> str:
+        return "\n".join(log.read_text()[-3000:] for log in sorted(self._folder.glob("*.log")))
+
+    def close(self) -> None:
+        for pod in self.pods.values():
+            pod.kill()
+
+    def _write_hosts(self) -> None:
+        lines = [f"{address} {self.dns_name(n)}\n" for n, address in self._records.items()]
+        (self._folder / "hosts").write_text("127.0.0.1 localhost\n" + "".join(lines))
+
+    def _volume(self, name: str) -> Path:
+        """A new file system of root's, or the one from before, given to fsGroup as a whole."""
+        volume = self._folder / name
+        (volume / "lost+found").mkdir(parents=True, exist_ok=True)
+        for path in (volume, *volume.rglob("*")):
+            os.chown(path, -1, self._pod["securityContext"]["fsGroup"])
+            path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
+        return volume
+
+    def _environment(self) -> dict[str, str]:
+        found: dict[str, str] = {}
+        for one in self._container["env"]:
+            if "valueFrom" in one:
+                assert one["valueFrom"] == {"fieldRef": {"fieldPath": "metadata.namespace"}}
+                found[one["name"]] = NAMESPACE
+            else:
+                found[one["name"]] = re.sub(r"\$\((\w+)\)", lambda m: found[m[1]], one["value"])
+        return found

@@ -1,0 +1,84 @@
+"""Installs zkd with pip into other Pythons, and uses it there: `make pythons`.
+
+Each Python gets a new environment with the committed sources, and runs serving.py and commands.py.
+ZKD_COMPILE=0 in the environment installs plain Python. --debian needs root and debootstrap.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from tests.project.installs.run import DEBIANS, OTLP, ROOT, Debian, Failed, network
+
+PROGRAMS = ("commands.py", "serving.py")
+"""The last one prints what `zkd version --json` says."""
+
+
+def here(command: str) -> str:
+    """Run a line of bash on this machine; its standard output. Raises Failed."""
+    done = subprocess.run(["bash", "-ec", command], capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise Failed(f"{command}\n{done.stdout[-20000:]}\n{done.stderr[-20000:]}")
+    return done.stdout
+
+
+def sources(directory: Path) -> None:
+    """Put the committed sources and the programs into a new directory."""
+    shutil.rmtree(directory, ignore_errors=True)
+    clone = ["git", "-c", "advice.detachedHead=false", "clone", "-q"]
+    subprocess.run([*clone, ROOT, directory / "checkout"], check=True)
+    for program in PROGRAMS:
+        shutil.copy(Path(__file__).with_name(program), directory)
+
+
+def attempt(name: str, run: Callable[[str], str], python: str, directory: Path) -> bool:
+    """Install and use zkd in the directory of `sources`, and print a line; whether all is well."""
+    began = time.monotonic()
+    enter = f"cd {shlex.quote(str(directory))}"
+    try:
+        run(f"{enter}; {shlex.quote(python)} -m venv venv")
+        version = run(f"{enter}; venv/bin/python --version").strip()
+        run(f"{enter}; venv/bin/pip install ./checkout {OTLP} pytest")
+        printed = [run(f"{enter}; venv/bin/python {program}") for program in PROGRAMS]
+    except Failed as failed:
+        print(f"{name}: FAILED\n{failed}", flush=True)
+        return False
+    kind = "compiled" if json.loads(printed[-1].splitlines()[-1])["compiled"] else "plain"
+    print(f"{name}: {version}, {kind}, ok after {time.monotonic() - began:.0f} s", flush=True)
+    return True
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
+    parser.add_argument("pythons", nargs="*", type=Path, metavar="PYTHON")
+    parser.add_argument("--debian", action="append", default=[], choices=DEBIANS)
+    parser.add_argument("--keep", type=Path, metavar="DIRECTORY", help="leave the Debians there")
+    chosen = parser.parse_args()
+    if not chosen.pythons and not chosen.debian:
+        parser.error("name a Python or a Debian")
+    done = []
+    with tempfile.TemporaryDirectory(prefix="zkd-pythons-") as scratch:
+        for python in chosen.pythons:
+            sources(directory := Path(scratch, "zkd"))
+            done.append(attempt(str(python), here, str(python.absolute()), directory))
+        for name in chosen.debian:
+            environment = network() | {"ZKD_COMPILE": os.environ.get("ZKD_COMPILE", "")}
+            debian = Debian((chosen.keep or Path(scratch)) / name, environment)
+            debian.fetch()
+            sources(debian.folder / "opt" / "zkd")
+            done.append(attempt(name, debian.run, "python3", Path("/opt/zkd")))
+    return 0 if all(done) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,178 @@
+"""Installs zkd as users do, on fresh Debians, and serves: `make installs`.
+
+On each Debian first without a C compiler, then with one; from the sdist, from a git URL and from a
+wheel, each into a new environment, with the newest versions of all that zkd needs. What was
+installed without a compiler is compiled by the command that `zkd version` shows.
+
+Needs root, debootstrap and git, 2 GB below TMPDIR, and half an hour. The Debians are removed at the
+end; --keep FOLDER leaves them for the next time. Committed sources are installed, not others.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[3]
+DEBIANS = {"bookworm": "3.11", "trixie": "3.13"}
+"""Debian's release, and its Python."""
+PACKAGES = "python3-venv,ca-certificates,git"
+COMPILER = "gcc python3-dev"
+OTLP = "opentelemetry-exporter-otlp-proto-http"
+"""What the plugin metrics.otlp needs besides zkd."""
+SDIST = "/srv/zkd_server-*.tar.gz"
+SOURCES = {"sdist": SDIST, "git": "git+file:///srv/zkd.git", "wheel": "/srv/wheel/*.whl"}
+
+_PIP = ("index-url", "trusted-host", "proxy", "cert", "timeout")
+_PASSED_ON = re.compile(r"SSL_CERT_FILE|(https?|no)_proxy", re.IGNORECASE)
+_ENTER = """
+mount -t proc proc "$1/proc"
+mount -t tmpfs tmpfs "$1/dev/shm"
+exec chroot "$@"
+"""
+
+
+def network() -> dict[str, str]:
+    """How this machine reaches its package index, for a pip that has no configuration."""
+    found = {name: value for name, value in os.environ.items() if _PASSED_ON.fullmatch(name)}
+    for key in _PIP:
+        for place in (":env:", "global"):
+            command = [sys.executable, "-m", "pip", "config", "get", f"{place}.{key}"]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            if done.returncode == 0:
+                found["PIP_" + key.upper().replace("-", "_")] = done.stdout.strip()
+                break
+    return found
+
+
+class Failed(Exception):
+    """A command in a Debian failed; its output."""
+
+
+class Debian:
+    """A Debian in a folder. What runs in it sees this machine's network, and no other file."""
+
+    def __init__(self, folder: Path, environment: dict[str, str]) -> None:
+        self.folder = folder
+        self._environment = {
+            "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
+            "HOME": "/root",
+            "LANG": "C.UTF-8",
+            "DEBIAN_FRONTEND": "noninteractive",
+            **environment,
+        }
+
+    def fetch(self) -> None:
+        """Fetch it, unless it is there, and let it reach this machine's package index."""
+        if not (self.folder / "usr" / "bin" / "python3").exists():
+            include = f"--include={PACKAGES}"
+            command = ["debootstrap", "--variant=minbase", include, self.folder.name, self.folder]
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        certificates = self._environment.get("PIP_CERT") or self._environment.get("SSL_CERT_FILE")
+        for file in filter(None, ("/etc/resolv.conf", "/etc/hosts", certificates)):
+            shutil.copy(file, self.folder / file.lstrip("/"))
+
+    def make(self) -> None:
+        """Fetch it, and put zkd's sources into it."""
+        self.fetch()
+        sources = self.folder / "srv"
+        shutil.rmtree(sources)
+        sources.mkdir()
+        subprocess.run(["git", "clone", "-q", "--bare", ROOT, sources / "zkd.git"], check=True)
+        shutil.copy(ROOT / "tests" / "project" / "installs" / "serving.py", sources)
+        self.run("rm -rf ~/.cache /opt/*; python3 -m venv /opt/build")
+        self.run("/opt/build/bin/pip install build; git clone /srv/zkd.git /srv/checkout")
+        self.run("/opt/build/bin/python -m build --sdist --outdir /srv /srv/checkout")
+
+    def run(self, command: str) -> str:
+        """Run a line of bash; its standard output. Raises Failed."""
+        settings = [f"{name}={value}" for name, value in self._environment.items()]
+        enter = ["unshare", "--fork", "--kill-child", "--mount", "--pid", "bash", "-ec", _ENTER]
+        done = subprocess.run(
+            [*enter, "enter", self.folder, "env", "-i", *settings, "bash", "-ec", command],
+            capture_output=True,
+            text=True,
+            check=False,
+            stdin=subprocess.DEVNULL,
+        )
+        if done.returncode:
+            raise Failed(f"{command}\n{done.stdout[-20000:]}\n{done.stderr[-20000:]}")
+        return done.stdout
+
+    def install(self, source: str) -> None:
+        """Into a new environment, /opt/SOURCE."""
+        self.run(f"rm -rf /opt/{source}; python3 -m venv /opt/{source}")
+        if source == "wheel":
+            self.run(f"rm -rf /srv/wheel; pip=/opt/{source}/bin/pip; "
+                     f"$pip wheel --no-deps --wheel-dir /srv/wheel {SDIST}")  # fmt: skip
+        self.run(f"/opt/{source}/bin/pip install {SOURCES[source]} {OTLP}")
+
+    def serve(self, source: str) -> dict[str, object]:
+        """What `zkd version` says after zkd has served."""
+        printed = self.run(f"cd /; /opt/{source}/bin/python /srv/serving.py")
+        found: dict[str, object] = json.loads(printed.splitlines()[-1])
+        return found
+
+
+def steps(debian: Debian) -> Iterator[tuple[str, bool]]:
+    """Install once in each way, and yield what was installed and whether it must be compiled."""
+    debian.run(f"apt-get purge -qq --autoremove {COMPILER}")
+    for source in SOURCES:
+        debian.install(source)
+        yield source, False
+    debian.run(f"apt-get update -qq; apt-get install -qq --no-install-recommends {COMPILER}")
+    debian.run(str(debian.serve("git")["to_compile"]))
+    yield "git", True
+    debian.run("rm -r ~/.cache")  # pip's, with the wheel of plain Python
+    for source in ("sdist", "wheel"):
+        debian.install(source)
+        yield source, True
+
+
+def attempt(debian: Debian) -> bool:
+    """All steps on one Debian, a line for each; whether all went well."""
+    began = time.monotonic()
+    try:
+        debian.make()
+        for source, compiled in steps(debian):
+            found = debian.serve(source)
+            good = found["compiled"] is compiled
+            kind = "compiled" if found["compiled"] else f"plain: {found['not_compiled_because']}"
+            seconds = round(time.monotonic() - began)
+            print(f"{debian.folder.name:9} {source:6} {'ok' if good else 'WRONG':6} "
+                  f"{seconds:5} s  {kind}", flush=True)  # fmt: skip
+            if not good:
+                return False
+            began = time.monotonic()
+    except Failed as failed:
+        print(f"{debian.folder.name:9} FAILED\n{failed}", flush=True)
+        return False
+    return True
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
+    parser.add_argument("--debian", action="append", choices=DEBIANS, help="default: all of them")
+    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="leave the Debians there")
+    chosen = parser.parse_args()
+    folder = chosen.keep or Path(tempfile.mkdtemp(prefix="zkd-installs-"))
+    environment = network()
+    try:
+        done = [attempt(Debian(folder / name, environment)) for name in chosen.debian or DEBIANS]
+    finally:
+        if chosen.keep is None:
+            shutil.rmtree(folder)
+    return 0 if all(done) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,270 @@
+"""The Debian package under a real systemd: by apt on one machine, and by Ansible on three.
+
+The older package from which the tests upgrade is built from the same sources with a lower version.
+ZKD_DEB and ZKD_OLDER_DEB name packages of an earlier run, which saves building them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import os
+import re
+import shutil
+import subprocess
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.project.installs.hosts import APT, as_installed, build, network, put, shell
+from tests.project.systemd.machine import ROOT, Machine, machine, missing
+from zkd import __version__
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(missing() is not None, reason=str(missing())),
+    pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
+]
+
+OLDER = "0.0.1"
+PLUGIN = """
+from zkd.plugins.api import AuthProvider, hookimpl
+
+class Provider(AuthProvider):
+    scheme = "badge"
+    is_authenticated = True
+
+    def authenticate(self, data, origin):
+        return [(self.scheme, data.decode())]
+
+    def is_valid(self, acl_id):
+        return True
+
+    def matches(self, identity_id, acl_id):
+        return identity_id == acl_id
+
+@hookimpl
+def zkd_auth_providers(config):
+    return [Provider()]
+"""
+# Ansible's ssh: the last two arguments are the host and the command.
+SSH = """#!/bin/bash
+exec nsenter --target "$(cat "$(dirname "$0")/${@: -2:1}.pid")" --all \\
+  env -i PATH=/usr/sbin:/usr/bin HOME=/root sh -c "${@: -1}"
+"""
+
+
+@pytest.fixture(name="older", scope="module")
+def _older(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    if given := os.environ.get("ZKD_OLDER_DEB"):
+        return Path(given).absolute()
+    folder = tmp_path_factory.mktemp("older")
+    sources = folder / "sources"
+    sources.mkdir()
+    files = ["pyproject.toml", "constraints.txt", "hatch_build.py", "README.md", "CHANGELOG.md"]
+    parts = [*files, "LICENSE", "zkd", "plugins", "conf", "systemd", "docs"]
+    subprocess.run(["cp", "-r", *parts, sources], cwd=ROOT, check=True)
+    module = sources / "zkd/__init__.py"
+    module.write_text(module.read_text().replace(__version__, OLDER))
+    return build(sources, folder, ZKD_COMPILE="0", DPKG_DEB_COMPRESSOR_TYPE="gzip")
+
+
+def starts(booted: Machine, unit: str = "zkd") -> list[int]:
+    """When systemd began each start of a unit, in microseconds."""
+    lines = shell(booted, f"journalctl --sync; journalctl -o json -u {unit} _PID=1").splitlines()
+    entries = [entry for entry in map(json.loads, lines) if entry["MESSAGE"].startswith("Starting")]
+    return [int(entry["__REALTIME_TIMESTAMP"]) for entry in entries]
+
+
+def version(booted: Machine, port: int = 2181) -> str:
+    """The version of the server that runs."""
+    answer = shell(booted, f"exec 3<>/dev/tcp/127.0.0.1/{port}; printf srvr >&3; cat <&3")
+    return re.search(r"zkd\D*(\d+(\.\w+)+)", answer)[1]
+
+
+def plugin_wheel(folder: Path) -> Path:
+    wheel = folder / "badge-1-py3-none-any.whl"
+    files = {
+        "METADATA": "Metadata-Version: 2.1\nName: badge\nVersion: 1\nRequires-Dist: zkd-server\n",
+        "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        "entry_points.txt": "[zkd.plugins]\nauth.badge = badge\n",
+        "RECORD": "",
+    }
+    with zipfile.ZipFile(wheel, "w") as archive:
+        archive.writestr("badge.py", PLUGIN)
+        for name, text in files.items():
+            archive.writestr(f"badge-1.dist-info/{name}", text)
+    return wheel
+
+
+@pytest.mark.skipif(shutil.which("lintian") is None, reason="needs lintian")
+def test_lintian_finds_no_error(newer: Path) -> None:
+    done = subprocess.run(["lintian", "--fail-on=error", newer], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_package_is_installed_upgraded_removed_and_purged(
+    older: Path, newer: Path, tmp_path: Path
+) -> None:
+    (tmp_path / "root").mkdir()
+    with machine(tmp_path / "root") as booted:
+        as_installed(booted)
+
+        def sh(command: str) -> str:
+            return shell(booted, command)
+
+        sh(f"{APT} install {put(booted, older)}")
+        sh("systemctl is-enabled zkd; systemctl is-active zkd zkd-snapshot@zoo.timer")
+        assert version(booted) == OLDER
+        assert sh("ps -o user= -p $(systemctl show -P MainPID zkd)") == "zkd"
+        assert sh("stat -c '%a %U:%G' /etc/zkd /var/lib/zkd") == "750 root:zkd\n700 zkd:zkd"
+        assert set(re.findall(r"(\S+):\d+ ", sh("ss -Hltn"))) == {"127.0.0.1"}
+        sh("zkd shell create /kept yes")
+        sh("systemctl start zkd-snapshot@zoo; ls /var/lib/zkd/snapshots/*")
+        sh("test -s /usr/share/man/man1/zkd.1.gz")
+        assert sh("PATH= /usr/share/zkd/bin/zkServer.sh status").endswith("Mode: standalone")
+        assert sh("PATH= /usr/share/zkd/bin/zkCli.sh get /kept").endswith("\nyes")
+        manual = "/usr/share/doc/zkd/docs"
+        sh(f"cd {manual}; ls backup.md runbooks/README.md ../conf/alerts.yaml")
+        sh("cd /usr/share/doc/zkd/examples; ls alertmanager.yml grafana/dashboards/on-call.json")
+        sh("cd /usr/share/doc/zkd/examples; ls prometheus.yml alerts.yaml objectives.yaml")
+        assert json.loads(sh("zkd version --json"))["manual"] == sh(f"realpath {manual}")
+        assert "_ZKD_COMPLETE" in sh("cat /usr/share/bash-completion/completions/zkd")
+
+        sh(f"/usr/lib/zkd/bin/pip install --no-index {put(booted, plugin_wheel(tmp_path))}")
+        sh("echo authProvider.1=plugin:badge >> /etc/zkd/zoo.cfg")
+        second = "dataDir=/var/lib/zkd/b\nclientPort=2182\nadmin.enableServer=false"
+        sh(f"echo '{second}' > /etc/zkd/b.cfg; systemctl enable --now zkd@b")
+
+        sh(f"{APT} install {put(booted, newer)}")
+        assert (version(booted), version(booted, 2182)) == (__version__, __version__)
+        assert (len(starts(booted)), len(starts(booted, "zkd@b"))) == (2, 2)
+        assert sh("zkd shell get /kept") == "yes"
+        assert "plugin:badge" in sh("cat /etc/zkd/zoo.cfg")
+        sh("zkd shell create /private x badge:ann:cdrwa")  # an unknown scheme would be refused
+        assert sh("dpkg --verify zkd || true").split()[-2:] == ["c", "/etc/zkd/zoo.cfg"]
+        assert sh("ls -d /usr/lib/zkd/lib/*/site-packages/zkd_server-* | wc -l") == "1"
+        compiled = json.loads(sh("zkd version --json"))["compiled"]
+        assert compiled is (os.environ.get("ZKD_COMPILE") != "0")
+
+        sh(f"{APT} remove zkd")
+        assert (
+            sh("systemctl list-units --no-legend --state=active 'zkd*.service' 'zkd*.timer'") == ""
+        )
+        sh("test ! -e /usr/bin/zkd; test -e /etc/zkd/zoo.cfg")
+        sh(f"{APT} install /tmp/{newer.name}")
+        assert sh("zkd shell get /kept") == "yes"
+
+        sh(f"rm /etc/zkd/b.cfg; {APT} purge zkd")
+        left = "/etc/zkd /usr/lib/zkd /var/log/zkd /var/lib/zkd /etc/systemd/system/*/zkd*"
+        assert sh(f"ls -d {left} 2>/dev/null || true") == "/var/lib/zkd"
+        sh(f"{APT} install /tmp/{newer.name}")
+        assert sh("zkd shell get /kept") == "yes"
+
+        sh(f"echo zkd zkd/purge_data boolean true | debconf-set-selections; {APT} purge zkd")
+        assert sh(f"ls -d {left} 2>/dev/null || true") == ""
+
+
+@pytest.mark.parametrize(
+    ("other", "reason"),
+    [
+        ("mkdir -p /etc/zookeeper/conf; touch /etc/zookeeper/conf/zoo.cfg", "is installed"),
+        (
+            "systemd-run -u other python3 -m http.server 2181 -d /var/empty;"
+            "until ss -Hltn | grep :2181; do sleep 0.1; done",
+            "port 2181 is in use",
+        ),
+    ],
+    ids=["installed", "running"],
+)
+def test_the_package_leaves_the_port_to_apache_zookeeper(
+    newer: Path, tmp_path: Path, other: str, reason: str
+) -> None:
+    (tmp_path / "root").mkdir()
+    with machine(tmp_path / "root") as booted:
+        shell(as_installed(booted), other)
+        package = put(booted, newer)
+        assert reason in shell(booted, f"{APT} install {package} 2>&1")
+        state = "systemctl show -P UnitFileState -P ActiveState zkd | sort | xargs"
+        assert shell(booted, state) == "disabled inactive"
+        shell(booted, f"{APT} reinstall {package}")
+        assert shell(booted, state) == "disabled inactive"
+        shell(booted, "systemctl enable --now zkd")
+        assert shell(booted, state) == "enabled inactive"  # and not waiting for another try
+        booted.until("journalctl -u zkd", reason)
+        shell(booted, "sed -i s/2181/2182/ /etc/zkd/zoo.cfg; systemctl start zkd")
+        assert version(booted, 2182) == __version__
+
+
+def test_the_package_takes_over_from_units_in_etc(newer: Path, tmp_path: Path) -> None:
+    (tmp_path / "root").mkdir()
+    with machine(tmp_path / "root") as booted:
+        shell(as_installed(booted), f"{APT} install {put(booted, newer)}")
+        shell(booted, "cp /lib/systemd/system/zkd.service /etc/systemd/system")
+        shell(booted, "systemctl daemon-reload; systemctl reenable zkd")
+        warning = shell(booted, "zkd install-service /etc/zkd/zoo.cfg 2>&1 >/dev/null")
+        shell(booted, warning.partition("\n")[2])
+        link = shell(booted, "realpath -e /etc/systemd/system/multi-user.target.wants/zkd.service")
+        assert link.endswith("/lib/systemd/system/zkd.service")
+
+
+@contextlib.contextmanager
+def three_machines(folder: Path) -> Iterator[list[Machine]]:
+    """zk1 to zk3, on a bridge in zk1. `folder`/ssh reaches them."""
+    (folder / "ssh").write_text(SSH)
+    (folder / "ssh").chmod(0o755)
+    with network(folder, ("zk1", "zk2", "zk3")) as machines:
+        yield list(machines.values())
+
+
+@pytest.mark.skipif(shutil.which("ansible-playbook") is None, reason="needs Ansible")
+def test_the_playbook_installs_three_servers_and_restarts_one_at_a_time(
+    older: Path, newer: Path, tmp_path: Path
+) -> None:
+    def play(package: Path, **variables: object) -> subprocess.CompletedProcess[str]:
+        settings = {
+            "ANSIBLE_HOME": str(tmp_path / "ansible"),
+            "ANSIBLE_SSH_EXECUTABLE": str(tmp_path / "ssh"),
+            "ANSIBLE_SSH_TRANSFER_METHOD": "piped",
+            "ANSIBLE_PIPELINING": "1",
+            "ANSIBLE_REMOTE_USER": "root",
+            "ANSIBLE_PYTHON_INTERPRETER": "/usr/bin/python3",
+            "LC_ALL": "C.UTF-8",
+        }
+        extra = json.dumps({"zkd_deb": str(package), **variables})
+        return subprocess.run(
+            ["ansible-playbook", "-i", "inventory.ini", "zkd.yaml", "-e", extra],
+            cwd=ROOT / "conf/ansible",
+            env=os.environ | settings,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    with three_machines(tmp_path) as machines:
+        done = play(older)
+        assert done.returncode == 0, done.stdout
+        assert [len(starts(one)) for one in machines] == [1, 1, 1]
+        shell(machines[0], "zkd shell -s zk2:2181 create /kept yes")
+
+        settings = {"maxClientCnxns": 77, "extendedTypesEnabled": True}
+        done = play(newer, zkd_settings=settings)
+        assert done.returncode == 0, done.stdout
+        assert [version(one) for one in machines] == [__version__] * 3
+        assert [len(starts(one)) for one in machines] == [2, 2, 2]
+        for before, after in itertools.pairwise(machines):
+            serving = shell(before, "systemctl show -P ActiveEnterTimestamp --timestamp=unix zkd")
+            assert int(serving.lstrip("@")) * 10**6 < starts(after)[-1]
+        assert shell(machines[2], "zkd shell get /kept") == "yes"
+
+        done = play(newer, zkd_settings=settings)
+        assert done.stdout.count("changed=0") == 3, done.stdout
+
+        done = play(newer, zkd_settings={"maxClientCnxn": 77})
+        assert done.returncode != 0
+        assert "unknown key maxClientCnxn" in done.stdout
+        assert [len(starts(one)) for one in machines] == [2, 2, 2]

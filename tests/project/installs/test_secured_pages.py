@@ -1,0 +1,252 @@
+"""The manual, typed with the Debian package and OpenSSH on a workstation and four members.
+
+The first test begins at the fresh installation. The others get a new secured ensemble by the same
+page. Commands that are written for an open ensemble are changed only as ensembles.md says.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+import pytest
+
+from tests.harness import apache
+from tests.harness.waiting import until
+from tests.project.installs.hosts import APT, LOGIN, everywhere, network, put, shell, start_sshd
+from tests.project.systemd.machine import ROOT, Machine, missing
+from tests.project.systemd.pages import State, Step, follow_steps, steps
+
+MISSING = missing() or apache.missing()
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(MISSING is not None, reason=str(MISSING)),
+    pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
+]
+
+Hosts = Mapping[str, Machine]
+PAGE, FIRST = "secure-ensemble.md", "Create and start it"
+LOGINS = "Add company logins"
+"""tests/integration/logins/test_secured_page.py types this section."""
+MEMBERS = ("zk1", "zk2", "zk3")
+ON_A_MEMBER = LOGIN | {"ZKD_PROFILE": "/etc/zkd/profile"}
+SECURED = {";zk4:2181": "", ":2181": ":2281", " -a digest:super": ""}
+"""What ensembles.md tells the operator of a secured ensemble to change in its commands."""
+SECURED |= {
+    "1 zk1 ": "1 zk1:2281 ",
+    "4 with it, then add it": "4 with it, then add it\nit needs...",
+}
+"""The output also shows the TLS port, and asks for a new member's certificate."""
+ERASE = """
+systemctl disable --now zkd
+systemctl disable --now zookeeper || true
+rm -rf /etc/zkd/* /var/lib/zkd/* /srv/backup /root/zk? /root/*.cfg /root/main
+cp /usr/share/zkd/zoo.cfg /etc/zkd
+"""
+
+
+@pytest.fixture(name="hosts", scope="module")
+def _hosts(newer: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
+    folder = tmp_path_factory.mktemp("hosts")
+    with network(folder, ("desk", *MEMBERS, "zk4")) as hosts:
+        start_sshd(hosts, folder / "ssh")
+        (package,) = {put(one, newer) for one in hosts.values()}
+        everywhere(hosts.values(), f"{APT} install {package}")
+        yield hosts
+
+
+def page(name: str, *sections: str, changed: Mapping[str, str] | None = None) -> list[Step]:
+    """The steps of a page, or of these sections of it, with some words replaced."""
+    found = [one for one in steps(ROOT / "docs" / name) if one.section in sections or not sections]
+    assert {one.section for one in found} >= set(sections)
+    for old, new in (changed or {}).items():
+        for one in found:
+            one.command = one.command.replace(old, new)
+            one.printed = [line.replace(old, new) for line in one.printed]
+    return found
+
+
+def anew(hosts: Hosts) -> None:
+    """Make a new ensemble by the page's commands, without Prometheus."""
+    everywhere(hosts.values(), ERASE)
+    chosen = [one for one in page(PAGE, FIRST) if not one.command.startswith("prometheus")]
+    follow_steps(PAGE, chosen, hosts["desk"], LOGIN)
+
+
+def on_zk1(
+    hosts: Hosts, name: str, chosen: Iterable[Step], states: Mapping[str, State] | None = None
+) -> None:
+    follow_steps(name, chosen, hosts["zk1"], ON_A_MEMBER, states)
+
+
+def prepare(hosts: Hosts, name: str) -> None:
+    """What ensembles.md asks for on a new machine of a secured ensemble."""
+    shell(hosts[name], ERASE)
+    copy = f"zkd ensemble create main {name}; scp -qr main/{name} {name}:"
+    shell(hosts["desk"], f"{copy}; ssh {name} zkd ensemble install {name} --start no")
+
+
+def modes(machine: Machine, options: str) -> list[str]:
+    servers = json.loads(shell(machine, f"zkd status {options} --wait 60 --json"))["servers"]
+    return sorted(one["mode"] for one in servers)
+
+
+def test_ten_commands_lead_to_a_secured_ensemble(hosts: Hosts) -> None:
+    desk, typed = hosts["desk"], page(PAGE, FIRST)
+    assert len(typed) <= 10
+    assert not [one for one in typed if any(join in one.command for join in ("\n", ";", "&&", "|"))]
+    follow_steps(PAGE, typed, desk, LOGIN)
+
+    assert modes(desk, "--profile main/profile") == ["follower", "follower", "leader"]
+    for name in MEMBERS:
+        member = hosts[name]
+        assert shell(member, "zkd config check /etc/zkd/zoo.cfg --security").startswith("Grade A")
+        member.until("systemctl status zkd", "Serving on port 2281")
+        assert shell(member, "systemctl is-enabled zkd") == "enabled"
+        assert shell(member, "ps -o user= -p $(systemctl show -P MainPID zkd)") == "zkd"
+        assert ":2181 " not in shell(member, "ss -Hltn")
+
+    def scraped() -> list[str]:
+        answer = shell(desk, "curl -sf localhost:9090/api/v1/query?query=znode_count")
+        return sorted(one["metric"]["instance"] for one in json.loads(answer)["data"]["result"])
+
+    desk.until("curl -s localhost:9090/api/v1/query?query='sum(up)'", '"3"]')
+    until(lambda: scraped() == [f"{name}:7000" for name in MEMBERS])
+
+
+def test_the_rest_of_that_page(hosts: Hosts) -> None:
+    """Users, certificates, one member more and less, a restart, another leader."""
+    anew(hosts)
+    rest = [one for one in page(PAGE) if one.section not in (FIRST, LOGINS)]
+    follow_steps(PAGE, rest, hosts["desk"], LOGIN)
+
+
+def test_lost_machines_are_replaced(hosts: Hosts) -> None:
+    """Both cases of that page: a machine with the old name, and one with another name."""
+    anew(hosts)
+    desk = hosts["desk"]
+    shell(hosts["zk3"], ERASE)
+    shell(desk, "scp -qr main/zk3 zk3:; ssh zk3 zkd ensemble install zk3")
+    assert modes(desk, "--profile main/profile") == ["follower", "follower", "leader"]
+
+    shell(hosts["zk3"], ERASE)
+    shell(desk, "zkd ensemble create main zk4; scp -qr main/zk4 zk4:")
+    shell(desk, "ssh zk4 zkd ensemble install zk4")
+    shell(desk, "zkd ensemble replace 3 4=zk4:2888:3888 --profile main/profile")
+    members = shell(desk, "zkd shell --profile main/profile config")
+    assert re.findall(r"server\.(\d)=", members) == ["1", "2", "4"]
+
+
+def test_ensembles_are_changed_by_their_files(hosts: Hosts) -> None:
+    anew(hosts)
+    sections = ["Multiple data centers", "Show the members", "Replace a member"]
+    sections += ["Change members without reconfig"]
+    states = {
+        "Replace a member": lambda: prepare(hosts, "zk3"),
+        "Change members without reconfig": lambda: prepare(hosts, "zk4"),
+    }
+    on_zk1(hosts, "ensembles.md", page("ensembles.md", *sections, changed=SECURED), states)
+
+
+def test_ensembles_are_changed_while_they_run(hosts: Hosts) -> None:
+    anew(hosts)
+    prepare(hosts, "zk4")
+    # Without "Dynamic reconfiguration": a secured ensemble has reconfigEnabled and a superuser.
+    sections = ["Rolling restart", "Move the leader", "Add a member", "Remove a member"]
+    sections += ["Replace a member at a new address"]
+    on_zk1(hosts, "ensembles.md", page("ensembles.md", *sections, changed=SECURED))
+
+
+def test_backup_and_restore(hosts: Hosts) -> None:
+    anew(hosts)
+    zk1 = hosts["zk1"]
+    shell(zk1, "zkd shell create /app/config workers=4")
+    with_units = steps(ROOT / "docs/backup.md", scripts=("sh",))
+    on_zk1(hosts, "backup.md", [one for one in with_units if one.section == "Set up a backup"])
+    shell(zk1, "systemctl is-active zkd-backup-follow@zoo; systemctl stop zkd-backup-follow@zoo")
+    shell(zk1, "systemctl start zkd-backup@zoo; systemctl start zkd-backup-verify@zoo")
+
+    shell(zk1, "zkd shell set /app/config workers=4; zkd backup /etc/zkd/zoo.cfg")
+    shell(zk1, "zkd shell -y deleteall /app")
+    typed = page("restore.md", "Restore a subtree", "Restore a running ensemble")
+    typed[0].printed = ["... delete ...sasl:operator... /app..."]  # the page has another login
+    on_zk1(hosts, "restore.md", typed)
+
+    # Disaster recovery: all members have lost their data.
+    shell(
+        zk1,
+        "zkd backup /etc/zkd/zoo.cfg; scp -qr /srv/backup zk2:/srv; scp -qr /srv/backup zk3:/srv",
+    )
+    members = [hosts[name] for name in MEMBERS]
+    everywhere(members, "systemctl stop zkd; find /var/lib/zkd -mindepth 1 ! -name myid -delete")
+    everywhere(members, "zkd restore /srv/backup/zkd /etc/zkd/zoo.cfg")
+    everywhere(members, "systemctl start zkd")
+    assert modes(hosts["desk"], "--profile main/profile") == ["follower", "follower", "leader"]
+    as_app = "zkd shell --profile main/users/app/profile get /app/config"
+    assert shell(hosts["desk"], as_app) == "workers=4"
+
+
+APACHE = r"""
+mkdir -p /etc/zookeeper/conf /var/lib/zookeeper; cd /etc/zookeeper/conf
+rm -rf /var/lib/zookeeper/*; hostname | tr -dc 0-9 > /var/lib/zookeeper/myid
+openssl pkcs12 -export -in /root/$(hostname).pem -out /root/own.p12 -passout pass:changeit
+keytool -importkeystore -srckeystore /root/own.p12 -srcstorepass changeit \
+  -destkeystore keystore.jks -deststoretype JKS -deststorepass changeit
+keytool -importcert -noprompt -file /root/ca.pem \
+  -keystore truststore.jks -storetype JKS -storepass changeit
+{
+  printf '%s\n' tickTime=2000 initLimit=10 syncLimit=5 dataDir=/var/lib/zookeeper \
+    secureClientPort=2281 sslQuorum=true quorumListenOnAllIPs=true admin.enableServer=false \
+    serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory
+  for n in 1 2 3; do echo server.$n=zk$n:2888:3888; done
+  for side in ssl ssl.quorum; do for store in key trust; do
+    echo $side.${store}Store.location=/etc/zookeeper/conf/${store}store.jks
+    echo $side.${store}Store.password=changeit
+  done; done
+} > zoo.cfg
+chmod 600 *.jks; chown -R zookeeper: . /var/lib/zookeeper
+cat > /etc/systemd/system/zookeeper.service <<END
+[Service]
+User=zookeeper
+ExecStart=/usr/bin/java -Xmx256m -XX:TieredStopAtLevel=1 -cp $CLASSPATH \
+  org.apache.zookeeper.server.quorum.QuorumPeerMain /etc/zookeeper/conf/zoo.cfg
+SuccessExitStatus=143
+[Install]
+WantedBy=multi-user.target
+END
+systemctl enable --now zookeeper
+"""
+
+
+def test_migration_from_apache_zookeeper_with_tls(hosts: Hosts, newer: Path) -> None:
+    desk, members = hosts["desk"], [hosts[name] for name in MEMBERS]
+    everywhere(hosts.values(), ERASE)
+    everywhere(members, f"{APT} purge zkd")
+    servers = " ".join(f"--member {name}={name}" for name in MEMBERS)
+    shell(desk, f"zkd tls init main {servers} --client operator")
+    for name in MEMBERS:
+        shell(desk, f"scp -q main/{{ca,operator,{name}}}.pem {name}:")
+    everywhere(members, f"CLASSPATH={apache.classpath()}\n{APACHE}")
+    access = "-s zk1:2281,zk2:2281,zk3:2281 --ca main/ca.pem --cert main/operator.pem"
+    assert modes(desk, access) == ["follower", "follower", "leader"]
+    shell(desk, f"zkd shell {access} create /app hello")
+    everywhere(members, f"{APT} install /tmp/{newer.name}; ! systemctl is-active zkd")
+    everywhere(members, "install -m 600 /root/ca.pem /root/operator.pem /etc/zkd/")
+
+    sections = ["Prepare the configuration", "If Apache ZooKeeper uses TLS"]
+    sections += ["Migrate without downtime"]
+    typed = page("migration.md", *sections, changed=SECURED)
+    back = next(n for n, one in enumerate(typed) if one.command == "systemctl disable --now zkd")
+    for member in members:
+        follow_steps("migration.md", typed[:back], member, LOGIN)
+    states = json.loads(shell(desk, f"zkd status {access} --json"))["servers"]
+    assert ["zkd" in one["version"] for one in states] == [True] * 3
+    assert shell(desk, f"zkd shell {access} get /app") == "hello"
+
+    shell(desk, f"zkd shell {access} set /app moved")
+    exports = [one for one in typed if one.command.startswith("export ")]
+    follow_steps("migration.md", exports + typed[back:], hosts["zk1"], LOGIN)
+    assert shell(desk, f"zkd shell {access.replace(',zk2:2281,zk3:2281', '')} get /app") == "moved"

@@ -1,0 +1,20 @@
+"""docs/sql.md: its queries are typed, and its tables are those of the views."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.project.systemd.machine import ROOT
+from tests.project.systemd.pages import follow_here, no_room
+from zkd.ops.sql.document import markdown
+
+
+def test_the_page_has_every_column() -> None:
+    assert markdown() in (ROOT / "docs" / "sql.md").read_text()
+
+
+@pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}")
+def test_the_queries_print_what_the_page_shows(tmp_path: Path) -> None:
+    follow_here("sql.md", tmp_path)

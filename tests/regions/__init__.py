@@ -1,1 +1,0 @@
-"""Measurements of a remote region: `python -m tests.regions`."""
