@@ -22,9 +22,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from zkd.base.escape import printable
-from zkd.base.system.rights import open_log
 from zkd.plugins.api import AuditEvent, AuditSink, Config, flag, hookimpl, settings
+from zkd.plugins.support import open_log, printable
 
 FILE_NAME: Final = "zookeeper_audit.log"
 MAX_BYTES: Final = 10 * 1024 * 1024

@@ -11,8 +11,8 @@ from __future__ import annotations
 import socket
 from typing import Final
 
-from zkd.base.system import network
 from zkd.plugins.api import AuditEvent, AuditSink, Config, hookimpl, settings
+from zkd.plugins.support import destinations
 from zkd_audit_json import json_line
 
 AUTHPRIV: Final = 10 << 3
@@ -48,7 +48,7 @@ class Syslog(AuditSink):
                 self._socket.connect(self._address)
             else:
                 host, _, port = self._address.rpartition(":")
-                family, place = network.destinations(host, int(port))[0]
+                family, place = destinations(host, int(port))[0]
                 self._socket = socket.socket(family, socket.SOCK_DGRAM)
                 self._socket.connect(place)
         return self._socket

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from zkd.plugins.api import AuthProvider, Config, Disconnect, Identity, Origin, hookimpl
-from zkd.plugins.loader import required_auth
+from zkd.plugins.support import is_required
 
 
 class EnsembleProvider(AuthProvider):
@@ -40,7 +40,7 @@ class EnsembleProvider(AuthProvider):
 
 @hookimpl
 def zkd_auth_providers(config: Config) -> list[AuthProvider]:
-    if "auth.ensemble" not in required_auth(config):
+    if not is_required(config, "auth.ensemble"):
         return []
     names = config.get("ensembleAuthName", "")
     return [EnsembleProvider(frozenset(name.strip() for name in names.split(",")) - {""})]

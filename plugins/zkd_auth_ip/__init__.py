@@ -18,8 +18,8 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
 
-from zkd.base.addresses import java_form
 from zkd.plugins.api import AuthProvider, Config, Identity, Origin, hookimpl
+from zkd.plugins.support import java_address
 
 _DECIMAL: Final = re.compile(r"[+-]?[0-9]{1,10}")
 _HEX: Final = re.compile(r"[+-]?[0-9a-fA-F]+")
@@ -102,7 +102,7 @@ class IpProvider(AuthProvider):
         return self.on_connect(origin)
 
     def on_connect(self, origin: Origin) -> Sequence[Identity]:
-        return ((self.scheme, java_form(origin.address)),)
+        return ((self.scheme, java_address(origin.address)),)
 
     def is_valid(self, acl_id: str) -> bool:
         return parse_range(acl_id) is not None

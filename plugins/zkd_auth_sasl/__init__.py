@@ -9,13 +9,13 @@ then.
 from __future__ import annotations
 
 from zkd.plugins.api import AuthProvider, Config, hookimpl
-from zkd.plugins.loader import required_auth
+from zkd.plugins.support import is_required
 
 
 @hookimpl
 def zkd_auth_providers(config: Config) -> list[AuthProvider]:
-    if "auth.sasl" not in required_auth(config):
+    if not is_required(config, "auth.sasl"):
         return []
-    from zkd_auth_sasl.provider import provider
+    from zkd_auth_sasl.provider import SaslProvider
 
-    return [provider(config)]
+    return [SaslProvider(config)]

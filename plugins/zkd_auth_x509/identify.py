@@ -19,8 +19,8 @@ from typing import Final
 
 from cryptography import x509
 
-from zkd.base import java_patterns
 from zkd.plugins.api import Config
+from zkd.plugins.support import java_pattern
 from zkd_auth_x509.subjects import rfc2253
 
 PREFIX: Final = "ssl.x509.clientCertId"
@@ -72,6 +72,6 @@ class Rules:
 def _expression(config: Config, name: str) -> re.Pattern[str]:
     text = config.get(PREFIX + name, ".*")
     try:
-        return java_patterns.translate(text)
+        return java_pattern(text)
     except ValueError as e:
         raise ValueError(f"{PREFIX}{name}={text} is not a valid regular expression: {e}") from None

@@ -27,9 +27,6 @@ from typing import Any, Final
 
 import apsw
 
-from zkd.base.errors import OperatorError
-from zkd.config.omission import Omission, read_paths
-from zkd.ops.snapshots.current import CurrentTree, open_current
 from zkd.plugins.api import (
     Commit,
     CommitObserver,
@@ -38,12 +35,11 @@ from zkd.plugins.api import (
     Page,
     PageAnswer,
     PageRequest,
-    flag,
+    SnapshotSource,
     hookimpl,
     settings,
 )
-from zkd.tree.paths import is_valid
-from zkd.tree.settings import TreeSettings
+from zkd.plugins.support import OperatorError, current_tree, is_valid_path, omitted_values
 from zkd_change_stream.store import MAX_ZXID, OMITTED, Event, Reading, Store
 
 log = logging.getLogger("zkd.change_stream")
@@ -77,13 +73,9 @@ class ChangeStream(CommitObserver):
     def __init__(self, config: Config) -> None:
         own = settings(config, "observer.change_stream")
         self._data_dir = Path(config["dataDir"])
-        self._log_dir = Path(config["dataLogDir"])
-        self._tree = TreeSettings(
-            extended_types_enabled=flag(config, "extendedTypesEnabled", False),
-            emulate_353=flag(config, "emulate353TTLNodes", False),
-        )
+        self._config = config
         self._retain = int(own.get("retain.bytes", RETAIN_BYTES))
-        self._omission = Omission(read_paths(config.get("history.omit", "")))
+        self._omits = omitted_values(config)
         self._store: Store | None = None
         self._lock = threading.Lock()
         self.more = threading.Condition()
@@ -100,7 +92,7 @@ class ChangeStream(CommitObserver):
     def _opened(self) -> Store:
         with self._lock:
             if self._store is None:
-                store = Store(self.path, self._retain, self._omission)
+                store = Store(self.path, self._retain, self._omits)
                 if store.zxid < 0:
                     self._begin(store, 0)
                 self._store = store
@@ -118,7 +110,7 @@ class ChangeStream(CommitObserver):
         end = time.monotonic() + TREE_WITHIN_S
         while True:
             try:
-                with contextlib.closing(self.current(upto)) as tree:
+                with self.current(upto) as tree:
                     store.begin(tree.zxid, tree.nodes())
                 self.begun += 1
                 return
@@ -127,9 +119,9 @@ class ChangeStream(CommitObserver):
                     raise
             time.sleep(LOOK_AGAIN_S)
 
-    def current(self, upto: int) -> CurrentTree:
+    def current(self, upto: int) -> contextlib.AbstractContextManager[SnapshotSource]:
         """Return the server's tree at `upto` or later."""
-        return open_current(self._data_dir, self._log_dir, self._tree, upto=upto)
+        return current_tree(self._config, upto)
 
     def on_commit(self, batch: Sequence[Commit]) -> None:
         store = self._opened()
@@ -207,7 +199,7 @@ class Changes(Page):
 
     def answer(self, request: PageRequest) -> PageAnswer:
         top = request.query.get("path", "/")
-        if not is_valid(top):
+        if not is_valid_path(top):
             raise ValueError(f"{top!r} is not the path of a znode")
         last = request.headers.get("last-event-id") or request.query.get("after")
         try:

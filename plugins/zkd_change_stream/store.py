@@ -12,16 +12,14 @@ One thread writes. Each reader has its own connection.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import apsw
 
-from zkd.base.ensemble_identity import EPOCH_JUMP
-from zkd.base.system import rights
-from zkd.config.omission import Omission
 from zkd.plugins.api import Change, Commit, SnapshotNode
+from zkd.plugins.support import is_restore, private_files
 
 SCHEMA: Final = """
 CREATE TABLE meta(key TEXT PRIMARY KEY, value) WITHOUT ROWID;
@@ -88,10 +86,12 @@ def connect(path: Path) -> apsw.Connection:
 
 class Store:
     """The writer of the store. `retain` is the number of bytes of events to keep. The values that
-    `omission` covers are not stored."""
+    `omits` selects are not stored."""
 
-    def __init__(self, path: Path, retain: int, omission: Omission | None = None) -> None:
-        self._omission = omission
+    def __init__(
+        self, path: Path, retain: int, omits: Callable[[str, bytes | None], bool] | None = None
+    ) -> None:
+        self._omits = omits
         self.path = path
         self._retain = retain
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -110,7 +110,7 @@ class Store:
 
     def _open(self) -> apsw.Connection:
         """Open the database. A damaged or incompatible file is replaced, which causes a gap."""
-        with rights.private():
+        with private_files():
             try:
                 db = connect(self.path)
                 if db.pragma("user_version") == VERSION:
@@ -182,7 +182,7 @@ class Store:
             with self._db:
                 before = self.zxid
                 for commit in batch:
-                    if (commit.zxid >> 32) - (before >> 32) > EPOCH_JUMP:  # after a restore
+                    if is_restore(before, commit.zxid):
                         self.doubtful = max(self.doubtful, commit.zxid - 1)
                     self._take(commit)
                     before = commit.zxid
@@ -198,7 +198,7 @@ class Store:
         for n, (change, acl) in enumerate(self._changes(commit)):
             kind: str = change.kind
             data = change.data
-            if self._omission and self._omission.omits(change.path or "", data):
+            if self._omits and self._omits(change.path or "", data):
                 kind, data = kind + OMITTED, None
             values = (commit.zxid, n, commit.time_ms, commit.session, kind, change.path)
             more = (data, change.version, change.owner, acl)

@@ -27,7 +27,7 @@ from zkd.plugins.api import (
     hookimpl,
     settings,
 )
-from zkd.plugins.pushing import interval_s
+from zkd.plugins.support import interval_s
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.metrics.export import Metric

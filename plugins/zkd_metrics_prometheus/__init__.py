@@ -15,10 +15,10 @@ are the same, the first byte of a connection selects HTTP or HTTPS.
 Paths, users and session IDs (`zkd_top_*` and the label of `zkd_sequence_highest`) are shown only to
 local scrapers and to scrapers with a certificate, unless `metrics.top.public=true`. If clients must
 authenticate, a local scraper is not trusted either, and the names of namespaces and tenants are
-also withheld (`zkd.telemetry.metrics.names`). If the configuration lists scrapers, only their
+also withheld. If the configuration lists scrapers, only their
 certificates are trusted.
 
-Cross-site requests are refused (`zkd.server.http.guard`). Any host name is accepted, because a
+Cross-site requests are refused (`CrossSiteGuard`). Any host name is accepted, because a
 scraper may use a name that the server does not know.
 """
 
@@ -49,9 +49,10 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
-from zkd.base.system import network
-from zkd.config.tls.names import common_names
+from zkd.plugins import support
 from zkd.plugins.api import (
+    LOGIN_REQUIRED,
+    SCRAPERS,
     Config,
     HistogramValue,
     MetricFamily,
@@ -62,9 +63,6 @@ from zkd.plugins.api import (
     flag,
     hookimpl,
 )
-from zkd.server.http import guard
-from zkd.server.http.host_names import add_machine_names
-from zkd.telemetry.metrics.names import LOGIN_REQUIRED, SCRAPERS, has_names
 from zkd_metrics_prometheus.exposition import Exposition
 
 if TYPE_CHECKING:
@@ -185,7 +183,7 @@ class ZkdCollector(Collector):
     def shown(self) -> Iterator[MetricFamily]:
         """Yield the metrics that the scraper is allowed to see."""
         for family in self._read_metrics():
-            if self._named or not has_names(family.name, family.label):
+            if self._named or not family.label or family.label_is_public:
                 yield family
             elif family.name.startswith(TOP):
                 continue
@@ -209,10 +207,7 @@ class Application:
         self._closed = flag(config, LOGIN_REQUIRED, False)
         listed = config.get(SCRAPERS)
         self._scrapers = None if listed is None else set(filter(None, listed.split(",")))
-        hosts = config.get("admin.hosts", "").split(",")
-        self._hosts = [host.strip() for host in hosts if host.strip()]
-        self._names: set[str] = set()
-        add_machine_names(self._names)
+        self._guard = support.CrossSiteGuard(config)
         self._counters = config.get("metrics.counter.names", AS_3_9).strip().lower()
         self._named = self._answering(read_metrics, named=True)
         self._nameless = self._answering(read_metrics, named=False)
@@ -247,9 +242,8 @@ class Application:
             for name, value in environ.items()
             if name.startswith("HTTP_")
         }
-        asked = guard.GuardedRequest(environ["REQUEST_METHOD"], headers, harmless=True)
-        if refusal := guard.refusal(asked, (), self._hosts):
-            return _refuse(start_response, refusal.status, refusal.text)
+        if refusal := self._guard.refusal(environ["REQUEST_METHOD"], headers):
+            return _refuse(start_response, *refusal)
         known = known and environ.get(SECURED, True)
         if self._scrapers is not None and self._scrapers.isdisjoint(environ.get(COMMON_NAMES, ())):
             known = False
@@ -266,7 +260,7 @@ class Application:
         This excludes a local proxy, and a browser on a page whose host name resolves to this
         machine.
         """
-        own = guard.is_own(headers.get("Host", "localhost"), self._names, self._hosts)
+        own = self._guard.is_own(headers.get("Host", "localhost"))
         return is_loopback(address) and own and not headers.keys() & FORWARDED
 
 
@@ -354,7 +348,7 @@ class _Handler(WSGIRequestHandler):
         environ = super().get_environ()
         environ[SECURED] = isinstance(self.connection, ssl.SSLSocket)
         if environ[SECURED]:
-            environ[COMMON_NAMES] = common_names(self.connection.getpeercert() or {})
+            environ[COMMON_NAMES] = support.common_names(self.connection.getpeercert() or {})
         return environ
 
     def log_message(self, format: str, *args: Any) -> None:
@@ -364,7 +358,7 @@ class _Handler(WSGIRequestHandler):
 def listen(end: Endpoint, application: Application) -> list[_Server]:
     """Serve the application at an endpoint, in a new thread for each address. Raises OSError."""
     try:
-        sockets = network.listen(network.local(network.resolve(end.host, end.port)))
+        sockets = support.listen(end.host, end.port)
     except OSError as error:
         key = PREFIX + ("httpsPort" if end.tls else "httpPort")
         text = f"cannot listen on {end.host}:{end.port}: {error.strerror} (see {key})"
@@ -411,14 +405,5 @@ def zkd_metrics_exporters(config: Config) -> list[MetricsExporter]:
     one = plain == secure > 0
     endpoints = [Endpoint(host, plain)] if plain >= 0 and not one else []
     if secure >= 0:
-        endpoints.append(replace(_secure_endpoint(config, host, secure), plain=one))
+        endpoints.append(Endpoint(host, secure, support.metrics_tls(config), plain=one))
     return [PrometheusExporter(endpoints, config)] if endpoints else []
-
-
-def _secure_endpoint(config: Config, host: str, port: int) -> Endpoint:
-    """Return the HTTPS endpoint. Raises OperatorError if the key or trust store is unusable."""
-    from zkd.config import load
-    from zkd.config.tls.contexts import server_context
-
-    own = {key: value for key, value in config.items() if key.startswith(PREFIX)}
-    return Endpoint(host, port, server_context(load(None, own).metrics_tls, PREFIX + "ssl."))

@@ -19,7 +19,6 @@ from dataclasses import dataclass
 from typing import Final
 from zlib import crc32
 
-from zkd.base.system import network
 from zkd.plugins.api import (
     SERVER_ID,
     Config,
@@ -31,7 +30,7 @@ from zkd.plugins.api import (
     hookimpl,
     settings,
 )
-from zkd.plugins.pushing import interval_s
+from zkd.plugins.support import destinations, interval_s
 
 PACKET_BYTES: Final = 1432
 """The payload size that fits in one Ethernet frame."""
@@ -85,7 +84,7 @@ class StatsdExporter(PushingExporter):
         """The labels that own each plain StatsD metric name."""
 
     def push(self, families: Sequence[MetricFamily]) -> None:
-        family, address = network.destinations(*self._address)[0]
+        family, address = destinations(*self._address)[0]
         with socket.socket(family, socket.SOCK_DGRAM) as out:
             for packet in packets(self.lines(families)):
                 out.sendto(packet, address)

@@ -10,9 +10,9 @@ import apsw
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.ops.snapshots import taking
+from zkd.plugins.formats import ZkdFormat
 from zkd.storage.snapshots.snapshot import opened
 from zkd.tree.settings import TreeSettings
-from zkd_snapshot_zkd import ZkdFormat
 
 
 def take(data_dir: Path, log_dir: Path, target: Path, *, packed: bool = False) -> Path:
@@ -34,9 +34,10 @@ def compress(path: Path) -> Path:
 
 def verify(path: Path, scratch: Path, settings: TreeSettings) -> list[str]:
     """Return what is wrong with a snapshot."""
+    config = {"extendedTypesEnabled": str(settings.extended_types_enabled)}
     try:
         with opened(path, scratch) as reader:
-            ZkdFormat(settings).verify(reader.path)
+            ZkdFormat(config).verify(reader.path)
     except (OperatorError, apsw.Error, ValueError) as error:
         return [str(error)]
     return []

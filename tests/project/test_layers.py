@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterable, Mapping
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -24,7 +25,7 @@ LAYERS = (
 """The packages of zkd, the highest first."""
 
 WITHIN = {
-    "server": ("supervisor", "frontend peer storage admin", "child http", "stacks"),
+    "server": ("supervisor", "frontend peer storage admin", "child", "stacks"),
     "ops": (
         "diagnosis restore apache sql container", "ensemble", "client", "local", "backup",
         "snapshots", "archive",
@@ -108,6 +109,28 @@ def test_imports_go_downwards(imports: dict[str, set[str]]) -> None:
 
 def test_no_modules_import_each_other(imports: dict[str, set[str]]) -> None:
     assert circles(imports) == []
+
+
+def test_bundled_plugins_use_only_the_public_api() -> None:
+    public = {
+        f"zkd.plugins.{module}.{name}"
+        for module in ("api", "support", "formats", "sasl", "otlp")
+        for name in import_module(f"zkd.plugins.{module}").__all__
+    }
+    used = set()
+    for path in (ROOT.parent / "plugins").rglob("*.py"):
+        nodes = [] if "tests" in path.parts else list(ast.walk(ast.parse(path.read_text())))
+        attributes = {ast.unparse(node) for node in nodes if isinstance(node, ast.Attribute)}
+        for node in nodes:
+            if isinstance(node, ast.Import):
+                used |= {alias.name for alias in node.names}
+            elif isinstance(node, ast.ImportFrom) and node.module == "zkd.plugins":
+                prefixes = tuple(f"{alias.name}." for alias in node.names)
+                used |= {f"zkd.plugins.{name}" for name in attributes if name.startswith(prefixes)}
+            elif isinstance(node, ast.ImportFrom):
+                used |= {f"{node.module}.{alias.name}" for alias in node.names}
+    assert "zkd.plugins.support.listen" in used
+    assert {name for name in used if name.startswith("zkd.")} - public == set()
 
 
 def test_every_module_is_in_a_folder() -> None:

@@ -28,7 +28,7 @@ from zkd.ops.restore.last_change import last_change
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan, Preview, Request
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.stopped import StoppedServer, is_running
-from zkd.ops.snapshots.current import require_data
+from zkd.plugins.trees import require_data
 from zkd.storage.files import find_log
 from zkd.storage.snapshots.renewal import ZXID_MAX, Renewal, line_of
 from zkd.storage.snapshots.restore import ExistingData, Restored

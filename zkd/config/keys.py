@@ -14,7 +14,7 @@ from typing import Any
 from zkd.config.key import Key
 from zkd.config.sections.admin import AdminSettings
 from zkd.config.sections.backup import BackupSettings
-from zkd.config.sections.basic import BasicSettings, BehaviourSettings
+from zkd.config.sections.basic import BasicSettings, BehaviorSettings
 from zkd.config.sections.ignored import INTERNALS
 from zkd.config.sections.limits import LimitSettings
 from zkd.config.sections.own import OwnSettings
@@ -55,7 +55,7 @@ _PROTECTIONS: dict[str, frozenset[str] | None] = {
 
 _SECTIONS: tuple[tuple[Any, str], ...] = (
     (BasicSettings, "Ports, directories, transaction log and snapshots"),
-    (BehaviourSettings, "Behaviour"),
+    (BehaviorSettings, "Behaviour"),
     (LimitSettings, "Limits and throttles"),
     (AdminSettings, "Four-letter commands, admin server, metrics, audit"),
     (SecuritySettings, "TLS and client authentication"),

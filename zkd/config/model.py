@@ -17,7 +17,7 @@ from zkd.config.findings import Finding
 from zkd.config.kinds import MIB
 from zkd.config.sections.admin import AdminSettings
 from zkd.config.sections.backup import BackupSettings
-from zkd.config.sections.basic import BasicSettings, BehaviourSettings
+from zkd.config.sections.basic import BasicSettings, BehaviorSettings
 from zkd.config.sections.limits import LimitSettings
 from zkd.config.sections.own import OwnSettings
 from zkd.config.sections.quorum import QuorumSettings
@@ -42,11 +42,14 @@ class Config(
     AdminSettings,
     SecuritySettings,
     QuorumSettings,
-    BehaviourSettings,
+    BehaviorSettings,
     LimitSettings,
     BasicSettings,
 ):
     """One server's configuration. Made by `zkd.config.load`; only `take` changes it afterwards.
+
+    The base classes hold no behavior. Each declares the keys of one section, so that every key is a
+    typed attribute of this one object.
 
     source: the file, or None. warnings: findings that did not refuse it. raw: text of each key that
     was set, by the table's name, and the two directories (secrets included: never print it).
@@ -69,8 +72,8 @@ class Config(
     secure_listen_port: int = -1
 
     def take(self, changed: Mapping[str, object]) -> None:
-        """Put in force new values of reloadable keys, by attribute. Whoever has made something of
-        the old ones is informed by its process (`Child.on_reload`)."""
+        """Set new values of reloadable keys, by attribute. The class is frozen so that nothing else
+        does. A part that has derived something from the old values uses `Child.on_reload`."""
         vars(self).update(changed)
 
     @property
@@ -87,6 +90,21 @@ class Config(
     def default_acls(self) -> tuple[DefaultAcl, ...]:
         """The default ACLs in force. Each call reads their keys again."""
         return read_default_acls(self.default_acl_settings)[0]
+
+    @property
+    def host_names(self) -> frozenset[str]:
+        """The host names that the configuration gives this server and the other members."""
+        names = {
+            self.admin_server_address,
+            self.listen_address,
+            self.secure_listen_address,
+            self.metrics_http_host,
+        }
+        for line in self.servers.values():
+            names |= {address.host for address in line.addresses}
+            if line.client is not None:
+                names.add(line.client.host)
+        return frozenset(name.lower().rstrip(".") for name in names if name)
 
     def region_of(self, sid: int) -> str:
         """The name of a server's region; "" if no `region.NAME` line lists the server."""

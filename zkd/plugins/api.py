@@ -11,6 +11,9 @@ can declare its version in `zkd_hookspec_version`; zkd refuses an unsupported ve
 
 A module can declare its settings in `zkd_settings`, a sequence of `Setting`. zkd then checks them
 before it calls the hook, and the hook gets their values from `read_settings`.
+
+The modules `support`, `formats`, `sasl` and `otlp` of this package are also public: the names in
+their `__all__` are as stable as this module. The bundled plugins import nothing else from zkd.
 """
 
 from __future__ import annotations
@@ -35,7 +38,9 @@ __all__ = [
     "HOOKSPEC_VERSIONS",
     "INSTANCE",
     "KINDS",
+    "LOGIN_REQUIRED",
     "PROJECT",
+    "SCRAPERS",
     "SERVER_ID",
     "SUPER",
     "AuditEvent",
@@ -539,7 +544,7 @@ class SnapshotNode:
     """One znode of a snapshot.
 
     `stat` is the raw stat (68 bytes). `acl` is the encoded jute vector<ACL>, or None for
-    world:anyone:31. See docs/development/architecture.md.
+    world:anyone:31. See zkd/tree/stat.py.
     """
 
     path: str
@@ -634,6 +639,7 @@ class MetricFamily:
     - `name`: Apache ZooKeeper's name without `zk_`. zkd's own metrics start with `zkd_`.
     - `label`: the label name (Apache ZooKeeper uses `key`), or "" for a single value.
     - `samples`: the values by label value. Without a label, the only key is "".
+    - `label_is_public`: false if the label's values may name znodes, users, sessions or tenants.
     """
 
     name: str
@@ -641,12 +647,18 @@ class MetricFamily:
     help: str
     label: str = ""
     samples: Mapping[str, Value] = field(default_factory=dict)
+    label_is_public: bool = field(default=False, compare=False)
 
 
 INSTANCE: Final = "zkd.instance"
 """The exporter `config` key for this server's HOST:PORT, or HOST:PORT/ID in an ensemble."""
 SERVER_ID: Final = "zkd.server.id"
 """The exporter `config` key for the server ID. It is not set on a standalone server."""
+LOGIN_REQUIRED: Final = "zkd.login.required"
+"""The exporter `config` key of a flag that is true if the server's clients must log in."""
+SCRAPERS: Final = "zkd.scrapers"
+"""The exporter `config` key for the common names, separated by commas, of the certificates that may
+see labels that are not public. If the key is not set, every trusted certificate may."""
 
 ReadMetrics = Callable[[], Sequence[MetricFamily]]
 

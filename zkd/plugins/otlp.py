@@ -1,4 +1,4 @@
-"""Code shared by the OTLP exporters for metrics and traces. Requires the `otlp` extra."""
+"""Public: the resource and the connection of an OTLP exporter. Requires the `otlp` extra."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from opentelemetry.sdk.resources import OTELResourceDetector, Resource
 from opentelemetry.util.re import parse_env_headers
 
 from zkd.plugins.api import INSTANCE, SERVER_ID, Config
+
+__all__ = ["Connection", "resource"]
 
 
 def resource(config: Config, attributes: str) -> Resource:

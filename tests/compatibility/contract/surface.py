@@ -162,6 +162,9 @@ def metrics() -> Surface:
 # ---- Python
 
 
+SUPPORT = [f"zkd.plugins.{name}" for name in ("support", "formats", "sasl")]
+
+
 def hooks() -> Surface:
     """The hooks of plugins, with their parameters."""
     from zkd.plugins import hookspecs
@@ -178,6 +181,7 @@ def python() -> Surface:
     found: Surface = {}
     for module, names in (
         ("zkd.plugins.api", None),
+        *((name, importlib.import_module(name).__all__) for name in filter(exists, SUPPORT)),
         ("zkd.plugins.setting", ("Setting", "SettingError")),
         ("zkd.testing", ("server", "ensemble")),
         ("zkd.testing.auth_contract", ("AuthCase", "AuthProviderContract")),
@@ -187,7 +191,8 @@ def python() -> Surface:
         loaded = importlib.import_module(module)
         for name in names or [one for one in vars(loaded) if not one.startswith("_")]:
             value = getattr(loaded, name)
-            if getattr(value, "__module__", module) == module and not inspect.ismodule(value):
+            is_own = module in SUPPORT or getattr(value, "__module__", module) == module
+            if is_own and not inspect.ismodule(value):
                 found[f"{module}.{name}"] = _described(value)
     return found
 

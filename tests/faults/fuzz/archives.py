@@ -34,12 +34,12 @@ from zkd.ops.archive.store import Store
 from zkd.ops.archive.timeline import Timeline
 from zkd.ops.backup import status
 from zkd.ops.backup.state import State
+from zkd.plugins.formats import ZkdFormat
 from zkd.server.admin.console.sample_file import FILE_NAME, SampleFile
 from zkd.server.admin.console.sample_store import FIELDS, Sample, SampleStore
 from zkd.storage.treefile import schema, sums
 from zkd.telemetry.logs import event_file
 from zkd.telemetry.status.events import read_events
-from zkd_snapshot_zkd import ZkdFormat
 
 TIMELINE = "0123abcd"
 
@@ -133,7 +133,7 @@ def snapshot(data: bytes) -> None:
         elif not _write_rows(data, str(path)):
             return
         with suppress(ValueError):
-            ZkdFormat(SETTINGS).verify(path)
+            ZkdFormat({"extendedTypesEnabled": "true"}).verify(path)
         later = Segment.of(TREE_ZXID, samples.transactions()[TREE_ZXID:])
         store = Files({SnapshotFile(TIMELINE, TREE_ZXID, TIME_MS).name: _packed(path.read_bytes())})
         store.put(later.file(TIMELINE).name, packed(later.encode()))
@@ -181,7 +181,7 @@ def _summed(row: list[Any]) -> list[Any]:
 
 def snapshots() -> Iterator[bytes]:
     with scratch() as folder, samples.tree() as source:
-        ZkdFormat(SETTINGS).write(source, folder / "snapshot.zkd")
+        ZkdFormat({"extendedTypesEnabled": "true"}).write(source, folder / "snapshot.zkd")
         with closing(apsw.Connection(str(folder / "snapshot.zkd"))) as db:
             schema.put_tree_meta(db, {"id": bytes(16)})
             columns = {"node": "parent, name, data, stat, acl", "session": "id, timeout"}

@@ -22,13 +22,13 @@ from zkd.ops.apache.folders import ApacheFolders
 from zkd.ops.apache.importing import ImportOptions, import_folders
 from zkd.ops.apache.model import ApacheModel
 from zkd.ops.client.subtree import key_values, lines
+from zkd.plugins.formats import ApacheFormat
 from zkd.storage.apache import apache_format
 from zkd.storage.apache.apache_log import FOLDER, logged_above
 from zkd.storage.apache.snappy import SnappyWriter
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots import restore
 from zkd.storage.txnlog.replay import replayer
-from zkd_snapshot_apache import ApacheFormat
 
 SNAPSHOT = f"snapshot.{TREE_ZXID:x}"
 LOG = f"log.{TREE_ZXID + 1:x}"

@@ -20,6 +20,7 @@ from zkd.base.jute.quorum import Kind
 from zkd.ops.archive.callers import Caller
 from zkd.ops.local import authors, views
 from zkd.ops.local.members import Replies, Silence, checked
+from zkd.plugins.formats import ZkdFormat
 from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
 from zkd.storage.apache.snap_stream import read_stream, write_stream
 from zkd.storage.treefile.generation import GenerationWriter
@@ -27,7 +28,6 @@ from zkd.storage.treefile.reader import TreeReader
 from zkd.telemetry.status.events import Event, text_without_paths
 from zkd.zab import inputs
 from zkd.zab.peer import Peer
-from zkd_snapshot_zkd import ZkdFormat
 
 # -- packets ---------------------------------------------------------------------------------------
 
@@ -127,7 +127,7 @@ def snap(data: bytes) -> None:
 
 def snaps() -> Iterator[bytes]:
     with scratch() as folder, samples.tree() as source:
-        ZkdFormat(samples.SETTINGS).write(source, folder / "tree")
+        ZkdFormat({"extendedTypesEnabled": "true"}).write(source, folder / "tree")
         with closing(TreeReader(folder / "tree")) as reader:
             write_stream(file := io.BytesIO(), reader)
     yield bytes([PLAIN]) + file.getvalue()

@@ -14,7 +14,7 @@ from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
 from zkd.ops.archive.callers import OPEN, Caller
-from zkd.ops.snapshots.current import CurrentTree
+from zkd.plugins.trees import CurrentTree
 from zkd.storage.apache.apache_tree import write_tree_file
 from zkd.storage.treefile.reader import TreeReader
 from zkd.tree.settings import TreeSettings

@@ -17,13 +17,13 @@ from zkd.base.jute.protocol import Op
 from zkd.config import load
 from zkd.ops.apache.folders import ApacheFolders
 from zkd.ops.apache.importing import ImportOptions, import_folders
+from zkd.plugins.formats import ApacheFormat
 from zkd.storage.apache import apache_format, snappy
 from zkd.storage.apache.apache_log import FOLDER
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots import restore
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree import acl as acls
-from zkd_snapshot_apache import ApacheFormat
 
 
 def test_a_transaction_that_no_start_can_apply_is_refused_before_any_file_is_valid(

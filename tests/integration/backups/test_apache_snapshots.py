@@ -18,9 +18,9 @@ from tests.harness import apache
 from tests.harness.admin import ON, Answer, ask_all, port_of
 from tests.harness.trees import differences, furnish, read_tree
 from tests.harness.waiting import until
+from zkd.plugins.formats import ApacheFormat
 from zkd.testing import server
 from zkd.testing.throwaway import Server
-from zkd_snapshot_apache import ApacheFormat
 
 TYPES = {"extendedTypesEnabled": "true"}
 ROOT = "digest root:secret"

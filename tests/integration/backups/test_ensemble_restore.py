@@ -22,8 +22,8 @@ from tests.harness.trees import CONFIG, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
 from zkd.base.jute.protocol import Err, Op
 from zkd.cli import main
+from zkd.plugins.formats import ZkdFormat
 from zkd.testing.throwaway import Server
-from zkd_snapshot_zkd import ZkdFormat
 
 TOP = "/furnished"
 SETTINGS = ON | {

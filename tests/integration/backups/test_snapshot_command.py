@@ -22,11 +22,11 @@ from zkd.cli import main, snapshot
 from zkd.config import Config
 from zkd.ops.snapshots.taking import Taken
 from zkd.plugins.api import SnapshotNode, SnapshotSource
+from zkd.plugins.formats import ZkdFormat
 from zkd.storage.snapshots.snapshot import list_snapshots
 from zkd.storage.unfinished import claimed
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
-from zkd_snapshot_zkd import ZkdFormat
 
 KEEPS = [f"snapshot.keep.{period}" for period in ("hourly", "daily", "weekly", "manual")]
 SYSTEM = {"/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"}
@@ -398,7 +398,7 @@ def test_a_format_that_fails_leaves_nothing(
 def test_the_sources_of_formats_are_whole(server: Server) -> None:
     """Parents come before their children, and a source can be read twice."""
     from zkd.config.derived import tree_settings
-    from zkd.ops.snapshots.current import open_current
+    from zkd.plugins.trees import open_current
 
     config = config_of(server)
     server.client().ensure_path("/z/y/x")

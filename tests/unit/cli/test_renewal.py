@@ -21,7 +21,7 @@ from zkd.base.jute import txn
 from zkd.base.jute.codec import int_, string
 from zkd.base.jute.protocol import Op
 from zkd.ops.archive.names import SegmentFile
-from zkd.ops.snapshots.current import open_current
+from zkd.plugins.trees import open_current
 from zkd.storage import identity
 from zkd.storage.apache.apache_format import read_txn_log, write_txn_log
 from zkd.storage.engine import Engine, LogBehind

@@ -14,8 +14,8 @@ from zkd.cli.config import config as command
 from zkd.config import load, risks
 from zkd.config.model import Config
 from zkd.config.tls.examine import share_a_ca
+from zkd.plugins.api import LOGIN_REQUIRED, SCRAPERS
 from zkd.server.admin.exporters import access_settings
-from zkd.telemetry.metrics.names import LOGIN_REQUIRED, SCRAPERS
 
 SECURE = Path(__file__).parents[3] / "conf" / "secure.cfg"
 MEMBERS = "initLimit=5\nsyncLimit=5\n" + "".join(f"server.{n}=10.0.0.{n}:1:2\n" for n in (1, 2, 3))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -139,7 +140,7 @@ class Fed(ChangeStream):
     """Begins with an empty tree."""
 
     def current(self, upto: int) -> Any:
-        return Empty(upto)
+        return closing(Empty(upto))
 
 
 @pytest.fixture
@@ -229,7 +230,7 @@ def test_it_waits_for_a_tree_that_is_not_made_yet(
         found = next(tries)
         if isinstance(found, Exception):
             raise found
-        return found
+        return closing(found)
 
     monkeypatch.setattr(stream, "current", current)
     assert len(stream.pages()) == 1

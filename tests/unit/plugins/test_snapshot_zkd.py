@@ -10,8 +10,8 @@ import apsw
 import pytest
 
 import zkd_snapshot_zkd as plugin
-from zkd.ops.snapshots.trees import TreeSource
 from zkd.plugins.api import SnapshotFormat, SnapshotNode, SnapshotSource
+from zkd.plugins.trees import TreeSource
 from zkd.tree.digest import MASK, node_digest
 
 ZXID = 0x1_0000_0007

@@ -12,7 +12,7 @@ import pytest
 from storage_model import Model, feed, open_engine
 
 from tests.harness import small_disk
-from zkd.ops.snapshots.current import open_current, reading_tree
+from zkd.plugins.trees import open_current, reading_tree
 from zkd.storage.errors import DiskFull
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME
 from zkd.storage.repair.check import check

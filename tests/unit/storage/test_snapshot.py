@@ -18,7 +18,8 @@ from tests.harness.generations import new_generation
 from tests.harness.snapshot_files import take, verify
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
-from zkd.ops.snapshots import current, taking
+from zkd.ops.snapshots import taking
+from zkd.plugins import trees
 from zkd.storage.engine import Engine
 from zkd.storage.repair.check import check
 from zkd.storage.snapshots import snapshot
@@ -98,8 +99,8 @@ def test_it_ends_where_the_log_did_when_it_began(
                     engine.append([model.create(f"/n{model.zxid}") for _ in range(2)])
                 yield row
 
-    monkeypatch.setattr(current, "LogReader", BesideWrites)
-    tree = current.open_current(tmp_path / "data", tmp_path / "log", TREE)
+    monkeypatch.setattr(trees, "LogReader", BesideWrites)
+    tree = trees.open_current(tmp_path / "data", tmp_path / "log", TREE)
     assert tree.zxid == 300
     tree.close()
     engine.close()

@@ -5,6 +5,7 @@ A lookup of a host or a user can take minutes if DNS or the directory of users i
 
 from __future__ import annotations
 
+import socket
 import threading
 import time
 from collections.abc import Callable
@@ -52,3 +53,13 @@ class Known(Generic[T]):
         with self._lock:
             self._due = time.monotonic() + self._fresh_s
             self._has_ended.set()
+
+
+def add_machine_names(names: set[str]) -> None:
+    """Add the host names of this machine to `names`, in a thread, because DNS may take long."""
+
+    def ask() -> None:
+        names.add(socket.gethostname().lower())
+        names.add(socket.getfqdn().lower())
+
+    threading.Thread(target=ask, name="host names", daemon=True).start()

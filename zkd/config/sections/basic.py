@@ -325,7 +325,7 @@ class BasicSettings:
 
 
 @dataclass(frozen=True, init=False, repr=False, eq=False)
-class BehaviourSettings:
+class BehaviorSettings:
     """What the server does beyond limits: kinds of sessions and znodes."""
 
     enforce_quota: bool = setting(

@@ -18,8 +18,8 @@ from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.apache.exporting import Exported, ExportSource, export_folders
 from zkd.ops.apache.folders import ID_MAX, MYID, outer, read_number
-from zkd.ops.snapshots.current import open_current, reading_tree, require_data
 from zkd.ops.snapshots.reading import opened_snapshot
+from zkd.plugins.trees import open_current, reading_tree, require_data
 from zkd.storage import identity
 from zkd.storage.apache.apache_log import FOLDER
 from zkd.storage.database import leaving_no_trace

@@ -23,8 +23,8 @@ from zkd.ops.apache.folders import ID_MAX, MYID, ApacheFolders, outer, read_numb
 from zkd.ops.apache.model import ApacheModel
 from zkd.ops.apache.source import ACCEPT_END, SourceState, apply_log, counted, load_snapshot
 from zkd.ops.client.target import Target
-from zkd.ops.snapshots.current import CurrentTree
 from zkd.ops.snapshots.origin import seal_history
+from zkd.plugins.trees import CurrentTree
 from zkd.storage.apache.apache_format import is_snapshot
 from zkd.storage.apache.apache_log import FOLDER, logged_above
 from zkd.storage.apache.apache_tree import write_tree_file

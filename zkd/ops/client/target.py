@@ -40,7 +40,7 @@ from zkd.storage.database import leaving_no_trace
 
 if TYPE_CHECKING:
     from zkd.ops.archive.history import History
-    from zkd.ops.snapshots.current import CurrentTree
+    from zkd.plugins.trees import CurrentTree
 
 SERVICE_CONFIG: Final = Path("/etc/zkd/zoo.cfg")
 _ALTERS: Final = "this command removes or replaces files, so it does not"

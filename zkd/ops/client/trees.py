@@ -19,8 +19,8 @@ from zkd.ops.archive.replay import tree_at
 from zkd.ops.client.target import Target
 from zkd.ops.local.server_files import is_configuration
 from zkd.ops.snapshots.reading import opened_snapshot
-from zkd.ops.snapshots.trees import TreeSource
 from zkd.plugins.api import SnapshotNode, SnapshotSource
+from zkd.plugins.trees import TreeSource
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.repair.check import Progress
 from zkd.storage.treefile.reader import TreeReader

@@ -10,7 +10,7 @@ from typing import Final
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.local.processes import committed_of
-from zkd.ops.snapshots.current import CACHE_BYTES, CurrentTree, open_current, require_data
+from zkd.plugins.trees import CACHE_BYTES, CurrentTree, open_current, require_data
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.log import MAX_ZXID

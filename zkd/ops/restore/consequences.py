@@ -16,7 +16,7 @@ from zkd.base.escape import printable
 from zkd.base.jute.protocol import Perm
 from zkd.base.omitted import is_omitted
 from zkd.config.gate import letters
-from zkd.ops.snapshots.current import CurrentTree
+from zkd.plugins.trees import CurrentTree
 from zkd.storage.treefile.reader import Node
 from zkd.storage.treefile.rows import subtree
 from zkd.storage.treefile.schema import join

@@ -34,8 +34,8 @@ from zkd.ops.local.tenants import tenants_at
 from zkd.ops.local.trusted import HEADER_BYTES
 from zkd.ops.restore.consequences import Change, ExceededLimit, WidenedAcl, exceeded_limits, gains
 from zkd.ops.restore.past import PastTree, require_same_ensemble
-from zkd.ops.snapshots.current import CurrentTree, open_current
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
+from zkd.plugins.trees import CurrentTree, open_current
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.errors import RowDamaged
 from zkd.storage.repair.check import Progress

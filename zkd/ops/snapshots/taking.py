@@ -30,16 +30,9 @@ from zkd.base.system.files import sync_file, sync_folder
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.ops.snapshots.current import (
-    CurrentTree,
-    Progress,
-    open_current,
-    quiet,
-    reading_tree,
-    require_data,
-)
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
+from zkd.plugins.trees import CurrentTree, Progress, open_current, quiet, reading_tree, require_data
 from zkd.storage import identity
 from zkd.storage.files import SNAPSHOTS_NAME
 from zkd.storage.snapshots.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous

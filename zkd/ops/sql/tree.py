@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Final
 
-from zkd.ops.snapshots.current import CurrentTree
+from zkd.plugins.trees import CurrentTree
 from zkd.storage.treefile.schema import join, split
 from zkd.tree import stat as stats
 

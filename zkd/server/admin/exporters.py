@@ -15,10 +15,16 @@ from typing import Final
 
 from zkd.config import Config
 from zkd.config.logins import strangers_are_refused
-from zkd.plugins.api import INSTANCE, SERVER_ID, MetricsExporter, ReadMetrics
+from zkd.plugins.api import (
+    INSTANCE,
+    LOGIN_REQUIRED,
+    SCRAPERS,
+    SERVER_ID,
+    MetricsExporter,
+    ReadMetrics,
+)
 from zkd.plugins.guard import Faults
 from zkd.plugins.loader import Loaded
-from zkd.telemetry.metrics.names import LOGIN_REQUIRED, SCRAPERS
 
 BACK_OFF_S: Final = 1.0
 BACK_OFF_MAX_S: Final = 60.0

@@ -10,21 +10,11 @@ from typing import Any, Final
 
 from zkd.telemetry.metrics.table import BY_NAME
 
-LOGIN_REQUIRED: Final = "zkd.login.required"
-"""A flag that the server adds to the settings of exporters: whether its clients must log in."""
-SCRAPERS: Final = "zkd.scrapers"
-"""Also added by the server, unless every trusted certificate gets names: the common names of the
-certificates that do, separated by commas."""
 NAMING_LABELS: Final = frozenset({"path", "session", "tenant", "user"})
 
 
 def has_names(metric: str, label: str) -> bool:
-    """Whether the values of this metric's label are names of znodes, users, sessions or tenants.
-
-    The label of a plugin's metric may hold anything, so it counts as a name.
-    """
-    if metric not in BY_NAME:
-        return bool(label)
+    """Whether the values of this metric's label are names of znodes, users, sessions or tenants."""
     return (
         label in NAMING_LABELS or metric.startswith("zkd_top_") or metric.endswith("_per_namespace")
     )

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from zkd.base.escape import printable
 from zkd.plugins.api import HistogramValue, MetricFamily, MetricKind, SummaryValue, Value
+from zkd.telemetry.metrics.names import has_names
 from zkd.telemetry.metrics.table import (
     BY_NAME,
     HISTOGRAMS,
@@ -237,7 +238,8 @@ def families(merged: Dump) -> list[MetricFamily]:
             samples[""] = _shown(spec, value)
         if samples:
             shown = _SHOWN[spec.kind]
-            found.append(MetricFamily(spec.name, shown, spec.help, spec.label, samples))
+            is_public = not has_names(spec.name, spec.label)
+            found.append(MetricFamily(spec.name, shown, spec.help, spec.label, samples, is_public))
     return found
 
 

@@ -12,7 +12,7 @@ import pytest
 from tests.harness.raw_stat import RAW_STAT
 from zkd.base.omitted import placeholder
 from zkd.ops.restore.consequences import Change, exceeded_limits, gains
-from zkd.ops.snapshots.current import CurrentTree
+from zkd.plugins.trees import CurrentTree
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import Node, TreeReader
 from zkd.storage.treefile.schema import FRESH_NODES

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 from openapi_spec_validator import validate
 
+from zkd.base.http_guard import GuardedRequest, refusal
 from zkd.config import load
 from zkd.server.admin.web import fields
 from zkd.server.admin.web.commands import COMMANDS
 from zkd.server.admin.web.document import BEGIN, END, markdown
 from zkd.server.admin.web.openapi import description
 from zkd.server.admin.web.proxies import client_address
-from zkd.server.http.guard import GuardedRequest, configured_names, refusal
 from zkd.telemetry.status import health
 from zkd.telemetry.status.answers import Gathered
 
@@ -146,7 +146,7 @@ def test_names_of_the_configuration_are_known(tmp_path: Path) -> None:
     lines = [f"server.{n}=ZK{n}.example:2888:3888;c{n}.example:2181" for n in (1, 2, 3)]
     lines += [f"dataDir={tmp_path}", "initLimit=5", "syncLimit=5"]
     source.write_text("\n".join([*lines, "admin.serverAddress=admin.example"]))
-    names = configured_names(load(source))
+    names = load(source).host_names
     expected = {f"{kind}{n}.example" for kind in ("zk", "c") for n in (1, 2, 3)}
     assert expected | {"admin.example"} <= names
 

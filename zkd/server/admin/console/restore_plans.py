@@ -23,7 +23,7 @@ from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore import live
 from zkd.ops.restore.as_user import UNDOABLE, Reducer, User, UserPlan
-from zkd.ops.snapshots.current import open_current
+from zkd.plugins.trees import open_current
 from zkd.server.admin.console import history_routes, past, restore_warnings, subtree_acls
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError

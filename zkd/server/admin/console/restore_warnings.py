@@ -14,7 +14,7 @@ from zkd.config.gate import UNKNOWN, Need, meets
 from zkd.ops.restore import consequences
 from zkd.ops.restore.as_user import UserPlan
 from zkd.ops.restore.consequences import HARD_QUOTA, TENANT, Change, ExceededLimit, Gain, WidenedAcl
-from zkd.ops.snapshots.current import CACHE_BYTES, CurrentTree
+from zkd.plugins.trees import CACHE_BYTES, CurrentTree
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
 from zkd.storage.errors import RowDamaged

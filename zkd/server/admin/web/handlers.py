@@ -19,6 +19,7 @@ from tornado.web import HTTPError, RequestHandler, stream_request_body
 
 from zkd.base.bus.queries import Query
 from zkd.base.bus.questions import ANSWER_LIMIT_S
+from zkd.base.http_guard import HttpRefusal
 from zkd.config import gate
 from zkd.config.gate import Denied, Need, Requester
 from zkd.plugins.api import Origin, Page
@@ -33,7 +34,6 @@ from zkd.server.admin.web.logins import Login, Logins
 from zkd.server.admin.web.proxies import client_address
 from zkd.server.admin.web.schemes import Credentials, Schemes
 from zkd.server.admin.web.trail import Done, Trail
-from zkd.server.http.guard import Refusal
 from zkd.telemetry.status.answers import Gathered
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ GATE_THREADS: Final = 16
 class Route:
     """One method at one path, in which `{name}` stands for an argument. `name` is for the log and
     the audit log. `target` is the command or the route of the API. `harmless` and `changes` are
-    as in `zkd.server.http.guard.GuardedRequest`."""
+    as in `zkd.base.http_guard.GuardedRequest`."""
 
     method: str
     path: str
@@ -264,7 +264,7 @@ class RefusalHandler(Handler):
     """Answers what the guard has refused, whatever the path and the method, and before the body
     comes: a restore's body is larger than others may be."""
 
-    def initialize(self, refusal: Refusal, **common: Any) -> None:  # type: ignore[override]
+    def initialize(self, refusal: HttpRefusal, **common: Any) -> None:  # type: ignore[override]
         super().initialize(**common)
         self.refusal = refusal
 

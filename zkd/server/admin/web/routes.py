@@ -15,6 +15,8 @@ from urllib.parse import unquote
 from tornado.httputil import HTTPServerRequest
 from tornado.web import Application, RequestHandler
 
+from zkd.base import http_guard
+from zkd.base.system.known_names import add_machine_names
 from zkd.config.gate import Need
 from zkd.server.admin.console import files
 from zkd.server.admin.console.handler import ApiHandler, NoApiRouteHandler, ReturnHandler
@@ -26,8 +28,6 @@ from zkd.server.admin.web.actions import Limiter
 from zkd.server.admin.web.commands import BY_NAME
 from zkd.server.admin.web.handlers import Handler, NoRouteHandler, RefusalHandler, Route, Site
 from zkd.server.admin.web.pages import PAGES_MAX, PageHandler, page_route
-from zkd.server.http import guard
-from zkd.server.http.host_names import add_machine_names
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -114,7 +114,7 @@ class AdminApplication(Application):
         self._site = site
         self._own = Paths(_own_routes(site.config))
         self._console = Paths(_console_routes())
-        self._names = set(guard.configured_names(site.config))
+        self._names = set(site.config.host_names)
         add_machine_names(self._names)
 
         def interval_s() -> float:
@@ -134,7 +134,7 @@ class AdminApplication(Application):
 
     def find_handler(self, request: HTTPServerRequest, **kwargs: Any) -> Any:
         route, named = self._route(request)
-        asked = guard.GuardedRequest(
+        asked = http_guard.GuardedRequest(
             request.method or "",
             request.headers,
             tls=request.protocol == "https",
@@ -142,7 +142,7 @@ class AdminApplication(Application):
             changes=route.changes,
         )
         handler, more = route.handler, self._arguments.get(route.handler, {})
-        if refusal := guard.refusal(asked, self._names, self._site.config.admin_hosts):
+        if refusal := http_guard.refusal(asked, self._names, self._site.config.admin_hosts):
             handler, more = RefusalHandler, {"refusal": refusal}
         arguments = {"site": self._site, "route": route, **more}
         raw = {name: text.encode() for name, text in named.items()}

@@ -19,13 +19,10 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import SplitResult, urlsplit
 
 from zkd.base.escape import printable
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 PRIVATE: Final = (".localhost", ".internal", ".svc", ".cluster.local")
 """Domains in which no public site can have a name: containers and Kubernetes use them."""
@@ -35,7 +32,7 @@ BROWSER: Final = "Mozilla/"
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class HttpRefusal:
     """`status`: 403, or 421 for a name that is not this server's."""
 
     status: int
@@ -56,7 +53,9 @@ class GuardedRequest:
     """Whether the request changes something in the server."""
 
 
-def refusal(asked: GuardedRequest, own: Collection[str], trusted: Iterable[str]) -> Refusal | None:
+def refusal(
+    asked: GuardedRequest, own: Collection[str], trusted: Iterable[str]
+) -> HttpRefusal | None:
     """Why a request is refused; None if it is not.
 
     `own`: names of this machine and of the configuration. `trusted`: `admin.hosts`, which are names
@@ -64,20 +63,20 @@ def refusal(asked: GuardedRequest, own: Collection[str], trusted: Iterable[str])
     """
     host, trusted = asked.headers.get("Host", ""), tuple(trusted)
     if host and not asked.tls and not asked.harmless and not is_own(host, own, trusted):
-        return Refusal(
+        return HttpRefusal(
             421,
             f"Host: {printable(host)} is not a name of this server. Use its address or host "
             "name, or add the name to the key admin.hosts.",
         )
     if header := _foreign(asked, host, trusted):
         shown = f"{header}: {printable(asked.headers[header])}"
-        return Refusal(
+        return HttpRefusal(
             403,
             f"{shown}: cross-site requests are not allowed. If the site is yours, add its host "
             "name to the key admin.hosts.",
         )
     if asked.changes and _is_unknown_page(asked.headers):
-        return Refusal(
+        return HttpRefusal(
             403,
             "A browser can make changes only from a page of this server, such as the list of "
             "commands, and must send a Referer header. This does not apply to other programs.",
@@ -117,21 +116,6 @@ def _is_unknown_page(headers: Mapping[str, str]) -> bool:
     """Whether a browser sends this without saying from where, which a page can have it do."""
     shown = any(name in headers for name in ("Origin", "Sec-Fetch-Site", "Referer"))
     return not shown and headers.get("User-Agent", "").startswith(BROWSER)
-
-
-def configured_names(config: Config) -> frozenset[str]:
-    """The host names that the configuration gives this server and the other members."""
-    names = {
-        config.admin_server_address,
-        config.listen_address,
-        config.secure_listen_address,
-        config.metrics_http_host,
-    }
-    for line in config.servers.values():
-        names |= {address.host for address in line.addresses}
-        if line.client is not None:
-            names.add(line.client.host)
-    return frozenset(name.lower().rstrip(".") for name in names if name)
 
 
 def _split(url: str) -> SplitResult:

@@ -1,4 +1,4 @@
-"""A server's current tree for snapshot formats: the tree file at zxid T plus the log after T.
+"""The sources for snapshot formats: a tree file, and the tree file at zxid T plus the log after T.
 
 A running server's tree on disk lags behind what its clients have seen; the log does not. What the
 log changes above T is kept in memory, which the server's own flushing bounds. Read beside the
@@ -18,15 +18,15 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.ops.snapshots.trees import TreeSource
-from zkd.plugins.api import SnapshotNode, SnapshotSource
+from zkd.plugins.api import SnapshotNode, SnapshotSource, flag
 from zkd.storage import database
 from zkd.storage.errors import DiskFull, LogCorrupt
 from zkd.storage.files import find_log
+from zkd.storage.identity import META_KEY
 from zkd.storage.treefile.generation import NodeRow
 from zkd.storage.treefile.reader import Node, TreeReader, open_tree
 from zkd.storage.treefile.rows import Row
-from zkd.storage.treefile.schema import join, split
+from zkd.storage.treefile.schema import join, read_meta, split
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 from zkd.tree import effects as fx
@@ -45,6 +45,45 @@ Progress = Callable[[int, int], None]
 
 def quiet(done: int, total: int) -> None:
     """Report no progress."""
+
+
+def tree_settings(config: Mapping[str, str]) -> TreeSettings:
+    """Return the settings that give an ephemeral owner its meaning, from a plugin's `config`."""
+    return TreeSettings(
+        extended_types_enabled=flag(config, "extendedTypesEnabled", False),
+        emulate_353=flag(config, "emulate353TTLNodes", False),
+    )
+
+
+class TreeSource(SnapshotSource):
+    """A tree file (tree-N.db or a snapshot), as the read transaction of `reader` sees it.
+
+    The digest is None where the file does not know it. Raises apsw errors for a damaged file.
+    """
+
+    def __init__(self, reader: TreeReader) -> None:
+        self._reader = reader
+        self.zxid = reader.zxid
+        self.digest = reader.digest or None
+        self.ensemble = str(read_meta(reader.db).get(META_KEY, ""))
+
+    @property
+    def path(self) -> Path:
+        return self._reader.path
+
+    def sessions(self) -> Mapping[int, int]:
+        return self._reader.sessions()
+
+    def nodes(self) -> Iterator[SnapshotNode]:
+        for path, data, stat, acl in self._reader.nodes():
+            yield SnapshotNode(path, data, stat, acl)
+
+    def acls(self) -> set[bytes | None]:
+        return {None, *self._reader.acl_lists()}
+
+    def close(self) -> None:
+        """End the read transaction."""
+        self._reader.close()
 
 
 class CurrentTree(SnapshotSource):

@@ -1,1 +1,0 @@
-"""The host and origin checks that every HTTP server of zkd applies to a request."""
