@@ -32,7 +32,7 @@ SYSTEM_PACKAGES := gcc zookeeper libzookeeper-mt-dev libssl-dev npm procps syste
     default-jdk-headless golang-go slapd iproute2 e2fsprogs
 # This file exists when the cache has the jars that these sources name. All checkouts share it.
 DOWNLOADED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/zkd/downloaded-$(firstword $(shell cat \
-    tests/downloads.py tests/compatibility/clients/builds.py tests/harness/reference.py \
+    tests/downloads.py tests/compatibility/clients/builds.py tests/harness/apache.py \
     tests/compatibility/applications/kafka/cluster.py 2>/dev/null | cksum))
 
 PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt

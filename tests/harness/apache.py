@@ -26,9 +26,8 @@ from typing import Protocol
 import pytest
 
 from tests.harness import wire
-from tests.harness.maven import cached
-from tests.harness.ports import free_port
-from tests.harness.servers import READY_WITHIN_S, Server, folder_for
+from tests.harness.maven import Jars, cached
+from tests.harness.servers import READY_WITHIN_S, Server, folder_for, free_port
 from tests.harness.waiting import until
 from tests.harness.words import mode
 
@@ -180,7 +179,7 @@ def start_members(
 ) -> Iterator[dict[int, Apache]]:
     """Run the members `sids` of the ensemble that `lines` describe (the values of `server.N`,
     without client ports), each in a folder of its own. With `ready` they serve when this yields.
-    The other members are the test's; mixed_ensemble.py has whole ensembles."""
+    The other members are the test's; async_ensemble.py has whole ensembles."""
     common = {"initLimit": "20", "syncLimit": "10", "extendedTypesEnabled": "true"}
     common |= {f"server.{sid}": line for sid, line in lines.items()}
     with ExitStack() as stack:
@@ -230,3 +229,35 @@ def apache_zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Apach
         pytest.skip(reason)
     with start(tmp_path_factory.mktemp("apache-zookeeper")) as server:
         yield server
+
+
+VERSION = "3.9.5"
+JARS = Jars(
+    "zookeeper-3.9",
+    (
+        f"org.apache.zookeeper:zookeeper:{VERSION}",
+        # The server and zkCli need these, which the release's POM marks as provided.
+        "io.dropwizard.metrics:metrics-core:4.1.12.1",
+        "org.xerial.snappy:snappy-java:1.1.10.5",
+        "commons-cli:commons-cli:1.5.0",
+        "org.slf4j:slf4j-simple:2.0.13",
+    ),
+    without=("ch.qos.logback:*",),
+)
+
+
+def chosen_classpath() -> str:
+    """The jars that comparisons use: this release, unless APACHE_ZK_CLASSPATH names others. Its
+    value is a class path, or `debian` for Debian's package."""
+    chosen = os.environ.get("APACHE_ZK_CLASSPATH")
+    return classpath() if chosen == "debian" else chosen or JARS.classpath()
+
+
+class Reference(Apache):
+    """Apache ZooKeeper 3.9 from Maven Central: the release whose behavior zkd follows."""
+
+    kind = "apache39"
+    version = "3.9"
+
+    def classpath(self) -> str:
+        return JARS.classpath()

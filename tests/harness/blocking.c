@@ -1,4 +1,4 @@
-/* A name service that never answers, and a guard against calls that block. See blocking.py. */
+/* A name service that never answers, and a guard against calls that block. See preloads.py. */
 
 #define _GNU_SOURCE
 #include <arpa/inet.h>

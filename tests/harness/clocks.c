@@ -1,5 +1,5 @@
 /* For LD_PRELOAD: the wall clock is ahead by the seconds in the file $ZKD_TEST_CLOCK, a native
- * 64-bit integer. See clocks.py. */
+ * 64-bit integer. See preloads.py. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>

@@ -11,6 +11,8 @@ what it cannot find: docs/development/chaos.md.
 
 A keeper process makes the stalls and unmounts the disk, also when the test is killed. The loop
 device and the image end with the mount. Needs root, e2fsprogs and util-linux.
+
+For a disk that only gets full, `mounted` and `fill` are cheaper.
 """
 
 from __future__ import annotations
@@ -26,6 +28,8 @@ import struct
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
 
@@ -286,6 +290,36 @@ def _keep(directory: Path) -> None:
                 _control(directory, device, _FITHAW)
     finally:
         _unmount(directory, device)
+
+
+@contextmanager
+def mounted(folder: Path, mib: int) -> Iterator[None]:
+    """An empty tmpfs of that size stands in the place of a folder. It needs root."""
+    import pytest  # not in the keeper process
+
+    if os.geteuid() != 0:
+        pytest.skip("only root may mount")
+    mount = ["mount", "-t", "tmpfs", "-o", f"size={mib}m", "zkd-test", str(folder)]
+    done = subprocess.run(mount, check=False, capture_output=True, text=True)
+    if done.returncode != 0:
+        pytest.skip(f"a tmpfs cannot be mounted here ({done.stderr.strip()})")
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "-l", str(folder)], check=True)
+
+
+def fill(folder: Path) -> Path:
+    """Use all the room that is left, by one file."""
+    ballast = folder / "ballast"
+    with ballast.open("ab", buffering=0) as out:
+        for size in (65536, 4096):
+            try:
+                while True:
+                    out.write(bytes(size))
+            except OSError:
+                continue
+    return ballast
 
 
 if __name__ == "__main__":

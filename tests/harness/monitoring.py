@@ -1,10 +1,12 @@
-"""A real Prometheus and Alertmanager on loopback, with the files of conf/ and shorter durations."""
+"""A server's metrics as Prometheus reads them, and a real Prometheus and Alertmanager on loopback
+with the files of conf/ and shorter durations."""
 
 from __future__ import annotations
 
 import http.server
 import json
 import re
+import socket
 import subprocess
 import threading
 import urllib.parse
@@ -16,9 +18,11 @@ from typing import Any
 
 import yaml
 
-from tests.harness.ports import free_port
 from tests.harness.process_tree import die_with_parent
+from tests.harness.servers import free_port
 from tests.harness.waiting import WITHIN_S, until
+from tests.harness.words import again
+from zkd.testing.throwaway import Server
 
 CONF = Path(__file__).parents[2] / "conf"
 RULE_FILES = [CONF / "alerts.yaml", CONF / "objectives.yaml"]
@@ -191,3 +195,48 @@ def alertmanager(folder: Path) -> Iterator[tuple[int, Webhook]]:
         finally:
             webhook.shutdown()
             thread.join()
+
+
+PROVIDER = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
+
+
+def exporting(port: int, **more: object) -> dict[str, object]:
+    """Settings of a server that shows its metrics on that port."""
+    return {
+        "metricsProvider.className": PROVIDER,
+        "metricsProvider.httpHost": "127.0.0.1",
+        "metricsProvider.httpPort": port,
+        **more,
+    }
+
+
+class Scraped:
+    """A server with its metrics on a port of their own."""
+
+    def __init__(self, server: Server, port: int) -> None:
+        self.server = server
+        self.port = port
+
+    def once(self) -> str:
+        """One scrape, in which a process may be missing. An OSError if the admin process is late
+        itself."""
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics", timeout=10) as answer:
+            text: str = answer.read().decode()
+        return text
+
+    def text(self) -> str:
+        return again(self.once, self.server.port)
+
+    def samples(self) -> dict[str, float]:
+        return parsed(self.text())
+
+    def up(self) -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.port)) == 0
+
+
+def parsed(text: str) -> dict[str, float]:
+    """The samples of a scrape, by name and labels."""
+    lines = (line for line in text.splitlines() if not line.startswith("#"))
+    pairs = (line.rpartition(" ") for line in lines)
+    return {name: float(value) for name, _, value in pairs}

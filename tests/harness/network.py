@@ -12,7 +12,7 @@ off from the others still hears its clients. The test itself moves into the clie
 holds it, and that dies with the test.
 
 Needs iproute2, util-linux and the right to make namespaces: root, or `unshare --user --net
---map-root-user` around the test. Delay is made by a process that passes frames on late (relay.py),
+--map-root-user` around the test. Delay is made by a process that passes frames on late (`relay`),
 since the kernel's own way (netem) is a module that many kernels come without.
 """
 
@@ -20,11 +20,16 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import math
 import os
+import random
+import select
 import shutil
+import socket
 import subprocess
 import sys
 import time
+from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Protocol, Self
@@ -336,9 +341,9 @@ class Network:
         self.switch.ip_batch([f"link set port{sid} master bridge1", f"link del far{sid}"])
 
     def _relay(self, number: int, *arguments: str) -> None:
-        """Start relay.py in the namespace of the switch."""
+        """Start `relay` in the namespace of the switch."""
         self.relays[number] = subprocess.Popen(
-            [*self.switch.prefix, sys.executable, "-m", "tests.harness.relay", *arguments],
+            [*self.switch.prefix, sys.executable, "-m", "tests.harness.network", *arguments],
             cwd=ROOT, env=os.environ | {"PYTHONPATH": str(ROOT)},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, preexec_fn=die_with_parent,
             start_new_session=True,
@@ -381,3 +386,61 @@ class TwoNetworks(Network):
     def switch_on(self, network: int) -> None:
         for sid in self.sids:
             self.switch.ip(f"link set {('port', 'also')[network - 1]}{sid} up")
+
+
+_SOL_PACKET = 263
+_PACKET_VNET_HDR = 15
+_PACKET_IGNORE_OUTGOING = 23
+_ETH_P_ALL = 3
+_NOTE_BYTES = 10
+_FRAME_MAX = _NOTE_BYTES + 14 + 65536
+QUEUE_S = 0.2
+
+
+def _open(interface: str) -> socket.socket:
+    wire = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL))
+    wire.setsockopt(_SOL_PACKET, _PACKET_VNET_HDR, 1)
+    wire.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
+    wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
+    wire.bind((interface, 0))
+    wire.setblocking(False)
+    return wire
+
+
+def relay(
+    one: str, other: str, delay_s: float, bits_per_s: float = math.inf, loss: float = 0.0
+) -> None:
+    """Pass Ethernet frames between two interfaces for ever, each after a delay. Print "ready".
+
+    With a rate, each direction has a queue of QUEUE_S, and frames that do not fit are dropped.
+    `loss` is the share of frames that are dropped at random. The frames keep what the kernel notes
+    beside them (checksums still to be made, segments still to be cut: packet(7), PACKET_VNET_HDR),
+    so links need no change.
+    """
+    wires = [_open(one), _open(other)]
+    across = {wires[0]: wires[1], wires[1]: wires[0]}
+    late: dict[socket.socket, deque[tuple[float, bytes]]] = {wire: deque() for wire in wires}
+    free_at = dict.fromkeys(wires, 0.0)
+    print("ready", flush=True)
+    while True:
+        due = [frames[0][0] for frames in late.values() if frames]
+        wait = max(min(due) - time.monotonic(), 0) if due else None
+        readable, _, _ = select.select(wires, [], [], wait)
+        now = time.monotonic()
+        for wire in readable:
+            with contextlib.suppress(BlockingIOError):
+                while True:
+                    frame = wire.recv(_FRAME_MAX)
+                    if free_at[wire] - now <= QUEUE_S and random.random() >= loss:
+                        takes_s = 8 * (len(frame) - _NOTE_BYTES) / bits_per_s
+                        free_at[wire] = max(free_at[wire], now) + takes_s
+                        late[wire].append((free_at[wire] + delay_s, frame))
+        for wire, frames in late.items():
+            while frames and frames[0][0] <= now:
+                # A full queue or a link that is down: the frame is lost, as on any network.
+                with contextlib.suppress(OSError):
+                    across[wire].send(frames.popleft()[1])
+
+
+if __name__ == "__main__":
+    relay(sys.argv[1], sys.argv[2], float(sys.argv[3]) / 1000, *map(float, sys.argv[4:]))

@@ -1,8 +1,14 @@
-"""What the tests of plugins in a running server share: plugins made on the spot, waiting."""
+"""Plugins for a server that a test starts: made on the spot, or installed from plugins/ by pip."""
 
 from __future__ import annotations
 
+import atexit
+import shutil
+import subprocess
+import sys
+import tempfile
 import textwrap
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -33,3 +39,22 @@ def plugins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PluginFolder:
     folder.mkdir()
     monkeypatch.setenv("PYTHONPATH", str(folder))
     return PluginFolder(folder)
+
+
+PLUGINS = Path(__file__).resolve().parents[2] / "plugins"
+
+
+@cache
+def installed(package: str) -> Path:
+    """Install plugins/`package` by pip, once in this process. Return the directory for PYTHONPATH.
+
+    pip uses no network: the package's libraries and its build tool are in the tests' environment.
+    """
+    target = Path(tempfile.mkdtemp(prefix=f"zkd-test-{package}-"))
+    atexit.register(shutil.rmtree, target, ignore_errors=True)
+    command = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
+    command += ["--no-index", "--no-deps", "--no-build-isolation", "--no-cache-dir"]
+    command += ["--target", str(target), str(PLUGINS / package)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return target

@@ -1,4 +1,4 @@
-"""Finds a server's processes, and kills, stops or continues them.
+"""Finds a server's processes, and kills, stops or continues them, or limits their memory.
 
 A process of zkd is known by its title (`zkd: frontend 1 ...`) and by descending from the one that
 was started; no other process is ever touched.
@@ -13,6 +13,7 @@ import re
 import signal
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.harness.waiting import until
@@ -178,3 +179,51 @@ def title(pid: int) -> str:
 def lives(pid: int) -> bool:
     """Whether a process is there and is no zombie."""
     return _state(pid) != "Z"
+
+
+_CGROUPS = Path("/sys/fs/cgroup")
+
+
+class Group:
+    """A control group with a memory limit, which needs root. With cgroup v1 it is two groups: one
+    in the hierarchy with memory, one in the hierarchy with its pressure."""
+
+    def __init__(self) -> None:
+        lines = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
+        own = {names: path.lstrip("/") for _, names, path in lines}
+        name = f"zkd-test-{os.getpid()}"
+        self._is_v1 = "memory" in own
+        if self._is_v1:
+            self._homes = [_CGROUPS / "memory" / own["memory"], _CGROUPS / "unified" / own[""]]
+            self._folders = [home / name for home in self._homes]
+        else:  # a group that has processes cannot give its children a memory limit
+            self._homes, self._folders = [_CGROUPS / own[""]], [_CGROUPS / name]
+
+    def __enter__(self) -> Group:
+        for folder in self._folders:
+            folder.mkdir()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for folder in self._folders:
+            until(lambda folder=folder: folder.rmdir() is None)
+
+    @contextmanager
+    def entered(self) -> Iterator[None]:
+        """Processes that start in this block belong to the group."""
+        try:
+            for folder in self._folders:
+                (folder / "cgroup.procs").write_text("0")
+            yield
+        finally:
+            for home in self._homes:
+                (home / "cgroup.procs").write_text("0")
+
+    def limit(self, size: int) -> None:
+        """Set the memory limit in bytes, without swap."""
+        limit, swap = "memory.max", "memory.swap.max"
+        if self._is_v1:
+            limit, swap = "memory.limit_in_bytes", "memory.swappiness"
+        with suppress(OSError):  # a kernel without swap has no such file
+            (self._folders[0] / swap).write_text("0")
+        (self._folders[0] / limit).write_text(str(size))

@@ -6,7 +6,7 @@ import asyncio
 import random
 from collections.abc import Callable
 
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from zkd.base.jute import election, quorum
 from zkd.base.jute.election import Notification
 from zkd.base.jute.quorum import Kind, Packet, encode

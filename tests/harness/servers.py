@@ -21,10 +21,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TypeVar
 
+from kazoo.client import KazooClient
+
 from tests.harness import forking, process_tree, refusals
-from tests.harness.ports import free_port
 from tests.harness.waiting import pause_s
 from tests.harness.words import four_letters_async
+from zkd.testing.ports import stable_ports
 
 ROOT = Path(__file__).resolve().parents[2]
 READY_WITHIN_S = 60.0
@@ -267,3 +269,20 @@ def running(
             yield server
         finally:
             server.stop()
+
+
+def free_port() -> int:
+    """A loopback port that nobody listens on, nor will any client have it for its own side."""
+    return stable_ports(1)[0]
+
+
+def later_states(client: KazooClient) -> list[str]:
+    """Return a list that receives the states of a started client from now on.
+
+    kazoo's `start` can return before the listeners have been called with the first CONNECTED. The
+    thread that calls them also reads the replies, so that call is over after one request.
+    """
+    states: list[str] = []
+    client.exists("/zookeeper")
+    client.add_listener(states.append)
+    return states

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.harness import wire
-from tests.harness.raw_stat import RAW_STAT
-from tests.harness.wire import Client
+from tests.harness.wire import RAW_STAT, Client
+from zkd.base.jute.messages import join_multi
 from zkd.storage.treefile.reader import open_tree
 
 CONFIG = "/zookeeper/config"
@@ -176,3 +176,8 @@ def zxid_on_disk(data: Path) -> int:
         return reader.zxid
     finally:
         reader.close()
+
+
+def encode_multi(ops):
+    """The body of a multi whose operations are pairs of an opcode and a record of zkd."""
+    return join_multi((op, record.encode()) for op, record in ops)

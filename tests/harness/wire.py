@@ -18,8 +18,6 @@ from types import TracebackType
 from typing import Self
 from weakref import WeakSet
 
-from tests.harness.raw_stat import RAW_STAT
-
 Text = str | bytes | None
 Acl = tuple[int, Text, Text]  # perms, scheme, id
 
@@ -200,6 +198,10 @@ def event(body: bytes) -> tuple[int, int, str]:
     """Type, state and path of a watch event."""
     reader = Body(body)
     return reader.int_(), reader.int_(), reader.string()
+
+
+RAW_STAT = struct.Struct(">qqqqiiiqiiq")
+"""czxid mzxid ctime mtime version cversion aversion ephemeralOwner dataLength numChildren pzxid"""
 
 
 @dataclass(frozen=True, slots=True)

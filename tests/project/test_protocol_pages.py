@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute import codec, election, quorum, records, txn
 from zkd.base.jute.messages import decode_multi
 from zkd.storage.txnlog.mark import read_mark

@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 
 from tests.compatibility.applications.mix import Connection, Mix
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 
 Address = tuple[str, int]
 

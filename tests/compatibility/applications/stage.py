@@ -14,9 +14,9 @@ from kazoo.client import KazooClient
 from tests.compatibility.applications.mix import Mix
 from tests.compatibility.applications.programs import Program
 from tests.compatibility.applications.recorder import recording
+from tests.harness.apache import Reference
+from tests.harness.async_ensemble import APACHE, ZKD, AsyncEnsemble
 from tests.harness.ensemble import RETRY
-from tests.harness.mixed_ensemble import APACHE, ZKD, MixedEnsemble
-from tests.harness.reference import Reference
 from tests.performance.bench import generator, mixes
 
 SETTINGS = {"tickTime": "2000", "initLimit": "10", "syncLimit": "5", "maxClientCnxns": "60"}
@@ -34,7 +34,7 @@ class Control(Reference):
         return ["-cp", self.classpath()]
 
 
-class Members(MixedEnsemble):
+class Members(AsyncEnsemble):
     apache = Control
     frontends = 2
 

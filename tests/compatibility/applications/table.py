@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from tests.compatibility.applications.stage import Run
-from tests.harness import reference
-from tests.harness.mixed_ensemble import APACHE, ZKD
+from tests.harness import apache
+from tests.harness.async_ensemble import APACHE, ZKD
 
-CONTROL = f"Apache ZooKeeper {reference.VERSION}"
+CONTROL = f"Apache ZooKeeper {apache.VERSION}"
 
 
 @dataclass(frozen=True)

@@ -8,10 +8,9 @@ import pytest
 
 from tests.compatibility.applications.programs import java
 from tests.compatibility.applications.stage import Run, perform
+from tests.harness.async_ensemble import APACHE, ZKD
 from tests.harness.maven import Jars
-from tests.harness.mixed_ensemble import APACHE, ZKD
-from tests.harness.ports import free_port
-from tests.harness.servers import folder_for
+from tests.harness.servers import folder_for, free_port
 from tests.harness.waiting import until
 from tests.integration.ensembles.scenes import moved
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.harness import reference
+from tests.harness import apache
 from tests.harness.maven import Jars, go_program
 
 HERE = Path(__file__).parent
@@ -12,8 +12,8 @@ JVM = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"
 
 CURATOR = Jars(
     "curator",
-    ("org.apache.curator:curator-x-discovery:5.9.0", *reference.JARS.artifacts),
-    without=reference.JARS.without,
+    ("org.apache.curator:curator-x-discovery:5.9.0", *apache.JARS.artifacts),
+    without=apache.JARS.without,
 )
 JAVA_CLIENTS = {
     version: Jars(
@@ -22,7 +22,7 @@ JAVA_CLIENTS = {
         without=("ch.qos.logback:*", "log4j:*", "org.slf4j:slf4j-log4j12"),
     )
     for version in ("3.4.14", "3.6.4", "3.8.6")
-} | {reference.VERSION: reference.JARS}
+} | {apache.VERSION: apache.JARS}
 
 
 def curator() -> str:
@@ -33,7 +33,7 @@ def curator() -> str:
 def java_client(version: str) -> str:
     """The class path of the program in java/, with this release of the client. The program is
     compiled once, and loads only the classes for operations that the release has."""
-    compiled = reference.JARS.compiled(*sorted((HERE / "java").glob("*.java")))
+    compiled = apache.JARS.compiled(*sorted((HERE / "java").glob("*.java")))
     return f"{compiled.partition(':')[0]}:{JAVA_CLIENTS[version].classpath()}"
 
 

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.clients.scripts import drive
+from tests.harness.secured import tls_server
 from tests.harness.servers import Server
-from tests.harness.tls_server import secured
 
 SOURCE = Path(__file__).with_name("c") / "client.c"
 HEADER = Path("/usr/include/zookeeper/zookeeper.h")
@@ -94,7 +94,7 @@ def test_c_client(server: Server, program: Path, path: str) -> None:
 def test_c_client_with_tls(with_tls: Path, tmp_path: Path) -> None:
     """Not known by its certificate: the program tries what one without a login may not do."""
     settings = {"extendedTypesEnabled": "true", "ssl__clientAuth": "none"}
-    with secured(tmp_path, **settings) as server:
+    with tls_server(tmp_path, **settings) as server:
         own = str(server.client_file)
         files = ",".join([str(server.ca.trusted), own, own, "none"])
         drive(server.server, with_tls, server.hosts, "/c", files)

@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness import apache as debian
 from tests.harness.certificates import PASSWORD, Authority, to_jks, trust_as
-from tests.harness.tls_server import secured
+from tests.harness.secured import tls_server
 from zkd.testing.ports import HOST, stable_ports
 
 NETTY = "org.apache.zookeeper.ClientCnxnSocketNetty"
@@ -69,7 +69,7 @@ def test_zkcli(form: str, tmp_path: Path) -> None:
     """It prints what it prints at Apache ZooKeeper, which has the same certificates."""
     if reason := debian.missing():
         pytest.skip(reason)
-    with secured(tmp_path) as server:
+    with tls_server(tmp_path) as server:
         client = stores(server.client_file, server.ca.trusted, form)
         got = shell(server.port, client)
     assert "data" in got
@@ -89,7 +89,7 @@ def test_stores_of_java_serve(tmp_path: Path) -> None:
     here = stores(ca.issue("server"), ca.trusted, "JKS")
     keys = {name.replace(".", "__"): value for name, value in here.items()}
     (tmp_path / "other").mkdir()
-    with secured(tmp_path / "other", **keys) as server:
+    with tls_server(tmp_path / "other", **keys) as server:
         server.ca = ca
         with server.client() as client:
             assert client.exists("/zookeeper")

@@ -15,8 +15,8 @@ from tests.compatibility.applications import stage
 from tests.compatibility.clients import builds
 from tests.compatibility.conformance.servers import SUPER_DIGEST
 from tests.harness import process_tree
-from tests.harness.ports import free_port
-from tests.harness.reference import Reference
+from tests.harness.apache import Reference
+from tests.harness.servers import free_port
 
 GO = "go-zookeeper"
 CLIENTS = [*(f"java-{version}" for version in builds.JAVA_CLIENTS), GO]

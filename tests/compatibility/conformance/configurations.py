@@ -25,7 +25,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
-from tests.harness import reference
+from tests.harness import apache
 from zkd.config import Config, Examination, Finding, examine, keys, properties
 from zkd.config.needs import NO_EFFECT
 from zkd.config.servers import Membership, PeerAddress, parse_membership
@@ -333,7 +333,7 @@ def _ask_apache(paths: Sequence[Path], folder: Path) -> dict[str, Outcome]:
     out, members, hosts = folder / "out", folder / "members", folder / "hosts"
     members.write_text("".join(f"{value.member}\n" for value in VALUES))
     hosts.write_text(_hosts(paths))
-    classpath = reference.chosen_classpath()
+    classpath = apache.chosen_classpath()
     command = [
         "java", "-XX:TieredStopAtLevel=1", "-Xshare:auto", f"-Djdk.net.hosts.file={hosts}",
         "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-Dlog4j2.level=OFF", "-cp", classpath,

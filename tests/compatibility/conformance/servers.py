@@ -10,10 +10,10 @@ import os
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 
-from tests.harness import apache, reference, servers
+from tests.harness import apache, servers
 from tests.harness.servers import Server
 
-REFERENCE = reference.Reference.kind
+REFERENCE = apache.Reference.kind
 """The kind that zkd is compared with by default."""
 SUPER_PASSWORD = "super:test"
 SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
@@ -39,13 +39,13 @@ class DebiansApache(apache.Apache):
     flags = ("-Xmx256m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=info")
 
 
-class NewerApache(reference.Reference):
+class NewerApache(apache.Reference):
     """Apache ZooKeeper 3.9.5, or the release whose jars APACHE_ZK_CLASSPATH names."""
 
     flags = (*DebiansApache.flags, *os.environ.get("APACHE_ZK_JVMFLAGS", "").split())
 
     def classpath(self) -> str:
-        return reference.chosen_classpath()
+        return apache.chosen_classpath()
 
 
 KINDS: dict[str, type[Server]] = {

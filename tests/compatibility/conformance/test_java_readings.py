@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import maven, reference
+from tests.harness import apache, maven
 from zkd.base import java_patterns
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import jaas
@@ -145,7 +145,7 @@ def java(tmp_path_factory: pytest.TempPathFactory) -> Answers:
     (folder / "questions").write_text("\n".join(lines))
     realm = {"java.security.krb5.realm": "HOME", "java.security.krb5.kdc": "localhost"}
     options = (f"-D{name}={value}" for name, value in (PROPERTIES | realm).items())
-    classpath = reference.JARS.compiled(Path(__file__).with_name("JavaReadings.java"))
+    classpath = apache.JARS.compiled(Path(__file__).with_name("JavaReadings.java"))
     files = folder / "questions", folder / "answers"
     maven.run("java", *maven.QUICK_JVM, *options, "-cp", classpath, "JavaReadings", *files)
     answers = (

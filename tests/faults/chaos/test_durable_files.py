@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
+from tests.harness.data_files import new_generation
 from tests.harness.disks import Disk
-from tests.harness.generations import new_generation
 from tests.harness.servers import Zkd
 from tests.harness.waiting import until
 from zkd import cli

@@ -24,9 +24,9 @@ from tests.faults.chaos.file_steps import END, FileSteps
 from tests.faults.chaos.harness import Bounds
 from tests.faults.chaos.load import Shape
 from tests.faults.chaos.test_chaos import ROUNDS, SEED, assert_kept, scenario
-from tests.harness import forking, moments, old_releases, wire
+from tests.harness import forking, moments, releases, wire
+from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.disks import Disk
-from tests.harness.mixed_ensemble import QUICK, MixedEnsemble
 from tests.harness.servers import ROOT, Server, Zkd
 from tests.harness.trees import furnish, read_tree
 from tests.harness.waiting import until, until_async
@@ -296,7 +296,7 @@ def test_import(disk: Disk) -> None:
 
 
 def test_migration_of_format_1(disk: Disk) -> None:
-    seen = old_releases.unpacked("killed", disk.directory / "data")
+    seen = releases.unpack_data("killed", disk.directory / "data")
     settings = {"maxSessionTimeout": "600000"}
     with server_on(disk, settings) as server, FileSteps(disk, SEED, ROUNDS) as steps:
         server.spawn(steps.environment)
@@ -305,7 +305,7 @@ def test_migration_of_format_1(disk: Disk) -> None:
         assert "storage.migrated old=1 new=2" in server.log.read_text()
         for _ in steps.losses():
             with recovered(server):
-                assert old_releases.tree_of(server) == old_releases.expected(seen)
+                assert releases.tree_of(server) == releases.expected(seen)
 
 
 # -- a member, step by step ------------------------------------------------------------------------
@@ -318,7 +318,7 @@ def test_member(folder: Path, way: str) -> None:
     if way == "reconfig":
         settings |= {"reconfigEnabled": "true", "skipACL": "yes"}
     kinds = "ZZZZ" if way == "reconfig" else "ZZZ"  # the observer never runs
-    members = MixedEnsemble(folder, kinds, observers=[4], settings=settings)
+    members = AsyncEnsemble(folder, kinds, observers=[4], settings=settings)
 
     async def work(disk: Disk) -> None:
         await members.start(2, 3)

@@ -18,7 +18,7 @@ from tests.faults.nemesis import results, safeguards
 from tests.faults.nemesis.kinds import KINDS, ON_DISKS
 from tests.faults.nemesis.plan import Plan, plan
 from tests.faults.nemesis.run import HEALS_WITHIN_S, Options, run
-from tests.harness import clocks, disks, network
+from tests.harness import disks, network, preloads
 from tests.harness.servers import ROOT
 
 RESULTS = "results.jsonl"
@@ -98,7 +98,7 @@ def main(
         except ValueError as error:
             raise click.UsageError(f"{out / RESULTS}: remove the damaged line: {error}") from None
         return
-    if reason := network.missing() or clocks.missing():
+    if reason := network.missing() or preloads.missing():
         raise click.UsageError(reason)
     if not set(without) >= ON_DISKS and (reason := disks.missing()):
         raise click.UsageError(f"{reason}; use --without {' --without '.join(sorted(ON_DISKS))}")

@@ -16,8 +16,7 @@ from pathlib import Path
 from tests.faults.nemesis.plan import Fault
 from tests.faults.nemesis.site import Site, last_release
 from tests.harness import process_tree, wire
-from tests.harness.ports import free_port
-from tests.harness.servers import ROOT, Zkd
+from tests.harness.servers import ROOT, Zkd, free_port
 from tests.harness.waiting import until_async
 from tests.harness.words import four_letters_async
 

@@ -19,7 +19,7 @@ from tests.faults.nemesis.faults import NotDone, Wrong
 from tests.faults.nemesis.plan import Fault
 from tests.faults.nemesis.site import SUPERUSER, Site
 from tests.harness import wire
-from tests.harness.old_releases import stored_tree
+from tests.harness.releases import stored_tree
 from tests.harness.trees import CONFIG, Tree
 
 SUBTREE = "/restored"

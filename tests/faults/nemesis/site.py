@@ -20,14 +20,14 @@ from pathlib import Path
 
 from tests.compatibility.contract.record import RELEASES
 from tests.faults.nemesis.topology import APACHE, PREVIOUS, ZKD, Layout, Topology
-from tests.harness import clocks, process_tree
+from tests.harness import preloads, process_tree
+from tests.harness.apache import Reference
+from tests.harness.async_ensemble import FLAGS, AsyncEnsemble
 from tests.harness.certificates import Authority
 from tests.harness.disks import Disk
 from tests.harness.maven import cached
-from tests.harness.mixed_ensemble import FLAGS, MixedEnsemble
 from tests.harness.network import Network
-from tests.harness.reference import Reference
-from tests.harness.release_sources import unpacked
+from tests.harness.releases import unpack_sources
 from tests.harness.servers import Server, Zkd
 from tests.harness.trees import READER
 from tests.harness.waiting import until_async
@@ -68,7 +68,7 @@ def last_release() -> Path:
     commit = list(RELEASES.values())[-1]
 
     def build(target: Path) -> None:
-        compileall.compile_dir(unpacked(commit, target / "sources"), quiet=1)
+        compileall.compile_dir(unpack_sources(commit, target / "sources"), quiet=1)
 
     return cached("release", f"{commit} {sys.version}".encode(), build) / "sources"
 
@@ -93,7 +93,7 @@ def _mode_settings(topology: Topology) -> dict[str, str]:
     return settings
 
 
-class Site(MixedEnsemble):
+class Site(AsyncEnsemble):
     """Use it inside `equipped`. Without `own_disks`, data directories are on the machine's disk.
     `checkout` has the sources of the members that do not run a release."""
 
@@ -107,7 +107,7 @@ class Site(MixedEnsemble):
         self.network = network
         self.checkout = checkout
         self.disks = {sid: Disk(self.volume(sid)) for sid in self.places if own_disks}
-        self.clocks: clocks.Clocks | None = None
+        self.clocks: preloads.Clocks | None = None
         self.tls: ssl.SSLContext | None = None
         """The context of clients, if they use TLS."""
         self.login = (READER[0].decode(), READER[1]) if topology.logins else None
@@ -125,7 +125,7 @@ class Site(MixedEnsemble):
         (self.folder / "log.yaml").write_text("level: debug\n")  # says why a connection was closed
         if self.topology.clocks:
             (self.folder / "clocks").mkdir()
-            self.clocks = clocks.Clocks(self.folder / "clocks", self.places)
+            self.clocks = preloads.Clocks(self.folder / "clocks", self.places)
         for sid, release in enumerate(self.topology.releases, 1):
             if release == PREVIOUS:
                 self.sources[sid] = last_release()

@@ -9,7 +9,7 @@ import pytest
 
 from tests.faults.nemesis.plan import plan
 from tests.faults.nemesis.run import Options, run
-from tests.harness import clocks, disks, network
+from tests.harness import disks, network, preloads
 from tests.harness.variants import slow
 
 SEEDS = (22, 100, slow(2), slow(18), slow(19))
@@ -24,7 +24,7 @@ PACE_S = 0.3
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_faults_break_no_promise(seed: int, tmp_path: Path) -> None:
-    if reason := network.missing() or disks.missing() or clocks.missing():
+    if reason := network.missing() or disks.missing() or preloads.missing():
         pytest.skip(reason)
     out = Path(os.environ.get("ZKD_KEEP", tmp_path))
     options = Options(out, heals_within_s=HEALS_WITHIN_S, pace_s=PACE_S, say=print)

@@ -21,7 +21,7 @@ from tests.faults.nemesis.lifetimes import Promises
 from tests.faults.nemesis.load import SHAPE, NemesisLoad
 from tests.faults.nemesis.records import Change
 from tests.harness import process_tree
-from tests.harness.mixed_ensemble import QUICK, MixedEnsemble
+from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.waiting import WITHIN_S, until_async
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.local.histories import backup_history
@@ -45,12 +45,12 @@ class Run:
         return max(op.zxid for op in self.history.ops)
 
 
-def _back_up(members: MixedEnsemble, to: Path) -> None:
+def _back_up(members: AsyncEnsemble, to: Path) -> None:
     arguments = ["backup", str(members.servers[3].config), "--to", str(to)]
     subprocess.run([sys.executable, "-m", "zkd", *arguments], check=True)
 
 
-async def _read_at_lagging_follower(members: MixedEnsemble) -> History:
+async def _read_at_lagging_follower(members: AsyncEnsemble) -> History:
     """A front-end answers reads from its own copy while its peer process is stopped."""
     history = History()
     leader = await members.leader()
@@ -70,7 +70,7 @@ async def _read_at_lagging_follower(members: MixedEnsemble) -> History:
 
 
 async def _play(folder: Path) -> Run:
-    members = MixedEnsemble(folder, "ZZZ", settings=QUICK)
+    members = AsyncEnsemble(folder, "ZZZ", settings=QUICK)
     history = History()
     shape = replace(SHAPE, clients=3, timeout_ms=TIMEOUT_MS, pace_s=0.03, crowd=3)
     load = NemesisLoad(

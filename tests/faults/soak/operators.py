@@ -11,7 +11,7 @@ from functools import partial
 from tests.faults.soak.load import TOP, context
 from tests.faults.soak.members import MB, MEMBERS
 from tests.faults.soak.tally import Tally
-from tests.harness.scrape import parsed
+from tests.harness.monitoring import parsed
 from tests.harness.secured import Secured
 from tests.harness.words import TIMES
 

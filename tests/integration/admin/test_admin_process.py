@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.monitoring import Scraped, exporting, parsed
 from tests.harness.plugins import PluginFolder
 from tests.harness.plugins import plugins as plugins
-from tests.harness.ports import free_port
 from tests.harness.process_tree import still
-from tests.harness.scrape import Scraped, exporting, parsed
+from tests.harness.servers import free_port
 from tests.harness.waiting import quickest, until
 from tests.harness.words import complete
 from zkd.server.admin.metrics import Starts

@@ -17,8 +17,8 @@ from kazoo.security import make_acl, make_digest_acl
 from tests.harness import admin, apache, words
 from tests.harness.admin import COMMANDS, ON, RECORDED, alike, all_answers, ask_all, port_of
 from tests.harness.certificates import Authority
-from tests.harness.ports import free_port
 from tests.harness.process_tree import still
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import complete
 from zkd.server.admin.web.commands import BY_NAME

@@ -13,7 +13,7 @@ from typing import Any
 from kazoo.security import make_digest_acl
 
 from tests.harness.admin import ON, ask, port_of
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.testing import ensemble, server
 from zkd.testing.throwaway import Server

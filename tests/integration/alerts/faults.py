@@ -23,12 +23,11 @@ import apsw
 
 from tests.harness import wire
 from tests.harness.certificates import Authority
-from tests.harness.control_group import Group
+from tests.harness.disks import fill
 from tests.harness.ensemble import Ensemble, go_back
-from tests.harness.plugin_packages import installed
-from tests.harness.ports import free_port
-from tests.harness.process_tree import still
-from tests.harness.small_disk import fill
+from tests.harness.plugins import installed
+from tests.harness.process_tree import Group, still
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.alerts.lab import PATIENT, Lab
 from tests.integration.commands.test_operator_commands import preset

@@ -14,10 +14,10 @@ from pathlib import Path
 from unittest import mock
 
 from tests.harness import monitoring, wire
+from tests.harness.disks import mounted
 from tests.harness.ensemble import Ensemble, member
-from tests.harness.ports import free_port
-from tests.harness.scrape import Scraped, exporting
-from tests.harness.small_disk import mounted
+from tests.harness.monitoring import Scraped, exporting
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.testing.throwaway import Server
 

@@ -19,8 +19,7 @@ import pytest
 
 from tests.compatibility.conformance.servers import KINDS, missing
 from tests.harness import wire
-from tests.harness.ports import free_port
-from tests.harness.servers import Server, Zkd
+from tests.harness.servers import Server, Zkd, free_port
 from tests.harness.trees import READER_ID, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd

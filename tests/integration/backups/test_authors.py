@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 from tests.harness import wire
-from tests.harness.admin import ON, port_of
+from tests.harness.admin import ON, Api, port_of
 from tests.harness.authors import (
     create,
     log_in,
@@ -19,7 +19,6 @@ from tests.harness.authors import (
     wait_until_shown,
     wait_until_stored,
 )
-from tests.harness.console_api import Api
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 

@@ -18,10 +18,10 @@ from typing import Any
 
 import pytest
 
-from tests.harness.ports import free_port
+from tests.harness.disks import fill, mounted
+from tests.harness.monitoring import Scraped, exporting
 from tests.harness.process_tree import lives
-from tests.harness.scrape import Scraped, exporting
-from tests.harness.small_disk import fill, mounted
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import testing

@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.testing import Server

@@ -16,8 +16,8 @@ from kazoo.client import KazooClient
 
 from tests.harness import apache, wire
 from tests.harness.admin import ON, Answer, Logging, ask_all, port_of
+from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.ensemble import Ensemble
-from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.trees import CONFIG, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
 from zkd.base.jute.protocol import Err, Op

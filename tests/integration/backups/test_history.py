@@ -11,9 +11,9 @@ import pytest
 
 import zkd.testing
 from tests.harness import wire
-from tests.harness.ports import free_port
+from tests.harness.monitoring import Scraped, exporting
 from tests.harness.process_tree import still
-from tests.harness.scrape import Scraped, exporting
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.testing import Server
 

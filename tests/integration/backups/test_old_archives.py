@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.old_releases import expected, stored_tree, tree_of, unpacked
+from tests.harness.releases import expected, stored_tree, tree_of, unpack_data
 from tests.harness.wire import Client
 from zkd import cli, testing
 from zkd.storage import identity
@@ -22,11 +22,11 @@ KINDS = ["standalone", "member"]
 
 
 class Recorded:
-    """One unpacked archive."""
+    """One unpack_data archive."""
 
     def __init__(self, kind: str, directory: Path) -> None:
         self.data, self.backup = directory / "old", directory / "backup"
-        self.seen = unpacked(f"b080f3f/{kind}", self.data)
+        self.seen = unpack_data(f"b080f3f/{kind}", self.data)
         self.moments: dict[str, Any] = self.seen["moments"]
         self._kind, self._directory = kind, directory
 

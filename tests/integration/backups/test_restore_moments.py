@@ -17,7 +17,7 @@ import pytest
 from kazoo.security import make_digest_acl
 
 import zkd.testing
-from tests.harness import small_disk
+from tests.harness import disks
 from tests.harness.moments import OTHER, Load, content, served
 from tests.harness.waiting import until
 from zkd.ops.archive.history import time_text
@@ -339,8 +339,8 @@ def test_no_space_for_the_temporary_tree(
     server, load = written
     small = tmp_path / "small"
     small.mkdir()
-    with small_disk.mounted(small, 1):
-        ballast = small_disk.fill(small)
+    with disks.mounted(small, 1):
+        ballast = disks.fill(small)
         os.truncate(ballast, ballast.stat().st_size - (16 << 10))
         monkeypatch.setattr("tempfile.tempdir", str(small))
         target = "--data", tmp_path / "data", "--to-zxid", max(load.done)

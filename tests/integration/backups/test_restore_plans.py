@@ -14,8 +14,7 @@ import pytest
 from kazoo.security import make_acl, make_digest_acl
 
 import zkd.testing
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, port_of
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.storage.database import PAGE_BYTES

@@ -22,7 +22,7 @@ from pathlib import Path
 import pytest
 
 import zkd.testing
-from tests.harness.small_disk import fill, mounted
+from tests.harness.disks import fill, mounted
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli

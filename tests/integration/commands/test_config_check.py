@@ -10,8 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.ports import free_port
-from tests.harness.servers import ServerFailed, Zkd
+from tests.harness.servers import ServerFailed, Zkd, free_port
 from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from zkd import cli

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.ports import free_port
 from tests.harness.process_tree import die_with_parent
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 

@@ -21,12 +21,11 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, port_of
+from tests.harness.commands import on_terminal
+from tests.harness.disks import fill, mounted
 from tests.harness.process_tree import still
 from tests.harness.servers import Zkd
-from tests.harness.small_disk import fill, mounted
-from tests.harness.terminal import on_terminal
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import testing

@@ -15,8 +15,7 @@ import pytest
 
 from tests.harness import process_tree, wire
 from tests.harness.apache import Apache
-from tests.harness.ports import free_port
-from tests.harness.servers import Server, Zkd
+from tests.harness.servers import Server, Zkd, free_port
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import mode, role

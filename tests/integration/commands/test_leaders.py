@@ -7,8 +7,7 @@ import json
 import pytest
 from kazoo.security import make_digest_acl
 
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, port_of
 from tests.harness.leaders import LEADERS, plant, recorded
 from tests.harness.waiting import until
 from zkd import testing

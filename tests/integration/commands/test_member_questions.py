@@ -15,7 +15,7 @@ from kazoo.exceptions import InvalidACLError
 from kazoo.security import make_acl
 
 from tests.harness import admin
-from tests.harness.console_api import Api
+from tests.harness.admin import Api
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
 from tests.harness.waiting import WITHIN_S, until

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import zkd.testing
-from tests.harness.ports import free_port
-from tests.harness.terminal import on_terminal
+from tests.harness.commands import on_terminal
+from tests.harness.servers import free_port
 from tests.harness.words import again
 from tests.integration.conftest import RunZkd
 from zkd import cli

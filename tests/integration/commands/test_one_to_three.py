@@ -14,7 +14,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.harness.ensemble import lines
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import mode
 from tests.integration.conftest import RunZkd

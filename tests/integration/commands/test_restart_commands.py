@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.unit.cli.test_status import NOT_ALLOWED, SRVR, answering
 from zkd.ops.client.access import Access

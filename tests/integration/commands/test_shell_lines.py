@@ -19,7 +19,7 @@ from prompt_toolkit.document import Document
 from tests.harness import apache
 from tests.harness.apache import Apache
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.integration.commands.shells import WITHIN_S, Target
 from tests.integration.commands.shells import root as root
 from tests.integration.commands.shells import run as run

@@ -9,8 +9,8 @@ import pytest
 
 from tests.harness.apache import Apache
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
-from tests.harness.ports import free_port
-from tests.harness.tls_server import secured
+from tests.harness.secured import tls_server
+from tests.harness.servers import free_port
 from tests.harness.words import again
 from tests.integration.conftest import RunZkd
 from zkd import cli
@@ -60,7 +60,7 @@ def test_a_server_that_speaks_tls_alone_is_asked_by_tls(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """conf/secure.cfg has no other port: it looked as if it served nobody."""
-    with secured(tmp_path) as one:
+    with tls_server(tmp_path) as one:
         files = ["--ca", str(one.ca.trusted), "--cert", str(one.client_file)]
         assert cli.main(["status", "-s", one.hosts, "--json", *files]) == 0
         assert json.loads(capsys.readouterr().out)["servers"][0]["mode"] == "standalone"

@@ -12,8 +12,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, port_of
 from tests.integration.conftest import RunZkd
 from zkd.ops.client.subtree import counters, exporting, importing, lines
 from zkd.ops.client.target import Target

@@ -27,7 +27,7 @@ from playwright.sync_api import Browser
 from tests.harness.admin import ON, port_of
 from tests.harness.ensemble import Ensemble, lines, member
 from tests.harness.passes import Passes
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.integration.console.browser import Tab, chromium
 from tests.integration.console.shop import CONFIG, Shop
 from zkd import testing

@@ -22,10 +22,9 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 from playwright.sync_api import Browser, expect
 
-from tests.harness.admin import ON, ask, port_of
-from tests.harness.console_api import Api
-from tests.harness.ports import free_port
+from tests.harness.admin import ON, Api, ask, port_of
 from tests.harness.process_tree import still
+from tests.harness.servers import free_port
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.integration.console import libraries

@@ -16,9 +16,8 @@ from kazoo.protocol.states import KazooState
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 from openapi_spec_validator import validate
 
-from tests.harness.admin import ON, ask, port_of
-from tests.harness.console_api import Api
-from tests.harness.kazoo_states import later_states
+from tests.harness.admin import ON, Api, ask, port_of
+from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from zkd.config.gate import CONSOLE_WRITES, Need
 from zkd.config.servers import parse_membership

@@ -13,8 +13,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, port_of
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.config.gate import UNKNOWN

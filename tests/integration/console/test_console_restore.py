@@ -12,8 +12,7 @@ from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl, make_digest_acl_credential
 
 from tests.harness import wire
-from tests.harness.admin import ON, Answer, port_of
-from tests.harness.console_api import Api, interrupted
+from tests.harness.admin import ON, Answer, Api, interrupted, port_of
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.ops.client.target import Target

@@ -10,8 +10,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import ACL, make_acl, make_digest_acl, make_digest_acl_credential
 
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, port_of
 from tests.harness.waiting import until
 from zkd.server.admin.console import homes
 from zkd.storage.treefile.reader import open_tree

@@ -12,8 +12,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
-from tests.harness.admin import ON, Answer, port_of
-from tests.harness.console_api import Api, interrupted
+from tests.harness.admin import ON, Answer, Api, interrupted, port_of
 from tests.harness.passes import Passes
 from tests.harness.waiting import until
 from zkd.ops.client.subtree.writing import BATCH

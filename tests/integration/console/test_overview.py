@@ -15,11 +15,10 @@ import pytest
 from kazoo.security import make_digest_acl_credential
 from playwright.sync_api import Browser, Locator, expect
 
-from tests.harness.admin import ON, port_of
+from tests.harness.admin import ON, Api, port_of
 from tests.harness.certificates import Authority
-from tests.harness.console_api import Api
 from tests.harness.ensemble import Ensemble
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing

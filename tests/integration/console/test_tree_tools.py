@@ -11,8 +11,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 from playwright.sync_api import Locator, expect
 
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, port_of
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing

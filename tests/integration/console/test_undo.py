@@ -13,8 +13,7 @@ from kazoo.client import KazooClient
 from kazoo.security import ACL, OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 from playwright.sync_api import Browser, Locator, expect
 
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, port_of
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
 

@@ -19,8 +19,7 @@ from kazoo.security import make_digest_acl_credential
 from playwright.sync_api import Browser, expect
 
 from tests.harness import wire
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, port_of
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium

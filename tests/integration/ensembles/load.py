@@ -25,7 +25,7 @@ from tests.faults.chaos.client import Client, is_lost
 from tests.faults.chaos.harness import Outcome
 from tests.faults.chaos.history import History, Mark, Note
 from tests.faults.chaos.load import SETUP_CLIENT, Load, Shape
-from tests.harness.mixed_ensemble import MixedEnsemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.integration.ensembles.judge import judge
 
 SERVED_WITHIN_S = 40.0
@@ -110,7 +110,7 @@ class EnsembleLoad(Load):
 
 @contextlib.asynccontextmanager
 async def clients(
-    members: MixedEnsemble,
+    members: AsyncEnsemble,
     *,
     seed: int = 1,
     shape: Shape = SHAPE,

@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from tests.harness import apache
-from tests.harness.mixed_ensemble import APACHE, ZKD, MixedEnsemble
+from tests.harness.async_ensemble import APACHE, ZKD, AsyncEnsemble
 from tests.harness.trees import Tree, differences, tree_of
 from tests.harness.wire import ServerSilent
 from zkd.cli.leader import leader
@@ -47,7 +47,7 @@ def need(kinds: str) -> None:
         pytest.skip(reason)
 
 
-async def same_trees(members: MixedEnsemble, *sids: int) -> Tree:
+async def same_trees(members: AsyncEnsemble, *sids: int) -> Tree:
     """All these members (default: all) have the same tree, node by node, Stat by Stat; that tree.
 
     The load must have come to rest, its sessions still alive. Trees that are not alike are read
@@ -75,7 +75,7 @@ def _comparable(kinds: Mapping[int, str], leader: int, sids: Sequence[int]) -> l
     return chosen
 
 
-async def _read_alike(members: MixedEnsemble, *sids: int) -> Tree:
+async def _read_alike(members: AsyncEnsemble, *sids: int) -> Tree:
     read = await asyncio.gather(*(tree_of(members.address(sid)) for sid in sids))
     for sid, tree in zip(sids, read, strict=True):
         found = differences(read[0], tree)
@@ -94,14 +94,14 @@ async def quickest(
     return least
 
 
-async def move(members: MixedEnsemble, to: int, *, asked: int) -> Result:
+async def move(members: AsyncEnsemble, to: int, *, asked: int) -> Result:
     """`zkd leader move`, beside the server `asked`."""
     config = str(members.member_folder(asked) / "zoo.cfg")
     told = ["move", str(to), config, "--json"]
     return await asyncio.to_thread(CliRunner().invoke, leader, told)
 
 
-async def moved(members: MixedEnsemble, to: int, *, asked: int) -> Result:
+async def moved(members: AsyncEnsemble, to: int, *, asked: int) -> Result:
     """As `move`; a server that is too slow to answer the leader at once is asked again."""
     end = time.monotonic() + WITHIN_S
     while True:
@@ -121,7 +121,7 @@ class Rejoin:
     Made before the learner starts; it looks at what is logged from then on.
     """
 
-    def __init__(self, members: MixedEnsemble, learner: int) -> None:
+    def __init__(self, members: AsyncEnsemble, learner: int) -> None:
         self.members = members
         self.learner = learner
         self._from = members.log_end(learner)

@@ -14,6 +14,7 @@ from kazoo.client import KazooClient
 
 from tests.compatibility.contract import record
 from tests.harness import wire
+from tests.harness.async_ensemble import QUICK, AsyncEnsemble, ensemble
 from tests.harness.authors import (
     create,
     log_in,
@@ -24,9 +25,8 @@ from tests.harness.authors import (
     wait_until_stored,
 )
 from tests.harness.ensemble import Ensemble
-from tests.harness.mixed_ensemble import QUICK, MixedEnsemble, ensemble
 from tests.harness.process_tree import still
-from tests.harness.release_sources import unpacked
+from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
 from tests.integration.ensembles.test_rolling_upgrade import pytestmark
 from zkd import cli
@@ -41,7 +41,7 @@ from zkd.storage.txnlog.log import MAX_ZXID
 __all__ = ["pytestmark"]
 
 
-def run(kinds: str, work: Callable[[MixedEnsemble], Awaitable[None]], *observers, **more) -> None:
+def run(kinds: str, work: Callable[[AsyncEnsemble], Awaitable[None]], *observers, **more) -> None:
     async def main() -> None:
         async with ensemble(kinds, observers=observers, settings=QUICK | more) as members:
             await work(members)
@@ -49,7 +49,7 @@ def run(kinds: str, work: Callable[[MixedEnsemble], Awaitable[None]], *observers
     asyncio.run(main())
 
 
-def data(members: MixedEnsemble, sid: int) -> Path:
+def data(members: AsyncEnsemble, sid: int) -> Path:
     return members.member_folder(sid) / "data"
 
 
@@ -57,11 +57,11 @@ def filed(history: Path) -> list:
     return segment_files(FolderStore(history), [(0, MAX_ZXID)])
 
 
-def connect(members: MixedEnsemble, sid: int) -> wire.Client:
+def connect(members: AsyncEnsemble, sid: int) -> wire.Client:
     return wire.Client(members.address(sid)[1], source=f"127.0.1.{sid}")
 
 
-def write(members: MixedEnsemble, sid: int, path: str) -> dict:
+def write(members: AsyncEnsemble, sid: int, path: str) -> dict:
     """Create a znode through a member, and return its path with its author."""
     with connect(members, sid) as client:
         create(client, path)
@@ -102,7 +102,7 @@ def test_a_session_that_moves_to_apache_zookeeper_does_not_keep_its_address():
 
 
 def test_an_upgrade_brings_the_old_authors_and_a_rollback_keeps_them(tmp_path):
-    old = unpacked(record.RELEASES["0.8.0"], tmp_path / "old")
+    old = unpack_sources(record.RELEASES["0.8.0"], tmp_path / "old")
 
     async def work(members):
         members.sources = dict.fromkeys(members.places, old)

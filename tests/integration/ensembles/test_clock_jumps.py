@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.clocks import DAY_S, Clocks, missing
-from tests.harness.mixed_ensemble import ensemble
+from tests.harness.async_ensemble import ensemble
+from tests.harness.preloads import DAY_S, Clocks, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
 

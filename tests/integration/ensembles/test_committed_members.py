@@ -11,10 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.mixed_ensemble import QUICK, MixedEnsemble
+from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.network import Hosts, Network
-from tests.harness.ports import free_port
-from tests.harness.servers import ROOT, Server, folder_for
+from tests.harness.servers import ROOT, Server, folder_for, free_port
 from tests.harness.trees import CONFIG
 
 pytestmark = pytest.mark.slow
@@ -24,7 +23,7 @@ RELEASE = "b080f3f"
 BAD_ARGUMENTS = -8
 
 
-class Templated(MixedEnsemble):
+class Templated(AsyncEnsemble):
     """Each start writes zoo.cfg again, with the `first` members and the server itself."""
 
     first = 3

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import reference, wire
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
+from tests.harness import apache, wire
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.curators import Curators, curators, install
 
@@ -39,22 +39,22 @@ LATCHES = {
 }
 
 
-def cut_off(network: Network, _: MixedEnsemble, sid: int) -> None:
+def cut_off(network: Network, _: AsyncEnsemble, sid: int) -> None:
     network.part([sid])
 
 
-def reject(network: Network, _: MixedEnsemble, sid: int) -> None:
+def reject(network: Network, _: AsyncEnsemble, sid: int) -> None:
     for other in set(network.sids) - {sid}:
         network.sever(sid, other)
 
 
-def cut_off_then_hide(network: Network, _: MixedEnsemble, sid: int) -> None:
+def cut_off_then_hide(network: Network, _: AsyncEnsemble, sid: int) -> None:
     network.part([sid])
     time.sleep(3.5)
     network.hide(sid)
 
 
-def reset_then_freeze(network: Network, members: MixedEnsemble, sid: int) -> None:
+def reset_then_freeze(network: Network, members: AsyncEnsemble, sid: int) -> None:
     network.part([sid])
     network.reset(sid)
     for other in set(network.sids) - {sid}:
@@ -65,7 +65,7 @@ def reset_then_freeze(network: Network, members: MixedEnsemble, sid: int) -> Non
 
 @dataclass(frozen=True)
 class Scene:
-    fault: Callable[[Network, MixedEnsemble, int], None]
+    fault: Callable[[Network, AsyncEnsemble, int], None]
     member: int
     ticks: dict[str, str]
 
@@ -93,7 +93,7 @@ class Change:
         return self.taken_s - self.resigned_s
 
 
-def contend(clients: Curators, members: MixedEnsemble, sid: int) -> None:
+def contend(clients: Curators, members: AsyncEnsemble, sid: int) -> None:
     """Start the holders on a member, and a rival behind each holder."""
     for path, (timeout_s, _) in LATCHES.items():
         clients.connect(path, members.address(sid), timeout_s)
@@ -138,7 +138,7 @@ def play(scene: Scene, kinds: str, directory: Path) -> list[Change]:
     async def whole(network: Network) -> list[Change]:
         settings = scene.ticks | {"maxSessionTimeout": "40000", "maxClientCnxns": "0"}
         async with ensemble(kinds, settings=settings, hosts=network) as members:
-            members.apache = reference.Reference
+            members.apache = apache.Reference
             await members.start_led_by(LEADER)
             with curators(directory) as clients:
                 contend(clients, members, scene.member)
@@ -169,7 +169,7 @@ def test_a_latch_never_has_two_leaders(name: str, tmp_path: Path) -> None:
     if reason := missing():
         pytest.skip(reason)
     install()
-    reference.JARS.directory()  # a namespace has no route to Maven Central
+    apache.JARS.directory()  # a namespace has no route to Maven Central
     of_zkd = play(SCENES[name], "ZZZ", tmp_path)
     print(figures("zkd", of_zkd))
     print(figures("Apache ZooKeeper", play(SCENES[name], "AAA", tmp_path)))

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.curators import Curators, curators, install
 
@@ -36,7 +36,7 @@ CLIENTS = {
 RETRIES = dict.fromkeys(CLIENTS, 3) | {"stubborn": 1000}
 
 
-def at_home(members: MixedEnsemble, op: int, body: bytes) -> None:
+def at_home(members: AsyncEnsemble, op: int, body: bytes) -> None:
     host, port = members.address(LEADER)
     with wire.Client(port, 30.0, host) as client:
         client.ask(op, body)
@@ -67,7 +67,7 @@ def longest_pause_s(clients: Curators, name: str, since_s: float) -> float:
     return max(later - earlier for earlier, later in pairwise(times))
 
 
-def through_a_cut(clients: Curators, members: MixedEnsemble, network: Network) -> None:
+def through_a_cut(clients: Curators, members: AsyncEnsemble, network: Network) -> None:
     for path in ("/owner", "/written"):
         at_home(members, wire.CREATE, wire.create(path, b"old", wire.OPEN, 0))
     for name, steps in CLIENTS.items():

@@ -16,7 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.harness import wire
-from tests.harness.mixed_ensemble import APACHE, MixedEnsemble, ensemble
+from tests.harness.async_ensemble import APACHE, AsyncEnsemble, ensemble
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.scenes import cases, need, same_trees
 from zkd.cli.doctor import doctor
@@ -26,7 +26,7 @@ from zkd.storage.treefile.reader import open_tree
 WITHIN_S = 60.0
 
 
-async def flushed(members: MixedEnsemble, *sids: int, path: str) -> None:
+async def flushed(members: AsyncEnsemble, *sids: int, path: str) -> None:
     """Wait until the trees of these members on the disk have a znode, not their logs alone: a
     server that is stopped may have no time for that."""
     end = time.monotonic() + WITHIN_S
@@ -54,7 +54,7 @@ def spoil(data: Path, path: str, value: bytes) -> None:
     db.close()
 
 
-def write(members: MixedEnsemble, sid: int, *paths: str, create: bool = False) -> None:
+def write(members: AsyncEnsemble, sid: int, *paths: str, create: bool = False) -> None:
     host, port = members.address(sid)
     client = wire.Client(port, 20.0, host)
     try:
@@ -68,7 +68,7 @@ def write(members: MixedEnsemble, sid: int, *paths: str, create: bool = False) -
         client.drop()
 
 
-async def logged(members: MixedEnsemble, sid: int, text: str) -> None:
+async def logged(members: AsyncEnsemble, sid: int, text: str) -> None:
     """Wait until a member has logged this."""
     await until_async(
         lambda: text in members.log_from(sid),
@@ -76,7 +76,7 @@ async def logged(members: MixedEnsemble, sid: int, text: str) -> None:
     )
 
 
-def compared(members: MixedEnsemble, *options: str) -> tuple[int, str]:
+def compared(members: AsyncEnsemble, *options: str) -> tuple[int, str]:
     """Exit status and output of `zkd doctor digest`; asked again while it is 2 with all members
     there: one was late with its answer."""
     servers = ",".join(f"{host}:{port}" for host, port in members.addresses())
@@ -88,7 +88,7 @@ def compared(members: MixedEnsemble, *options: str) -> tuple[int, str]:
             return done.exit_code, done.output
 
 
-async def healed(members: MixedEnsemble, sid: int, before: dict[int, int]) -> None:
+async def healed(members: AsyncEnsemble, sid: int, before: dict[int, int]) -> None:
     """It says what was wrong, keeps that, and has the others' tree from a snapshot. `before`: where
     the logs of those ended that need none."""
     await logged(members, sid, "member.diverged ")

@@ -12,7 +12,7 @@ from types import MappingProxyType
 import pytest
 
 from tests.harness import wire
-from tests.harness.mixed_ensemble import MixedEnsemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.servers import folder_for
 from tests.harness.trees import CONFIG
 from tests.integration.ensembles.load import clients
@@ -22,7 +22,7 @@ VERSION = 0x100000000
 _MZXID_AT = 8
 
 
-class Dynamic(MixedEnsemble):
+class Dynamic(AsyncEnsemble):
     """All members read one file, whose name tells its version; it names their client ports too."""
 
     version: int | None = VERSION

@@ -11,7 +11,7 @@ import re
 import pytest
 
 from tests.harness import wire
-from tests.harness.mixed_ensemble import ensemble
+from tests.harness.async_ensemble import ensemble
 from tests.harness.servers import Server, Zkd, folder_for, running
 from tests.harness.variants import slow
 from tests.harness.waiting import until

@@ -8,14 +8,14 @@ import statistics
 
 import pytest
 
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.ensemble import Ensemble
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
 from tests.harness.waiting import until
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import cases, move, moved, need, quickest, same_trees
 
 
-async def stop_leader(members: MixedEnsemble, load: EnsembleLoad, sid: int) -> bool:
+async def stop_leader(members: AsyncEnsemble, load: EnsembleLoad, sid: int) -> bool:
     """Stop this leader and start it again; whether another one took over without an election. (It
     asks the others first, and gives them half a second.)"""
     load.note(f"stop the leader, {sid}")

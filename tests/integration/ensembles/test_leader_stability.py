@@ -13,7 +13,7 @@ import pytest
 from tests.faults.chaos.client import Client
 from tests.faults.chaos.history import History
 from tests.harness import wire
-from tests.harness.mixed_ensemble import QUICK, MixedEnsemble, ensemble
+from tests.harness.async_ensemble import QUICK, AsyncEnsemble, ensemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import DIFF, Rejoin, cases, need, quickest, same_trees
@@ -31,7 +31,7 @@ def network() -> Iterator[Network]:
         yield network
 
 
-async def epoch(members: MixedEnsemble, sid: int) -> int:
+async def epoch(members: AsyncEnsemble, sid: int) -> int:
     return await members.zxid(sid) >> 32
 
 
@@ -215,7 +215,7 @@ def test_a_leader_that_is_cut_off_answers_no_sync(network: Network, kinds: str) 
         asyncio.run(work())
 
 
-def see_syncs(members: MixedEnsemble) -> None:
+def see_syncs(members: AsyncEnsemble) -> None:
     """What was written at member 2 can be read at each member after a sync there."""
     host, port = members.address(2)
     with wire.Client(port, 10.0, host) as writer:
@@ -245,8 +245,8 @@ def test_a_sync_is_answered_on_every_member(kinds: str) -> None:
     asyncio.run(work())
 
 
-def _pair(folder: Path, oracle: Path) -> MixedEnsemble:
-    return MixedEnsemble(folder, "ZZ", settings=QUICK | {"oraclePath": str(oracle)})
+def _pair(folder: Path, oracle: Path) -> AsyncEnsemble:
+    return AsyncEnsemble(folder, "ZZ", settings=QUICK | {"oraclePath": str(oracle)})
 
 
 def test_one_of_two_goes_on_when_the_oracle_says_so(tmp_path: Path) -> None:

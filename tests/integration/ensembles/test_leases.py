@@ -12,12 +12,12 @@ import time
 
 import pytest
 
-from tests.harness import mixed_ensemble, network, wire
+from tests.harness import async_ensemble, network, wire
 from tests.harness.admin import ask_all, port_of
-from tests.harness.ports import free_port
+from tests.harness.ensemble import wired
 from tests.harness.process_tree import still
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
-from tests.harness.wired import wired
 from tests.harness.words import metric, mode
 from tests.integration.ensembles.scenes import cases, need
 from zkd.base.jute.protocol import Err
@@ -101,7 +101,7 @@ def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
     sid = kinds.rindex("Z") + 1
     settings = {"syncLimit": "12"} | ({"observerMasterPort": "2191"} if master else {})
 
-    def see(members: mixed_ensemble.MixedEnsemble, net: network.Network) -> None:
+    def see(members: async_ensemble.AsyncEnsemble, net: network.Network) -> None:
         host, port = members.address(sid)
         with members.awake():
             holder = Holder(port, 3000, host)
@@ -115,7 +115,7 @@ def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
 
     async def work(net: network.Network) -> None:
         observers = [4] if len(kinds) == 4 else []
-        made = mixed_ensemble.ensemble(kinds, observers=observers, settings=settings, hosts=net)
+        made = async_ensemble.ensemble(kinds, observers=observers, settings=settings, hosts=net)
         async with made as members:
             await members.start_led_by(3)
             await asyncio.to_thread(see, members, net)

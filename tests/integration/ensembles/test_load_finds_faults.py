@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from tests.faults.chaos.load import Shape
-from tests.harness.mixed_ensemble import MixedEnsemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.trees import differences, furnish, tree_of
 from tests.integration.ensembles.load import clients
 
 
-class Strangers(MixedEnsemble):
+class Strangers(AsyncEnsemble):
     """Servers that know nothing of each other."""
 
     def membership(self) -> dict[str, str]:

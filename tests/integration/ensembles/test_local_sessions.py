@@ -7,27 +7,27 @@ import asyncio
 import pytest
 
 from tests.harness import wire
-from tests.harness.mixed_ensemble import APACHE, MixedEnsemble, ensemble
+from tests.harness.async_ensemble import APACHE, AsyncEnsemble, ensemble
 from tests.harness.wire import OPEN
 from tests.integration.ensembles.scenes import cases, need
 from zkd.base.jute.protocol import Err
 
 
-def connect(members: MixedEnsemble, sid: int, had: wire.Connected | None = None) -> wire.Client:
+def connect(members: AsyncEnsemble, sid: int, had: wire.Connected | None = None) -> wire.Client:
     host, port = members.address(sid)
     if had is None:
         return wire.Client(port, 10.0, host)
     return wire.Client(port, 10.0, host, session=had.session, password=had.password)
 
 
-def session_at(members: MixedEnsemble, sid: int, had: wire.Connected) -> int:
+def session_at(members: AsyncEnsemble, sid: int, had: wire.Connected) -> int:
     """What its client is given there; 0: none."""
     client = connect(members, sid, had)
     client.drop()
     return client.session.session
 
 
-def see(members: MixedEnsemble, sid: int, upgrading: bool) -> None:
+def see(members: AsyncEnsemble, sid: int, upgrading: bool) -> None:
     client, other = connect(members, sid), sid % 3 + 1
     session = client.session
     assert session.session >> 56 == sid

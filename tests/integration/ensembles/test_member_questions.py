@@ -7,9 +7,9 @@ import json
 from pathlib import Path
 
 from tests.compatibility.contract import record
+from tests.harness.async_ensemble import ensemble
 from tests.harness.ensemble import Ensemble, copy_data
-from tests.harness.mixed_ensemble import ensemble
-from tests.harness.release_sources import unpacked
+from tests.harness.releases import unpack_sources
 from tests.harness.secured import secured, zkd
 from tests.harness.waiting import WITHIN_S, until
 from tests.integration.ensembles.scenes import need
@@ -60,7 +60,7 @@ def test_a_server_of_another_ensemble_gets_and_gives_no_answer() -> None:
 
 def test_apache_and_older_members_are_named_and_left_alone(tmp_path: Path) -> None:
     need("ZZA")
-    sources = unpacked(record.RELEASES["0.8.0"], tmp_path / "old")
+    sources = unpack_sources(record.RELEASES["0.8.0"], tmp_path / "old")
 
     async def work() -> None:
         async with ensemble("ZZA") as members:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.harness.ensemble import Ensemble, Writer, member
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import mode
 

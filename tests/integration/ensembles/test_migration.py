@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.trees import furnish, tree_of
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import below, cases, need, same_trees
@@ -16,7 +16,7 @@ from tests.integration.ensembles.scenes import below, cases, need, same_trees
 TOP = "/furnished"
 
 
-async def move_to(members: MixedEnsemble, load: EnsembleLoad, kinds: str, *, keep: bool) -> None:
+async def move_to(members: AsyncEnsemble, load: EnsembleLoad, kinds: str, *, keep: bool) -> None:
     """Followers first, the leader last: clients see one election."""
     leader = await members.leader()
     for sid in sorted(members.places, key=lambda sid: (sid == leader, sid)):

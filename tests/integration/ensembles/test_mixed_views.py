@@ -10,10 +10,9 @@ from pathlib import Path
 
 from tests.compatibility.contract import record
 from tests.harness import wire
-from tests.harness.admin import port_of
-from tests.harness.console_api import Api
-from tests.harness.mixed_ensemble import QUICK, MixedEnsemble, ensemble
-from tests.harness.release_sources import unpacked
+from tests.harness.admin import Api, port_of
+from tests.harness.async_ensemble import QUICK, AsyncEnsemble, ensemble
+from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
 from tests.integration.ensembles.scenes import need
 from tests.integration.ensembles.test_rolling_upgrade import pytestmark
@@ -31,7 +30,7 @@ SILENT = {3: "older", 4: "apache"}
 EPHEMERAL_SEQUENTIAL = 3
 
 
-def check_commands(members: MixedEnsemble) -> None:
+def check_commands(members: AsyncEnsemble) -> None:
     def shows(sid: int, words: list[str], *wanted: str) -> str:
         data, said = members.member_folder(sid) / "data", [""]
 
@@ -95,9 +94,9 @@ def check_console(api: Api, clients: dict[int, wire.Client]) -> None:
 
 def test_every_view_names_the_members_that_cannot_answer(tmp_path: Path) -> None:
     need("ZZZA")
-    old = unpacked(record.RELEASES["0.8.0"], tmp_path / "old")
+    old = unpack_sources(record.RELEASES["0.8.0"], tmp_path / "old")
 
-    def look(members: MixedEnsemble) -> None:
+    def look(members: AsyncEnsemble) -> None:
         clients = {
             sid: wire.Client(members.address(sid)[1], source=f"127.0.1.{sid}")
             for sid in members.places

@@ -12,7 +12,7 @@ import pytest
 
 from tests.faults.chaos.client import Client
 from tests.faults.chaos.history import History
-from tests.harness.mixed_ensemble import QUICK, SYNC_LIMIT_S, MixedEnsemble, ensemble
+from tests.harness.async_ensemble import QUICK, SYNC_LIMIT_S, AsyncEnsemble, ensemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import cases, need, quickest, same_trees
@@ -24,7 +24,7 @@ KINDS = ("AAA", *MIXED, "ZZZ")
 SETTLED_MS = 30_000
 
 
-def run(network: Network, kinds: str, work: Callable[[MixedEnsemble], Awaitable[None]]) -> None:
+def run(network: Network, kinds: str, work: Callable[[AsyncEnsemble], Awaitable[None]]) -> None:
     """Three members on the network, 3 leading; `work` is where their clients are."""
     need(kinds)
 
@@ -37,7 +37,7 @@ def run(network: Network, kinds: str, work: Callable[[MixedEnsemble], Awaitable[
         asyncio.run(whole())
 
 
-async def end(load: EnsembleLoad, members: MixedEnsemble) -> None:
+async def end(load: EnsembleLoad, members: AsyncEnsemble) -> None:
     await load.served()
     await load.come_to_rest()
     await same_trees(members)
@@ -50,7 +50,7 @@ def test_clients_write_again_within_a_second_of_the_leaders_death(
     """Of three leaders' deaths one may take longer (the machine is not ours alone), but not longer
     than nobody being told would."""
 
-    async def work(members: MixedEnsemble) -> None:
+    async def work(members: AsyncEnsemble) -> None:
         async with clients(members) as load:
 
             async def three_deaths() -> float:
@@ -77,7 +77,7 @@ def test_clients_write_again_within_a_second_of_the_leaders_death(
 def test_clients_write_again_when_the_leader_is_cut_off(network: Network, kinds: str) -> None:
     """Nobody is told: the others notice by what they do not hear. Twice syncLimit is the worst."""
 
-    async def work(members: MixedEnsemble) -> None:
+    async def work(members: AsyncEnsemble) -> None:
         async with clients(members) as load:
 
             async def cut_off() -> float:
@@ -107,7 +107,7 @@ def test_a_minority_serves_no_write_and_catches_up_when_healed(
 ) -> None:
     rest = [sid for sid in (1, 2, 3) if sid != alone]
 
-    async def work(members: MixedEnsemble) -> None:
+    async def work(members: AsyncEnsemble) -> None:
         history = History()
         lone = Client(0, members.addresses(alone), history, SETTLED_MS)
         await lone.start()
@@ -138,7 +138,7 @@ def test_a_leader_that_is_heard_or_hears_one_way_only_is_replaced(
 ) -> None:
     """Its followers may still hear its pings, or it theirs: neither is enough to lead."""
 
-    async def work(members: MixedEnsemble) -> None:
+    async def work(members: AsyncEnsemble) -> None:
         async with clients(members) as load:
             await load.served()
             load.note(f"{fault} the leader")
@@ -159,7 +159,7 @@ def test_a_leader_that_is_heard_or_hears_one_way_only_is_replaced(
 def test_a_far_follower_slows_nobody_else_and_stays_in_step(network: Network, kinds: str) -> None:
     far_ms = 40.0
 
-    async def work(members: MixedEnsemble) -> None:
+    async def work(members: AsyncEnsemble) -> None:
         network.delay(1, far_ms)
         await members.serving(1)
         near = Client(0, members.addresses(3), History(), SETTLED_MS)

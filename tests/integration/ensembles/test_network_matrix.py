@@ -19,9 +19,9 @@ from itertools import product
 import pytest
 
 from tests.harness import wire
+from tests.harness.apache import Reference
 from tests.harness.machine import BOTH, FAMILIES, NO_IPV6_IN_KERNEL, Machine, address, machine
 from tests.harness.network import missing
-from tests.harness.reference import Reference
 from tests.harness.servers import ROOT, Server, Zkd
 from tests.harness.variants import slow
 from tests.harness.waiting import until

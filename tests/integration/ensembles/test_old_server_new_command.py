@@ -11,8 +11,8 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.compatibility.contract import record
-from tests.harness.mixed_ensemble import ensemble
-from tests.harness.release_sources import unpacked
+from tests.harness.async_ensemble import ensemble
+from tests.harness.releases import unpack_sources
 from tests.integration.ensembles.test_rolling_upgrade import pytestmark
 from zkd import config as configuration
 from zkd.base.bus.queries import Statistics
@@ -54,7 +54,7 @@ def operate(data, address):
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_commands_reach_an_old_server_by_its_sockets(release, tmp_path):
-    sources = unpacked(RELEASES[release], tmp_path / "old")
+    sources = unpack_sources(RELEASES[release], tmp_path / "old")
 
     async def work():
         async with ensemble("ZZ") as members:

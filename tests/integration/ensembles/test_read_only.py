@@ -18,7 +18,7 @@ from kazoo.exceptions import NotReadOnlyCallError
 from kazoo.protocol.states import KeeperState
 
 from tests.harness import apache, wire
-from tests.harness.mixed_ensemble import APACHE, MixedEnsemble, ensemble
+from tests.harness.async_ensemble import APACHE, AsyncEnsemble, ensemble
 from tests.harness.network import Network
 from tests.harness.waiting import until_async
 from tests.harness.wire import OPEN
@@ -73,7 +73,7 @@ OPS: dict[str, tuple[int, bytes, int]] = {
 """Operation, body, and the error that a server in read-only mode answers with."""
 
 
-def run(network: Network, kinds: str, work: Callable[[MixedEnsemble], Awaitable[None]]) -> None:
+def run(network: Network, kinds: str, work: Callable[[AsyncEnsemble], Awaitable[None]]) -> None:
     """Three members on the network, 3 leading; `work` is where their clients are."""
     need(kinds)
 
@@ -91,7 +91,7 @@ def run(network: Network, kinds: str, work: Callable[[MixedEnsemble], Awaitable[
         asyncio.run(whole())
 
 
-async def read_only(members: MixedEnsemble, sid: int) -> None:
+async def read_only(members: AsyncEnsemble, sid: int) -> None:
     """Wait until it serves reads alone."""
 
     async def says_so() -> bool:
@@ -100,12 +100,12 @@ async def read_only(members: MixedEnsemble, sid: int) -> None:
     await until_async(says_so, why=lambda: members.tails(sid))
 
 
-def client(members: MixedEnsemble, sid: int, **connect: object) -> wire.Client:
+def client(members: AsyncEnsemble, sid: int, **connect: object) -> wire.Client:
     host, port = members.address(sid)
     return wire.Client(port, WITHIN_S, host, **connect)  # type: ignore[arg-type]
 
 
-def is_turned_away(members: MixedEnsemble, sid: int, **connect: object) -> bool:
+def is_turned_away(members: AsyncEnsemble, sid: int, **connect: object) -> bool:
     """Closed without a word."""
     host, port = members.address(sid)
     came = wire.Wire(port, WITHIN_S, host)
@@ -115,7 +115,7 @@ def is_turned_away(members: MixedEnsemble, sid: int, **connect: object) -> bool:
     return said == b""
 
 
-def again(members: MixedEnsemble, sid: int, had: wire.Connected, **connect: object) -> int:
+def again(members: AsyncEnsemble, sid: int, had: wire.Connected, **connect: object) -> int:
     """What session its client is given there; 0: none."""
     came = client(members, sid, session=had.session, password=had.password, **connect)
     came.drop()
@@ -126,7 +126,7 @@ def data_of(reply: bytes) -> bytes:
     return reply[4 : 4 + int.from_bytes(reply[:4], "big")]
 
 
-def see_reads_alone(members: MixedEnsemble, owner: wire.Connected) -> wire.Client:
+def see_reads_alone(members: AsyncEnsemble, owner: wire.Connected) -> wire.Client:
     """All that a client may do at a server that is cut off; a client that goes on there."""
     asks: dict[str, object] = {"read_only": b"\1"}
     assert is_turned_away(members, LONE)
@@ -162,7 +162,7 @@ def see_reads_alone(members: MixedEnsemble, owner: wire.Connected) -> wire.Clien
 
 @cases("AAA", "ZZZ")
 def test_a_minority_serves_reads_to_those_who_ask(network: Network, kinds: str) -> None:
-    async def work(members: MixedEnsemble) -> None:
+    async def work(members: AsyncEnsemble) -> None:
         owner = client(members, LONE, timeout_ms=60_000)
         assert owner.call(wire.CREATE, wire.create("/a", b"before", OPEN, 0))[0] == 0
         assert owner.call(wire.CREATE, wire.create("/mine", b"", OPEN, 1))[0] == 0
@@ -196,7 +196,7 @@ def test_a_minority_serves_reads_to_those_who_ask(network: Network, kinds: str) 
 
 
 async def only_reads_then_elsewhere_writes(
-    network: Network, members: MixedEnsemble, arrived: Callable[[], Awaitable[None]]
+    network: Network, members: AsyncEnsemble, arrived: Callable[[], Awaitable[None]]
 ) -> None:
     """Clients reach one server, which is cut off; when `arrived` has a client there, they reach the
     others too, which write."""
@@ -216,7 +216,7 @@ async def only_reads_then_elsewhere_writes(
 @cases("AAA", "ZZZ")
 @pytest.mark.slow
 def test_kazoo_reads_there_and_goes_to_a_server_that_writes(network: Network, kinds: str) -> None:
-    async def work(members: MixedEnsemble) -> None:
+    async def work(members: AsyncEnsemble) -> None:
         # It asks the first one whether that writes, and then goes to the second with a new session.
         where = members.addresses(LEADER, OTHER, LONE)
         hosts = ",".join(f"{host}:{port}" for host, port in where)
@@ -292,7 +292,7 @@ def test_zkcli_reads_there_and_goes_to_a_server_that_writes(network: Network, ki
     """It looks for a server that writes at ever longer intervals."""
     need("A")
 
-    async def work(members: MixedEnsemble) -> None:
+    async def work(members: AsyncEnsemble) -> None:
         shells: list[ZkCli] = []
 
         async def arrived() -> None:

@@ -19,8 +19,7 @@ from kazoo.exceptions import (
 
 from tests.harness import apache
 from tests.harness.ensemble import RETRY, Ensemble, Writer, lines, member
-from tests.harness.ports import free_port
-from tests.harness.servers import folder_for
+from tests.harness.servers import folder_for, free_port
 from tests.harness.trees import CONFIG
 from tests.harness.variants import slow
 from tests.harness.waiting import until

@@ -12,7 +12,7 @@ import asyncio
 import dataclasses
 
 from tests.harness import wire
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.trees import furnish
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import SHAPE, clients
@@ -27,7 +27,7 @@ BEHIND = 700
 WITHIN_S = 60.0
 
 
-async def go_ahead(members: MixedEnsemble, sid: int, count: int) -> None:
+async def go_ahead(members: AsyncEnsemble, sid: int, count: int) -> None:
     """Make so many transactions at a member, beside those of the load, which takes its time."""
 
     def write() -> None:
@@ -42,7 +42,7 @@ async def go_ahead(members: MixedEnsemble, sid: int, count: int) -> None:
     await asyncio.to_thread(write)
 
 
-async def log_alone(members: MixedEnsemble, sid: int) -> None:
+async def log_alone(members: AsyncEnsemble, sid: int) -> None:
     """Let this leader log a transaction that no other member ever reads; all others are killed."""
     name = "logged-by-one-alone"
     host, port = members.address(sid)

@@ -11,10 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.admin import ON, ask, port_of
+from tests.harness.admin import ON, Api, ask, port_of
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.certificates import Authority
-from tests.harness.console_api import Api
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters_async
 from tests.integration.ensembles.load import clients
@@ -31,7 +30,7 @@ REGIONS = {"region.home": "1,2,3", "region.east": "4,5,6"}
 ONE_VOTER = {"standaloneEnabled": "false", "region.east": "2,3"}
 
 
-async def fed_by(members: MixedEnsemble, sids: Sequence[int]) -> dict[int, int]:
+async def fed_by(members: AsyncEnsemble, sids: Sequence[int]) -> dict[int, int]:
     """The server that feeds each of these, when all of them serve."""
     found = {}
     for sid in sids:
@@ -43,7 +42,7 @@ async def fed_by(members: MixedEnsemble, sids: Sequence[int]) -> dict[int, int]:
     return found
 
 
-async def one_stream(members: MixedEnsemble, sids: Sequence[int]) -> int:
+async def one_stream(members: AsyncEnsemble, sids: Sequence[int]) -> int:
     """Wait until the leader feeds one of these servers, and that one feeds the rest; its ID."""
 
     async def relay() -> int:
@@ -55,7 +54,7 @@ async def one_stream(members: MixedEnsemble, sids: Sequence[int]) -> int:
     return await until_async(relay, WITHIN_S, members.tails)
 
 
-async def counts_observers(members: MixedEnsemble, count: int) -> None:
+async def counts_observers(members: AsyncEnsemble, count: int) -> None:
     async def counted() -> bool:
         figures = await members.monitor(await members.leader())
         return figures.get("zk_synced_observers") == str(count)
@@ -218,7 +217,7 @@ def test_an_observer_of_apache_zookeeper_keeps_its_own_stream(kinds: str) -> Non
 
 @pytest.mark.slow
 def test_a_relay_refuses_the_writes_of_a_connection_that_was_left_for_a_neighbour() -> None:
-    def moves(members: MixedEnsemble, old: int, new: int) -> None:
+    def moves(members: AsyncEnsemble, old: int, new: int) -> None:
         path = f"/from-{old}"
         with wire.Client(members.address(old)[1]) as left:
             port, kept = members.address(new)[1], left.session
@@ -271,7 +270,7 @@ def test_the_age_of_the_data_grows_while_the_leader_is_away() -> None:
 
 @pytest.mark.slow
 def test_readyz_and_the_console_show_regions_sources_and_ages() -> None:
-    def look(members: MixedEnsemble, relay: int, fed: int) -> None:
+    def look(members: AsyncEnsemble, relay: int, fed: int) -> None:
         ports = {sid: port_of(server) for sid, server in members.servers.items()}
         api = Api(ports[1]).user("digest root:r")
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
+from tests.harness.async_ensemble import ZKD, AsyncEnsemble, ensemble
 from tests.harness.certificates import Authority
-from tests.harness.mixed_ensemble import ZKD, MixedEnsemble, ensemble
-from tests.harness.release_sources import unpacked
+from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
@@ -24,12 +24,12 @@ RELEASES = {"0.2.0": "b080f3f", "0.7.0": "c7a182e9"}
 """A release that states no identity, and a release that does."""
 
 
-def compressed_with(members: MixedEnsemble, sid: int) -> set[int]:
+def compressed_with(members: AsyncEnsemble, sid: int) -> set[int]:
     found = re.findall(r"quorum\.remote .*sid=(\d+) compressed=true", members.log_from(sid), re.I)
     return set(map(int, found))
 
 
-async def rejoins_under_load(members: MixedEnsemble) -> None:
+async def rejoins_under_load(members: AsyncEnsemble) -> None:
     """Member 1 comes back with its data, and then without them."""
     async with clients(members) as load:
         await load.served()
@@ -119,7 +119,7 @@ def test_apache_zookeeper_in_another_region(kinds: str) -> None:
 def test_an_earlier_release_in_another_region(release: str, old: int, tmp_path: Path) -> None:
     async def work() -> None:
         async with ensemble("ZZZ", settings=APART) as members:
-            members.sources[old] = unpacked(release, tmp_path / "old")
+            members.sources[old] = unpack_sources(release, tmp_path / "old")
             await members.start_led_by(3)
             await rejoins_under_load(members)
             assert not any("quorum.remote" in members.log_from(sid) for sid in members.kinds)

@@ -12,7 +12,7 @@ import struct
 import pytest
 
 from tests.harness import wire
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.integration.ensembles.scenes import DIFF, SNAP, Rejoin, need, same_trees
 from zkd.base.jute.protocol import Op
 from zkd.cli import main
@@ -21,18 +21,18 @@ pytestmark = [pytest.mark.slow, pytest.mark.apache]
 KINDS = "AZZ"
 
 
-def create(members: MixedEnsemble, sid: int, path: str) -> None:
+def create(members: AsyncEnsemble, sid: int, path: str) -> None:
     host, port = members.address(sid)
     with wire.Client(port, 60.0, host) as client:
         assert client.call(wire.CREATE, wire.create(path, b"", wire.OPEN, 0))[0] == 0
         client.close()
 
 
-def config(members: MixedEnsemble, sid: int) -> str:
+def config(members: AsyncEnsemble, sid: int) -> str:
     return str(members.member_folder(sid) / "zoo.cfg")
 
 
-def apache_has_empty_multi(members: MixedEnsemble, zxid: int) -> bool:
+def apache_has_empty_multi(members: AsyncEnsemble, zxid: int) -> bool:
     """Whether member 1 has logged a header (zxid, any time, type) with a list of no operations."""
     before, after = struct.pack(">q", zxid), struct.pack(">ii", Op.MULTI, 0)
     record = re.compile(re.escape(before) + b".{8}" + re.escape(after), re.S)
@@ -40,7 +40,7 @@ def apache_has_empty_multi(members: MixedEnsemble, zxid: int) -> bool:
     return any(record.search(log.read_bytes()) for log in logs)
 
 
-async def diverge(members: MixedEnsemble) -> str:
+async def diverge(members: AsyncEnsemble) -> str:
     """Stop member 1 after /kept, and the others after /later; return a snapshot of /kept."""
     await members.start_led_by(3)
     create(members, 3, "/kept")
@@ -53,7 +53,7 @@ async def diverge(members: MixedEnsemble) -> str:
     return snapshot
 
 
-async def follows_and_restarts(members: MixedEnsemble, *sids: int, logged: bool = True) -> set[str]:
+async def follows_and_restarts(members: AsyncEnsemble, *sids: int, logged: bool = True) -> set[str]:
     """Check member 1 before and after a restart from its own log; return the paths of the tree.
 
     `logged`: whether member 1 got the empty multi as a transaction, and not in a snapshot."""

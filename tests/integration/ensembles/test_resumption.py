@@ -17,13 +17,12 @@ from click.testing import CliRunner
 
 from tests.harness import wire
 from tests.harness.admin import ask_all, port_of
-from tests.harness.ensemble import WRITER_PAUSE_S, Ensemble
-from tests.harness.mixed_ensemble import BlockingEnsemble
-from tests.harness.ports import free_port
+from tests.harness.async_ensemble import BlockingEnsemble
+from tests.harness.ensemble import WRITER_PAUSE_S, Ensemble, wired
 from tests.harness.process_tree import still
+from tests.harness.servers import free_port
 from tests.harness.variants import slow
 from tests.harness.waiting import until
-from tests.harness.wired import wired
 from tests.harness.words import four_letters, metric, mode
 from tests.integration.ensembles.scenes import cases, need
 from zkd.base.jute.protocol import Err

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.harness.mixed_ensemble import ensemble
+from tests.harness.async_ensemble import ensemble
 from tests.harness.trees import CONFIG, furnish, tree_of
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees

@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from tests.faults.chaos.load import Shape
-from tests.harness.mixed_ensemble import ensemble
-from tests.harness.restarts import by, operator
+from tests.harness.async_ensemble import ensemble
+from tests.harness.commands import by, operator
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
 from zkd.cli.ensemble.command import ensemble as command

@@ -15,10 +15,10 @@ import pytest
 from click.testing import CliRunner
 
 from tests.faults.chaos.load import Shape
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
-from tests.harness.ports import free_port
-from tests.harness.release_sources import is_known, unpacked
-from tests.harness.restarts import by, operator
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.commands import by, operator
+from tests.harness.releases import is_known, unpack_sources
+from tests.harness.servers import free_port
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters
 from tests.integration.ensembles.load import EnsembleLoad, clients
@@ -39,7 +39,7 @@ pytestmark = [
 
 
 async def rolling(
-    members: MixedEnsemble,
+    members: AsyncEnsemble,
     load: EnsembleLoad,
     folder: Path,
     change: Callable[[int], Coroutine[Any, Any, None]],
@@ -64,7 +64,7 @@ async def rolling(
     return waited
 
 
-def settled_id(members: MixedEnsemble) -> str:
+def settled_id(members: AsyncEnsemble) -> str:
     """The ensemble ID that all members have settled; empty if they have not."""
     found = {identity.read(members.member_folder(sid) / "data").known for sid in members.places}
     return found.pop() if len(found) == 1 else ""
@@ -74,7 +74,7 @@ def settled_id(members: MixedEnsemble) -> str:
 def test_members_get_this_version_one_by_one_and_go_back(release: str, tmp_path: Path) -> None:
     """No session ends and no acknowledged write is lost. The storage format has changed since the
     first release, so a member that goes back to that one gets its data from the others."""
-    first = unpacked(release, tmp_path / "first")
+    first = unpack_sources(release, tmp_path / "first")
 
     async def work() -> None:
         async with ensemble("ZZZ") as members:
@@ -109,7 +109,7 @@ def test_members_get_this_version_one_by_one_and_go_back(release: str, tmp_path:
 
 def test_commands_tell_a_server_of_the_previous_release_from_its_copy(tmp_path: Path) -> None:
     """The server has its sockets outside dataDir, as under systemd."""
-    sources = unpacked(PREVIOUS, tmp_path / "previous")
+    sources = unpack_sources(PREVIOUS, tmp_path / "previous")
     port = free_port()
     own, copied = tmp_path / "data.cfg", tmp_path / "copy.cfg"
     for file in (own, copied):

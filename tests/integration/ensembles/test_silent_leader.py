@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.network import Network
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import clients
@@ -17,11 +17,11 @@ PATIENT = {"tickTime": "2000", "syncLimit": "300", "initLimit": "300"}
 SLOW = pytest.mark.slow
 
 
-async def logs(members: MixedEnsemble, sid: int, text: str, position: int = 0) -> None:
+async def logs(members: AsyncEnsemble, sid: int, text: str, position: int = 0) -> None:
     await until_async(lambda: text in members.log_from(sid, position), why=members.tails)
 
 
-async def beating(members: MixedEnsemble, *sids: int) -> None:
+async def beating(members: AsyncEnsemble, *sids: int) -> None:
     """These learners have had a heartbeat of their leader."""
 
     async def all_have() -> bool:

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
+from tests.harness.async_ensemble import ensemble as mixed_ensemble
 from tests.harness.ensemble import Ensemble
-from tests.harness.mixed_ensemble import ensemble as mixed_ensemble
 from tests.harness.waiting import until
 from tests.harness.words import mode
 from tests.integration.ensembles.scenes import same_trees

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.certificates import Authority
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
 
@@ -34,7 +34,7 @@ def stores(ca: Authority) -> dict[str, str]:
     }
 
 
-async def refuses_plain(members: MixedEnsemble, sid: int) -> None:
+async def refuses_plain(members: AsyncEnsemble, sid: int) -> None:
     """The election port ends a connection that begins without TLS."""
     place = members.places[sid]
     async with asyncio.timeout(30):
@@ -46,7 +46,7 @@ async def refuses_plain(members: MixedEnsemble, sid: int) -> None:
         writer.transport.abort()
 
 
-async def change(members: MixedEnsemble, order: Iterable[int], settings: dict[str, str]) -> None:
+async def change(members: AsyncEnsemble, order: Iterable[int], settings: dict[str, str]) -> None:
     """Restart one after the other with these lines in zoo.cfg."""
     members.settings = settings
     for sid in order:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.mixed_ensemble import ensemble
+from tests.harness.async_ensemble import ensemble
 from tests.harness.network import TwoNetworks, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees

@@ -8,9 +8,9 @@ from typing import Any
 
 from kazoo.client import KazooClient
 
-from tests.harness.console_api import Api
-from tests.harness.mixed_ensemble import ensemble
-from tests.harness.ports import free_port
+from tests.harness.admin import Api
+from tests.harness.async_ensemble import ensemble
+from tests.harness.servers import free_port
 from tests.integration.ensembles.scenes import cases, need
 
 

@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 from tests.harness import maven, process_tree
 from tests.harness.network import Namespace
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 
 ARTIFACT = "org.keycloak:keycloak-quarkus-dist:26.4.7:tar.gz"

@@ -22,8 +22,8 @@ import ldap
 from ldap.controls.simple import RelaxRulesControl
 
 from tests.harness.certificates import root
-from tests.harness.ports import free_port
 from tests.harness.process_tree import die_with_parent
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 
 BASE = "dc=example,dc=org"

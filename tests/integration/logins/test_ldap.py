@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.harness.plugin_packages import installed
-from tests.harness.ports import free_port
+from tests.harness.plugins import installed
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.logins.slapd import (
     BASE,

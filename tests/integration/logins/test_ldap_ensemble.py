@@ -16,9 +16,9 @@ import pytest
 from kazoo.exceptions import KazooException
 from kazoo.security import make_acl
 
+from tests.harness.apache import JARS
 from tests.harness.ensemble import Ensemble
-from tests.harness.plugin_packages import installed
-from tests.harness.reference import JARS
+from tests.harness.plugins import installed
 from tests.harness.waiting import until
 from tests.integration.logins.slapd import SERVICE, Slapd, user_dn
 

@@ -11,7 +11,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from tests.harness.plugin_packages import PLUGINS
+from tests.harness.plugins import PLUGINS
 from tests.harness.waiting import until
 from tests.integration.logins.slapd import (
     BASE,

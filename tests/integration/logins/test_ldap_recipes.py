@@ -22,7 +22,7 @@ from kazoo.security import make_acl
 
 from tests.harness import wire
 from tests.harness.network import Network
-from tests.harness.plugin_packages import PLUGINS, installed
+from tests.harness.plugins import PLUGINS, installed
 from tests.harness.servers import Zkd, folder_for
 from tests.harness.waiting import until
 from tests.integration.logins import samba as sambas

@@ -17,7 +17,7 @@ from kazoo.security import CREATOR_ALL_ACL, make_acl
 
 from tests.harness.certificates import Authority, root
 from tests.harness.ensemble import RETRY
-from tests.harness.plugin_packages import installed
+from tests.harness.plugins import installed
 from tests.harness.waiting import until
 from tests.integration.logins.identity_provider import CLIENT, IdentityProvider
 from zkd.plugins.api import AuthFailed, Expired, Origin, SettingError, Unavailable

@@ -14,11 +14,11 @@ from kazoo.exceptions import ConnectionLoss, NoAuthError
 from kazoo.security import make_acl
 
 from tests.compatibility.clients.builds import JVM
-from tests.harness import reference
+from tests.harness import apache
 from tests.harness.admin import ask
 from tests.harness.ensemble import Ensemble
-from tests.harness.plugin_packages import installed
-from tests.harness.ports import free_port
+from tests.harness.plugins import installed
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium, expect
 from tests.integration.logins import keycloak as keycloaks
@@ -58,7 +58,7 @@ class Java:
     """TokenClient.java."""
 
     def __init__(self, stack, hosts):
-        path = reference.JARS.compiled(Path(__file__).with_name("TokenClient.java"))
+        path = apache.JARS.compiled(Path(__file__).with_name("TokenClient.java"))
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
         command = [*JVM, "-cp", path, "TokenClient", hosts]
         self.process = stack.enter_context(subprocess.Popen(command, text=True, **pipes))

@@ -19,8 +19,8 @@ from tests.harness.admin import ask
 from tests.harness.certificates import PASSWORD, Authority
 from tests.harness.maven import QUICK_JVM
 from tests.harness.network import Network
-from tests.harness.plugin_packages import PLUGINS, installed
-from tests.harness.ports import free_port
+from tests.harness.plugins import PLUGINS, installed
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium, expect
 from tests.integration.logins import keycloak, kubernetes

@@ -15,9 +15,8 @@ from kazoo.exceptions import InvalidACLError, NoAuthError
 from kazoo.security import ACL, OPEN_ACL_UNSAFE, Id, make_digest_acl
 
 from tests.harness import wire
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
-from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
+from tests.harness.admin import ON, Api, port_of
+from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.plugins import PluginFolder
 from tests.harness.waiting import until
 from tests.integration.admin.test_change_stream import Listener, began

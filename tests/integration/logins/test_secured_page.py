@@ -21,7 +21,7 @@ from kazoo.security import CREATOR_ALL_ACL
 from tests.harness import stranger
 from tests.harness.admin import ask_all
 from tests.harness.certificates import Authority
-from tests.harness.plugin_packages import installed
+from tests.harness.plugins import installed
 from tests.harness.process_tree import kill_tree, lives
 from tests.harness.secured import PORTS, QUICK
 from tests.harness.servers import ROOT

@@ -20,8 +20,8 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import AuthFailedError
 
-from tests.harness.ports import free_port
 from tests.harness.process_tree import processes
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 
 CLUB = """

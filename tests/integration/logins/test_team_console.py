@@ -11,9 +11,8 @@ from kazoo.client import KazooClient
 from kazoo.security import ACL, make_acl
 from playwright.sync_api import expect
 
-from tests.harness.admin import ON, port_of
-from tests.harness.console_api import Api
-from tests.harness.plugin_packages import installed
+from tests.harness.admin import ON, Api, port_of
+from tests.harness.plugins import installed
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from tests.integration.logins.slapd import Slapd

@@ -7,11 +7,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.harness.admin import port_of
-from tests.harness.console_api import Api
-from tests.harness.plugin_packages import installed
-from tests.harness.ports import free_port
-from tests.harness.scrape import Scraped, exporting
+from tests.harness.admin import Api, port_of
+from tests.harness.monitoring import Scraped, exporting
+from tests.harness.plugins import installed
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.conftest import run_zkd  # noqa: F401  a fixture
 from tests.integration.logins.identity_provider import IdentityProvider

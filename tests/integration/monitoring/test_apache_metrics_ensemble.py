@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.harness.ensemble import Ensemble
-from tests.harness.ports import free_port
 from tests.harness.process_tree import still
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.wire import Client
 from tests.harness.words import complete, four_letters, mode

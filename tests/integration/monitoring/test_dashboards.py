@@ -18,9 +18,8 @@ import pytest
 from tests.harness import monitoring, wire
 from tests.harness.certificates import Authority
 from tests.harness.ensemble import Ensemble, member
-from tests.harness.monitoring import CONF, Prometheus
-from tests.harness.ports import free_port
-from tests.harness.scrape import exporting
+from tests.harness.monitoring import CONF, Prometheus, exporting
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.server.admin.memory_watch import MemoryWatch
 

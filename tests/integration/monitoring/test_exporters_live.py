@@ -21,8 +21,8 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
     ExportMetricsServiceRequest,
 )
 
-from tests.harness.ports import free_port
-from tests.harness.scrape import Scraped, exporting
+from tests.harness.monitoring import Scraped, exporting
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.testing import server as zkd_server
 

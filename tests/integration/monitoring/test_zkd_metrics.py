@@ -10,9 +10,9 @@ from kazoo.exceptions import NoAuthError
 from kazoo.security import make_digest_acl
 
 from tests.harness import wire
-from tests.harness.ports import free_port
+from tests.harness.monitoring import Scraped, exporting
 from tests.harness.process_tree import still
-from tests.harness.scrape import Scraped, exporting
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.telemetry.metrics.shares import FREQUENT
 from zkd.testing import server as zkd_server

@@ -1,6 +1,6 @@
 """No start, stop or event loop waits for the name service or for another call that blocks.
 
-The servers run in the environment of harness/blocking.py. They get every four-letter word and every
+The servers run in the environment of harness/preloads.py. They get every four-letter word and every
 HTTP route from the server's own tables, so a new word or route is tested without a change here.
 """
 
@@ -17,11 +17,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import blocking, plants, routes, stranger, wire
-from tests.harness.guarded import PLAIN, SASL, SCRAPE, TLS, Guarded, Kind, guarded, stores
+from tests.harness import plants, preloads, stranger, wire
 from tests.harness.plants import OWNER, PASSWORDS, Session
-from tests.harness.plugin_packages import PLUGINS
-from tests.harness.plugins import PluginFolder
+from tests.harness.plugins import PLUGINS, PluginFolder
+from tests.harness.secured import PLAIN, SASL, SCRAPE, TLS, Guarded, Kind, guarded, stores
 from tests.harness.waiting import until
 from zkd.base.jute.protocol import Err
 from zkd.telemetry.status.four_letter_words import WORDS
@@ -66,7 +65,11 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
         PluginFolder(folder).add(f"auth.{name}", f"from zkd_auth_{name} import *")
         path.append(PLUGINS / f"zkd-auth-{name}")
     nameless = dict.fromkeys(("LOGNAME", "USER", "LNAME", "USERNAME"), "")
-    return blocking.environment(folder) | nameless | {"PYTHONPATH": os.pathsep.join(map(str, path))}
+    return (
+        preloads.blocking_environment(folder)
+        | nameless
+        | {"PYTHONPATH": os.pathsep.join(map(str, path))}
+    )
 
 
 @contextmanager
@@ -76,7 +79,7 @@ def serving(kind: Kind, folder: Path, environment: dict[str, str]) -> Iterator[G
         with guarded(kind, folder, environment) as servers:
             yield servers
     finally:
-        assert not (call := blocking.first_call(logs_in(folder))), call
+        assert not (call := preloads.first_blocking_call(logs_in(folder))), call
     for event in ("process.silent", "process.died", "process.killed"):
         assert event not in logs_in(folder)
 
@@ -92,11 +95,11 @@ def ask_everything(servers: Guarded, owner: Session) -> None:
     assert b"zkd_" in stranger.exchange(servers.http_ports[1], None, SCRAPE)
     header = f"Authorization: {servers.kind.scheme} {OWNER}:{PASSWORDS[OWNER]}"
     requests = {
-        (route.name, route.method): next(routes.requests(route, zxids, owner.session.session))
-        for route in routes.table(servers.files[0])
+        (route.name, route.method): next(stranger.requests(route, zxids, owner.session.session))
+        for route in stranger.table(servers.files[0])
     }
 
-    def ask(request: routes.Request) -> None:
+    def ask(request: stranger.Request) -> None:
         answer = stranger.exchange(servers.admin_port, None, request.encoded(header), 30)
         assert answer.startswith(b"HTTP/1."), request
         assert b"Wrong scheme" not in answer, request
@@ -158,6 +161,6 @@ def test_the_guard_reports_a_call_with_its_stack(environment, call: str, report:
     start = "threading.Thread(target=asyncio.run, args=[culprit()]).start(); time.sleep(30)"
     command = [sys.executable, "-c", f"{imports}\nasync def culprit(): {call}\n{start}"]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-    found = blocking.first_call(done.stderr)
+    found = preloads.first_blocking_call(done.stderr)
     assert report in found
     assert "culprit" in found or "await" in call

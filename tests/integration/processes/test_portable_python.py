@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.harness.lacking import SITECUSTOMIZE
+from tests.harness.preloads import SITECUSTOMIZE
 
 PROGRAM = """
 import os, signal, sys

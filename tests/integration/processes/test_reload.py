@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.ports import free_port
 from tests.harness.process_tree import processes
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd.base.jute.protocol import Err

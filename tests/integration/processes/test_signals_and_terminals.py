@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire, words
-from tests.harness.ports import free_port
 from tests.harness.process_tree import still
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd import testing
 from zkd.server.stacks import COMPILED

@@ -19,8 +19,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.ports import free_port
 from tests.harness.process_tree import hold
+from tests.harness.servers import free_port
 
 UNITS = Path(__file__).resolve().parents[3] / "systemd"
 WITHIN_S = 30.0

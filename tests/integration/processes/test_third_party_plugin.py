@@ -26,7 +26,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import AuthFailedError, NoAuthError
 from kazoo.security import make_acl
 
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import mode
 

@@ -18,10 +18,10 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from tests.harness import apache, words
-from tests.harness.generations import new_generation
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.data_files import new_generation
 from tests.harness.scripted_member import Script, members
 from tests.harness.variants import slow
+from tests.harness.wire import RAW_STAT
 from zkd.base.jute import election, quorum, txn
 from zkd.base.jute.quorum import Kind, LearnerInfo, encode
 from zkd.config.servers import parse_membership

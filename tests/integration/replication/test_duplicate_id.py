@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness import apache
+from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.ensemble import Ensemble, lines, member
-from tests.harness.kazoo_states import later_states
-from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
+from tests.harness.servers import later_states
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import mode

@@ -12,8 +12,8 @@ from kazoo.interfaces import IAsyncResult
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from tests.harness import apache, wire
+from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.ensemble import Writer, seen
-from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.base.jute.protocol import Err

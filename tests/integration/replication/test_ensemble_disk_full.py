@@ -11,8 +11,8 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.harness.disks import fill, mounted
 from tests.harness.ensemble import Ensemble, Writer
-from tests.harness.small_disk import fill, mounted
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from zkd.ops.client.server_status import inquire

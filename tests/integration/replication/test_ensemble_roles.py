@@ -10,8 +10,8 @@ from kazoo.security import make_digest_acl
 
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble, Writer, lines, member
-from tests.harness.ports import free_port
 from tests.harness.process_tree import still
+from tests.harness.servers import free_port
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.harness import wire
 from tests.harness.process_tree import holder, still
-from tests.harness.tls_server import secured
+from tests.harness.secured import tls_server
 from tests.harness.waiting import until
 from tests.integration.requests.test_many_clients import frontend_bytes
 from zkd.testing import Server
@@ -34,7 +34,7 @@ def test_the_socket_of_a_client_that_never_reads_is_released(zookeeper: Server) 
 
 
 def test_a_tls_connection_does_not_keep_the_memory_of_its_largest_reply(tmp_path: Path) -> None:
-    with secured(tmp_path) as tls, contextlib.ExitStack() as stack:
+    with tls_server(tmp_path) as tls, contextlib.ExitStack() as stack:
         stack.enter_context(wire.Client(tls.server.port)).ask(wire.CREATE, LARGE)
         read = wire.request(1, wire.GET_DATA, wire.watched("/large"))
         before = frontend_bytes(tls.server)

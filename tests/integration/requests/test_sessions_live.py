@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.harness import wire
-from tests.harness.raw_stat import RAW_STAT
 from tests.harness.waiting import quickest, until
+from tests.harness.wire import RAW_STAT
 from zkd import testing
 from zkd.base.bus.places import TRANSPORTS
 from zkd.base.jute.protocol import Err

@@ -14,8 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.admin import ON, ask, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, ask, port_of
 from tests.harness.plugins import PluginFolder
 from tests.harness.plugins import plugins as plugins
 from tests.harness.waiting import until

@@ -18,9 +18,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import plants, routes, stranger, wire
+from tests.harness import plants, stranger, wire
 from tests.harness.certificates import Authority
-from tests.harness.guarded import (
+from tests.harness.plants import OTHER, OWNER, Login, Session, found_in
+from tests.harness.secured import (
     BY_PATH,
     PLAIN,
     PLUGIN,
@@ -33,8 +34,7 @@ from tests.harness.guarded import (
     guarded,
     stores,
 )
-from tests.harness.plants import OTHER, OWNER, Login, Session, found_in
-from tests.harness.routes import Request
+from tests.harness.stranger import Request
 from tests.harness.waiting import until
 from zkd.server.admin.web.handlers import Route
 
@@ -118,7 +118,7 @@ class Trial:
             caller.client = clients[caller.login]
         self._clients = [client for client in clients.values() if client is not None]
         self.zxids = plants.plant(self.owner, self.look)
-        self.table = routes.table(server.files[0])
+        self.table = stranger.table(server.files[0])
         self.answers: list[Answer] = []
 
     def _callers(self) -> Iterator[Caller]:
@@ -180,7 +180,7 @@ class Trial:
         return [
             request
             for route in filter(wanted, self.table)
-            for request in routes.requests(route, self.zxids, self.owner.session.session)
+            for request in stranger.requests(route, self.zxids, self.owner.session.session)
         ]
 
     def ask_all(self, callers: list[Caller], requests: list[Request]) -> None:
@@ -253,7 +253,9 @@ def test_no_route_gives_more_than_the_client_port(
         assert all(one.client is not None for one in others if one.name.startswith("other"))
         assert any("valueQshutQ" in one.knows for one in others) == (kind == "by path")
 
-        reading = trial.requests(lambda one: one.method == "GET" and not routes.erases_plants(one))
+        reading = trial.requests(
+            lambda one: one.method == "GET" and not stranger.erases_plants(one)
+        )
         trial.ask_all(trial.callers, reading)
         leaks = trial.leaks(root_is_open=True)
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.ports import free_port
 from tests.harness.process_tree import hold, processes
+from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.system import ownership

@@ -9,8 +9,7 @@ from contextlib import closing
 import pytest
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
-from tests.harness.admin import ON, ask, ask_all, port_of
-from tests.harness.console_api import Api
+from tests.harness.admin import ON, Api, ask, ask_all, port_of
 from tests.harness.waiting import until
 from zkd.base.sasl import users
 from zkd.server.admin.web.guesses import GUESSES_MAX

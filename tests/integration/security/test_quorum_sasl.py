@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness import apache, kerberos
+from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.ensemble import Ensemble, seen
 from tests.harness.kerberos import environment
-from tests.harness.mixed_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.waiting import until
 from zkd.base.sasl import users
 

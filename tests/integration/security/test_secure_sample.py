@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.harness.admin import ask_all
 from tests.harness.certificates import Authority
-from tests.harness.tls_server import Secured, is_cut_off
+from tests.harness.secured import TlsServer, is_cut_off
 from tests.harness.waiting import until
 from zkd import testing
 from zkd.config.properties import parse
@@ -29,7 +29,7 @@ def test_only_clients_with_a_certificate_get_in(tmp_path: Path) -> None:
         "ssl.trustStore.location": str(authority.trusted),
     }
     with testing.server(told) as server:
-        secured = Secured(server, authority, port)
+        secured = TlsServer(server, authority, port)
         with secured.client(authority.issue("app")) as client:
             client.create("/a", b"")
         with secured.connect(None) as stranger:

@@ -15,9 +15,8 @@ import pytest
 
 from tests.harness import apache, monitoring, stranger
 from tests.harness.admin import ask
-from tests.harness.secured import secured, zkd
+from tests.harness.secured import is_cut_off, tls_server, zkd
 from tests.harness.servers import ROOT
-from tests.harness.tls_server import is_cut_off
 from tests.harness.waiting import until
 
 PAGE = (ROOT / "docs" / "secure-ensemble.md").read_text()
@@ -26,7 +25,7 @@ SERVERS = "zk1:2281,zk2:2281,zk3:2281"
 
 @pytest.fixture(scope="module")
 def ensemble(tmp_path_factory):
-    with secured(tmp_path_factory.mktemp("secured")) as running:
+    with tls_server(tmp_path_factory.mktemp("secured")) as running:
         yield running
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import plants, stranger
-from tests.harness.guarded import (
+from tests.harness.secured import (
     PLAIN,
     PLUGIN,
     SASL,
@@ -23,7 +23,7 @@ from tests.harness.guarded import (
     guarded,
     stores,
 )
-from tests.harness.routes import reading_urls
+from tests.harness.stranger import reading_urls
 from tests.harness.waiting import until
 from zkd.config.properties import parse
 

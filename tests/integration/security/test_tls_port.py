@@ -19,8 +19,8 @@ from kazoo.exceptions import NoAuthError
 from kazoo.security import make_acl
 
 from tests.harness.certificates import Authority
-from tests.harness.kazoo_states import later_states
-from tests.harness.tls_server import WITHIN_S, Secured, is_cut_off, secured
+from tests.harness.secured import WITHIN_S, TlsServer, is_cut_off, tls_server
+from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from tests.harness.wire import connect_request, frame
 from zkd.base.jute.protocol import Op
@@ -30,7 +30,7 @@ SUPER = "CN=root,O=zkd"
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsServer]:
     """Both ports, and the plain one for both kinds of clients; two front-ends."""
     options: dict[str, object] = {
         "X509AuthenticationProvider__superUser": SUPER,
@@ -38,17 +38,17 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
         "ssl__handshakeDetectionTimeoutMillis": "1500",
         "frontends": "2",
     }
-    with secured(tmp_path_factory.mktemp("tls"), **options) as running:
+    with tls_server(tmp_path_factory.mktemp("tls"), **options) as running:
         yield running
 
 
-def log_of(server: Secured, *parts: str) -> list[str]:
+def log_of(server: TlsServer, *parts: str) -> list[str]:
     """Lines of the server's log with all of these in them."""
     lines = server.server.log.read_text().splitlines()
     return [line for line in lines if all(part in line for part in parts)]
 
 
-def test_a_client_is_known_by_its_certificate(server: Secured) -> None:
+def test_a_client_is_known_by_its_certificate(server: TlsServer) -> None:
     mine = make_acl("x509", "CN=client,O=zkd", all=True)
     with server.client() as client, server.client(server.ca.issue("other")) as other:
         client.create("/x509", b"x" * 300_000, acl=[mine])
@@ -60,14 +60,14 @@ def test_a_client_is_known_by_its_certificate(server: Secured) -> None:
             root.delete("/x509")
 
 
-def test_the_shell_over_tls(server: Secured) -> None:
+def test_the_shell_over_tls(server: TlsServer) -> None:
     files = ["--ca", str(server.ca.trusted), "--cert", str(server.client_file)]
     command = [sys.executable, "-m", "zkd", "shell", "-s", server.hosts, *files, "whoami"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert "x509: CN=client,O=zkd" in done.stdout, done.stderr
 
 
-def test_a_subtree_over_tls(server: Secured, tmp_path: Path) -> None:
+def test_a_subtree_over_tls(server: TlsServer, tmp_path: Path) -> None:
     """Many small answers share a record of TLS, and large ones need many records."""
     with server.client() as client:
         client.create("/subtree")
@@ -94,7 +94,7 @@ def test_a_subtree_over_tls(server: Secured, tmp_path: Path) -> None:
         )
 
 
-def test_connections_beyond_the_limit_of_open_files_are_refused(server: Secured) -> None:
+def test_connections_beyond_the_limit_of_open_files_are_refused(server: TlsServer) -> None:
     front_ends = [pid for name, pid in server.server.pids().items() if name.startswith("frontend")]
     limits = resource.prlimit(front_ends[0], resource.RLIMIT_NOFILE)
     connections: list[socket.socket] = []
@@ -113,14 +113,14 @@ def test_connections_beyond_the_limit_of_open_files_are_refused(server: Secured)
     assert set(front_ends) <= set(server.server.pids().values())
 
 
-def test_four_letter_words_over_tls(server: Secured) -> None:
+def test_four_letter_words_over_tls(server: TlsServer) -> None:
     assert server.word(b"ruok") == "imok"
     until(lambda: server.word(b"srvr").startswith("Zookeeper version"))
     assert server.word(b"ruok", server.server.port) == "imok"
     assert len(server.metrics()) > 300
 
 
-def test_one_port_takes_both_kinds(server: Secured) -> None:
+def test_one_port_takes_both_kinds(server: TlsServer) -> None:
     port = server.server.port
     with server.client(port=port) as client:
         client.create("/both")
@@ -134,7 +134,7 @@ def test_one_port_takes_both_kinds(server: Secured) -> None:
             plain.close()
 
 
-def test_a_client_that_is_silent_at_first_is_taken_for_a_plain_one(server: Secured) -> None:
+def test_a_client_that_is_silent_at_first_is_taken_for_a_plain_one(server: TlsServer) -> None:
     before = int(server.metrics()["zk_non_mtls_local_conn_count"])
     with closing(socket.create_connection((HOST, server.server.port))) as connection:
         until(lambda: int(server.metrics()["zk_non_mtls_local_conn_count"]) > before)
@@ -142,7 +142,7 @@ def test_a_client_that_is_silent_at_first_is_taken_for_a_plain_one(server: Secur
         assert connection.recv(10) == b"imok"
 
 
-def test_who_does_not_get_in_is_told_why_in_the_log(server: Secured, tmp_path: Path) -> None:
+def test_who_does_not_get_in_is_told_why_in_the_log(server: TlsServer, tmp_path: Path) -> None:
     """No certificate, one of another authority, an old one, no TLS at all."""
     before = int(server.metrics()["zk_unsuccessful_handshake"])
     strangers = {
@@ -161,7 +161,7 @@ def test_who_does_not_get_in_is_told_why_in_the_log(server: Secured, tmp_path: P
     assert server.metrics()["zk_outstanding_tls_handshake"] == "0"
 
 
-def test_new_certificates_cost_no_connection(server: Secured) -> None:
+def test_new_certificates_cost_no_connection(server: TlsServer) -> None:
     """They are changed while clients are at work: those go on, whoever comes sees the new one."""
     with server.client() as client:
         states = later_states(client)
@@ -195,13 +195,13 @@ def _certificate(path: Path) -> str:
     return text[text.index("-----BEGIN CERT") :]
 
 
-def _shown(server: Secured) -> bytes | None:
+def _shown(server: TlsServer) -> bytes | None:
     """The certificate that a new client sees."""
     with closing(server.connect(server.client_file)) as connection:
         return connection.getpeercert(binary_form=True)
 
 
-def test_a_restarted_front_end_takes_over(server: Secured) -> None:
+def test_a_restarted_front_end_takes_over(server: TlsServer) -> None:
     with server.client() as client:
         client.create("/again", ephemeral=True)
         for name in ("frontend 1", "frontend 2"):
@@ -216,7 +216,7 @@ def test_limits_of_handshakes_and_names_of_clients(tmp_path: Path) -> None:
         "maxClientCnxns": "4",
         "frontends": "1",
     }
-    with secured(tmp_path, **options) as server:
+    with tls_server(tmp_path, **options) as server:
         silent = [socket.create_connection((HOST, server.port)) for _ in range(3)]
         assert is_cut_off(silent[2])
         for connection in silent:
@@ -234,14 +234,14 @@ def test_limits_of_handshakes_and_names_of_clients(tmp_path: Path) -> None:
             connection.close()
 
 
-def _word_or_nothing(server: Secured, word: bytes) -> str:
+def _word_or_nothing(server: TlsServer, word: bytes) -> str:
     try:
         return server.word(word)
     except (ssl.SSLError, ConnectionError):
         return ""
 
 
-def test_the_last_frame_has_a_record_of_its_own(server: Secured) -> None:
+def test_the_last_frame_has_a_record_of_its_own(server: TlsServer) -> None:
     """For clients that take one frame whenever their socket is readable: the C client does."""
     pings = frame(struct.pack(">ii", -2, Op.PING)) * 3
     with closing(server.connect(server.client_file)) as connection:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.ports import free_port
 from tests.harness.process_tree import still
+from tests.harness.servers import free_port
 from tests.harness.trees import zxid_on_disk
 from tests.harness.waiting import until
 from zkd import cli, testing

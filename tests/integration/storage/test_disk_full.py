@@ -19,8 +19,8 @@ from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.retry import KazooRetry
 
 from tests.harness import wire
-from tests.harness.kazoo_states import later_states
-from tests.harness.small_disk import fill, mounted
+from tests.harness.disks import fill, mounted
+from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from zkd import cli, testing
 

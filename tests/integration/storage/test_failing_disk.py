@@ -20,8 +20,8 @@ from kazoo.exceptions import ConnectionLoss, NodeExistsError, OperationTimeoutEr
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.protocol.states import KazooState
 
-from tests.harness.kazoo_states import later_states
 from tests.harness.process_tree import still
+from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from zkd import testing
 from zkd.testing.throwaway import Server

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.generations import fill
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.data_files import fill
 from tests.harness.waiting import quickest
+from tests.harness.wire import RAW_STAT
 from zkd.storage.treefile.generation import NodeRow
 from zkd.testing.throwaway import Server
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.harness import wire
-from tests.harness.old_releases import expected, tree_of, unpacked
+from tests.harness.releases import expected, tree_of, unpack_data
 from tests.harness.waiting import until
 from tests.harness.wire import Client
 from zkd import cli, testing
@@ -35,7 +35,7 @@ def create(server: Server, path: str) -> dict[str, Any]:
 @pytest.mark.parametrize("name", ["stopped", "killed"])
 def test_a_server_goes_on_with_the_folder_of_the_first_version(name: str, tmp_path: Path) -> None:
     data = tmp_path / "zkd"
-    seen = unpacked(name, data)
+    seen = unpack_data(name, data)
     assert {path.name for path in data.iterdir()} & OLD
     settings = {"dataDir": data, "maxSessionTimeout": 600_000}  # no extendedTypesEnabled
     with testing.server(settings) as server:
@@ -55,7 +55,7 @@ def test_a_server_goes_on_with_the_folder_of_the_first_version(name: str, tmp_pa
 
 
 def test_a_snapshot_of_the_first_version_is_restored(tmp_path: Path) -> None:
-    seen = unpacked("stopped", tmp_path / "zkd")
+    seen = unpack_data("stopped", tmp_path / "zkd")
     (snapshot,) = (tmp_path / "zkd" / "snapshots").glob("snapshot.*.zkd")
     data = tmp_path / "new"
     assert cli.main(["restore", str(snapshot), "--data", str(data), "--keep-sessions"]) == 0
@@ -68,7 +68,7 @@ def test_a_long_migration_tells_how_far_it_is(
 ) -> None:
     """It lasts some seconds here, so that there is somebody to ask."""
     data = tmp_path / "zkd"
-    seen = unpacked("stopped", data)
+    seen = unpack_data("stopped", data)
     monkeypatch.setenv("ZKD_FAILPOINTS", "migration.written=sleep:2;migration.proven=sleep:2")
     server = Server({"dataDir": data})
     try:
@@ -90,7 +90,7 @@ class Refilled(Ensemble):
         for sid, member in made.items():
             (member.data_dir / "myid").unlink()
             member.data_dir.rmdir()
-            self.seen = unpacked("member", member.data_dir)
+            self.seen = unpack_data("member", member.data_dir)
             (member.data_dir / "myid").write_text(f"{sid}\n")
         return made
 
@@ -123,7 +123,7 @@ def test_members_of_both_formats_serve_together(monkeypatch: pytest.MonkeyPatch)
 @pytest.fixture(name="killed")
 def _killed(tmp_path: Path) -> Path:
     data = tmp_path / "zkd"
-    unpacked("killed", data)
+    unpack_data("killed", data)
     return data
 
 

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.harness import wire
-from tests.harness.generations import fill
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.data_files import fill
 from tests.harness.servers import folder_for
+from tests.harness.wire import RAW_STAT
 from tests.performance.bench import servers
 from tests.performance.bench.compare import Contender, Row, compare, markdown, rate
 from tests.performance.bench.generator import Case, Timing, run

@@ -18,7 +18,7 @@ from dataclasses import replace
 
 import click
 
-from tests.harness.plugin_packages import installed
+from tests.harness.plugins import installed
 from tests.integration.logins.identity_provider import IdentityProvider
 from tests.integration.logins.slapd import Slapd
 from tests.performance.bench import compare, servers

@@ -12,8 +12,8 @@ import sys
 import time
 from collections.abc import Callable
 
-from tests.harness.multis import encode_multi
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.trees import encode_multi
+from tests.harness.wire import RAW_STAT
 from zkd.base.jute.codec import buffer, int_, string
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.records import WORLD_ALL, CreateRequest, SetDataRequest

@@ -3,7 +3,7 @@
 All force every write to the disk before they acknowledge it, as they do by default; a comparison
 with one that does not would be of promises, not of servers. Apache ZooKeeper is 3.9.5, with the
 heap limit that its own start script sets. APACHE_ZK_CLASSPATH chooses another release (see
-tests/harness/reference.py), and APACHE_ZK_JVMFLAGS adds flags.
+tests/harness/apache.py), and APACHE_ZK_JVMFLAGS adds flags.
 """
 
 from __future__ import annotations
@@ -16,10 +16,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.harness import apache, reference
+from tests.harness import apache
 from tests.harness.maven import BuildFailed
-from tests.harness.ports import free_port
-from tests.harness.servers import Server, ServerFailed, folder_for
+from tests.harness.servers import Server, ServerFailed, folder_for, free_port
 from tests.performance.bench.compare import Contender
 from tests.performance.bench.generator import BenchError
 
@@ -35,7 +34,7 @@ LINES = {
 def apache_command() -> list[str]:
     """The start of Apache ZooKeeper, but for the configuration file; BenchError without one."""
     try:
-        classpath = reference.chosen_classpath()
+        classpath = apache.chosen_classpath()
     except (BuildFailed, OSError) as error:
         raise BenchError(f"no jars of Apache ZooKeeper: {error}") from None
     return [

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.storage import database, formats
 from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.generation import GenerationWriter

@@ -22,8 +22,8 @@ from contextlib import closing, contextmanager, nullcontext
 import click
 from kazoo.client import KazooClient
 
-from tests.harness.ports import free_port
 from tests.harness.process_tree import descendants, title
+from tests.harness.servers import free_port
 from tests.performance.bench import compare, servers
 from tests.performance.bench.generator import BenchError, Timing, build, parse_case, run
 

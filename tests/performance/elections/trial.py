@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.compatibility.applications import stage
-from tests.harness import reference, wire
-from tests.harness.mixed_ensemble import APACHE, ZKD
+from tests.harness import apache, wire
+from tests.harness.async_ensemble import APACHE, ZKD
 from tests.harness.network import Network
 from tests.performance.elections import faults, judge
 from tests.performance.elections.crowd import TOP, Crowd, Shape, crowd, install
@@ -51,7 +51,7 @@ def members_of(
 ) -> Iterator[stage.Members]:
     """Three voters that serve. With `namespaces`, the caller is in the clients' namespace."""
     if APACHE in ENSEMBLES[ensemble]:
-        reference.JARS.directory()  # a namespace has no route to Maven Central
+        apache.JARS.directory()  # a namespace has no route to Maven Central
     with ExitStack() as stack:
         network = stack.enter_context(Network(3)) if namespaces else None
         if network is not None:

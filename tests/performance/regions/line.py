@@ -1,6 +1,6 @@
 """Two regions made of network namespaces, and an ensemble in them.
 
-    voters 1 to 3 -- bridge1 -- home ==== relay.py ==== away -- bridge2 -- observers 4, 5, ...
+    voters 1 to 3 -- bridge1 -- home ==== relay ==== away -- bridge2 -- observers 4, 5, ...
 
 All traffic between the regions shares the line. Clients reach every member without any delay.
 """
@@ -13,9 +13,9 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.harness.mixed_ensemble import MixedEnsemble, ensemble
+from tests.harness.apache import Reference
+from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.network import Network
-from tests.harness.reference import Reference
 
 ROUND_TRIP_MS = 200
 BITS_PER_S = 20_000_000
@@ -64,7 +64,7 @@ class RegionLine(Network):
 @contextlib.asynccontextmanager
 async def regions(
     kind: str, *, observers: int = 1, settings: Mapping[str, str] | None = None
-) -> AsyncIterator[tuple[MixedEnsemble, RegionLine]]:
+) -> AsyncIterator[tuple[AsyncEnsemble, RegionLine]]:
     """Three voters at home and `observers` behind the line, all of one kind. None is started."""
     far = range(len(HOME) + 1, len(HOME) + 1 + observers)
     lines = {"region.home": ",".join(map(str, HOME)), "region.away": ",".join(map(str, far))}

@@ -14,8 +14,8 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import KazooException
 
 from tests.harness import wire
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import RETRY
-from tests.harness.mixed_ensemble import MixedEnsemble
 from tests.performance.regions.line import HOME, RegionLine, regions
 from tests.performance.regions.traffic import LEADER, WITHIN_S, connect, fill, path_of, write
 from tests.performance.regions.values import random_values
@@ -40,7 +40,7 @@ TARGETS = {
 }
 
 
-async def bytes_from_empty(members: MixedEnsemble, line: RegionLine, sids: Sequence[int]) -> int:
+async def bytes_from_empty(members: AsyncEnsemble, line: RegionLine, sids: Sequence[int]) -> int:
     """Start these observers at once, and count the bytes on the line until all serve."""
     before = line.carried()
     members.spawn(*sids)
@@ -49,7 +49,7 @@ async def bytes_from_empty(members: MixedEnsemble, line: RegionLine, sids: Seque
 
 
 def bytes_of_writes(
-    members: MixedEnsemble, line: RegionLine, sids: Sequence[int], count: int, nodes: int
+    members: AsyncEnsemble, line: RegionLine, sids: Sequence[int], count: int, nodes: int
 ) -> float:
     """Set values at home, and count the bytes per write until these observers have them."""
     values = random_values()
@@ -112,7 +112,7 @@ def reading(address: tuple[str, int]) -> Iterator[Reader]:
 
 @contextlib.asynccontextmanager
 async def noticed(
-    members: MixedEnsemble, fault: str, figures: dict[str, float]
+    members: AsyncEnsemble, fault: str, figures: dict[str, float]
 ) -> AsyncIterator[None]:
     """Add what a reader at each observer notices of the block, until all observers serve again."""
     with contextlib.ExitStack() as stack:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from tests.harness import wire
-from tests.harness.mixed_ensemble import MixedEnsemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.performance.regions.line import HOME, RegionLine, regions
 from tests.performance.regions.values import json_values, random_values
 
@@ -29,7 +29,7 @@ TARGETS = {
 }
 
 
-def connect(members: MixedEnsemble, sid: int) -> wire.Client:
+def connect(members: AsyncEnsemble, sid: int) -> wire.Client:
     host, port = members.address(sid)
     return wire.Client(port, WITHIN_S, host)
 
@@ -51,7 +51,7 @@ def path_of(number: int) -> str:
     return f"/group-{number % 100}/item-{number}"
 
 
-def fill(members: MixedEnsemble, values: Iterator[bytes], size: int) -> int:
+def fill(members: AsyncEnsemble, values: Iterator[bytes], size: int) -> int:
     """Create znodes until their values have `size` bytes; their number."""
     count = 0
 
@@ -81,7 +81,7 @@ def idle_bytes_per_s(line: RegionLine) -> float:
 
 
 def bytes_per_write(
-    members: MixedEnsemble, line: RegionLine, values: Iterator[bytes], nodes: int
+    members: AsyncEnsemble, line: RegionLine, values: Iterator[bytes], nodes: int
 ) -> dict[str, float]:
     """Set values at home, and count the bytes on the line until the observer has them. The bytes
     that an idle ensemble sends in the same time are a figure of their own, and are subtracted."""

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.snapshot_files import take
+from tests.harness.data_files import take
 from zkd import cli
 from zkd.storage.engine import Engine
 from zkd.storage.settings import StorageSettings

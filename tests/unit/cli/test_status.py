@@ -10,8 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.harness.ports import free_port
-from tests.harness.terminal import on_terminal
+from tests.harness.commands import on_terminal
+from tests.harness.servers import free_port
 from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.base.units import duration

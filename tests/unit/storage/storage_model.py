@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.storage.engine import Engine
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.reader import Node, TreeReader, open_tree

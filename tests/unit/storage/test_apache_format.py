@@ -14,7 +14,7 @@ import pytest
 from storage_model import SMALL
 
 from tests.harness import apache, words
-from tests.harness.generations import new_generation
+from tests.harness.data_files import new_generation
 from zkd.storage.apache.apache_format import (
     FormatError,
     SnapshotReader,

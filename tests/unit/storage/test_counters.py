@@ -7,8 +7,8 @@ from pathlib import Path
 
 from storage_model import SMALL, Model, open_engine, work_until
 
-from tests.harness.generations import new_generation
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.data_files import new_generation
+from tests.harness.wire import RAW_STAT
 from zkd.storage.treefile.counters import KEEP, ROOM, TopCounters
 
 EAGER = replace(SMALL, flush_interval_s=0.0, reserve_bytes=0)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.base.jute.protocol import Op
 from zkd.storage.snapshots.difference import Difference
 from zkd.storage.treefile.generation import GenerationWriter

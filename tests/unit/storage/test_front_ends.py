@@ -9,7 +9,7 @@ from typing import Any, Final
 import pytest
 from storage_model import Model, open_engine
 
-from tests.harness.generations import new_generation
+from tests.harness.data_files import new_generation
 from zkd.config import load
 from zkd.server.frontend.reading.replica import Replica
 from zkd.storage.treefile.schema import FRESH_NODES

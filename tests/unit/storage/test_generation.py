@@ -17,7 +17,7 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 from test_engine import random_txns
 
-from tests.harness.generations import new_generation
+from tests.harness.data_files import new_generation
 from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.engine import Engine, TreeDamaged

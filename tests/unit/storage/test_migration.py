@@ -19,7 +19,7 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, feed, open_engine
 from test_engine import random_txns
 
-from tests.harness.snapshot_files import compress, verify
+from tests.harness.data_files import compress, verify
 from zkd.base import failpoints
 from zkd.storage import formats
 from zkd.storage.errors import RowDamaged

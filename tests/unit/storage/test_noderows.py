@@ -5,7 +5,7 @@ from __future__ import annotations
 import apsw
 import pytest
 
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.storage import formats
 from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.noderows import ROWS_AT_ONCE, NodeRows

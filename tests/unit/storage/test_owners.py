@@ -8,7 +8,7 @@ from typing import Any
 import apsw
 import pytest
 
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.schema import FRESH_NODES

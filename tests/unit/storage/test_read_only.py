@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from storage_model import Model, feed, open_engine
 
-from tests.harness import small_disk
+from tests.harness import disks
 from zkd.plugins.trees import open_current, reading_tree
 from zkd.storage.errors import DiskFull
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME
@@ -73,9 +73,9 @@ def test_files_are_checked_where_nothing_can_be_written(folder: Path, old: bool)
 @pytest.mark.parametrize("full", ["data", "log"])
 def test_a_full_disk_is_no_damage(folder: Path, tmp_path: Path, full: str) -> None:
     places = {"data": folder / "data", "log": folder / "log", full: tmp_path}
-    with small_disk.mounted(tmp_path, 64):
+    with disks.mounted(tmp_path, 64):
         shutil.copytree(folder / full, tmp_path, dirs_exist_ok=True)
-        ballast = small_disk.fill(tmp_path)
+        ballast = disks.fill(tmp_path)
         with pytest.raises(DiskFull):
             check(places["data"], places["log"])
         with pytest.raises(DiskFull), reading_tree(tmp_path):

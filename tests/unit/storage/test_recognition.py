@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from cramjam import snappy
 
-from tests.harness.snapshot_files import take
+from tests.harness.data_files import take
 from zkd.storage import formats
 from zkd.storage.apache.snappy import MAGIC
 from zkd.storage.engine import Engine

@@ -14,8 +14,7 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 from test_engine import EAGER, random_txns
 
-from tests.harness.generations import new_generation
-from tests.harness.snapshot_files import take, verify
+from tests.harness.data_files import new_generation, take, verify
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.ops.snapshots import taking

@@ -8,7 +8,7 @@ from pathlib import Path
 import apsw
 import pytest
 
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.storage import formats
 from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.noderows import NodeRows

@@ -12,7 +12,7 @@ from typing import Any
 import apsw
 import pytest
 
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Err
 from zkd.base.jute.txn import HEADER

@@ -13,7 +13,7 @@ import apsw
 import pytest
 from storage_model import SMALL, Model, dump, effects_of, expected, feed, open_engine
 
-from tests.harness.snapshot_files import take
+from tests.harness.data_files import take
 from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.storage import identity

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tree_support import Server, create_op
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute.protocol import Op
 from zkd.tree import effects as fx
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 from tree_support import OPEN, OTHER, SESSION, SUPER, MemoryBase, Server, entry
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute.codec import buffer, int_, long, string
 from zkd.base.jute.protocol import Op

@@ -8,7 +8,7 @@ import tracemalloc
 import pytest
 from tree_support import ALICE, ANYONE, MemoryBase, Registry, Server, entry
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.tree import acl as acls

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 import pytest
 from tree_support import ALICE, ANYONE, OPEN, OTHER, SESSION, Server, entry, stat_of
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute.protocol import Err, Op
 from zkd.tree.settings import TreeSettings

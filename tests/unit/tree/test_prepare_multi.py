@@ -16,7 +16,7 @@ from tree_support import (
     stat_of,
 )
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.codec import buffer, int_, long, string

@@ -11,7 +11,7 @@ import random
 import pytest
 from tree_support import OPEN, MemoryBase, Server, stat_of
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Err, Op

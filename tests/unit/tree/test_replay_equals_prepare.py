@@ -12,7 +12,7 @@ import random
 import pytest
 from tree_support import ALICE, ANYONE, OPEN, OTHER, SESSION, MemoryBase, Server, entry, stat_of
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute.protocol import Op
 from zkd.tree.prepare import Prepared

@@ -19,7 +19,7 @@ from tree_support import (
     stat_of,
 )
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.codec import Malformed, int_, long, string

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Any
 
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.codec import buffer, int_, string

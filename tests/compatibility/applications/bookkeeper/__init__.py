@@ -8,7 +8,7 @@ from tests.compatibility.applications.leaders import shows_leader
 from tests.compatibility.applications.programs import COMMANDS, Program, java
 from tests.compatibility.applications.stage import Run, Stage
 from tests.harness.maven import Jars
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 
 VERSION = "4.18.2"
 JARS = Jars("bookkeeper", (f"org.apache.bookkeeper:bookkeeper-server:{VERSION}",))

@@ -10,7 +10,7 @@ from tests.compatibility.applications.hadoop.configuration import configure
 from tests.compatibility.applications.programs import COMMANDS, Program, java
 from tests.compatibility.applications.stage import Stage
 from tests.harness.maven import Jars
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 
 VERSION = "3.4.2"
 JARS = Jars(

@@ -9,7 +9,7 @@ from tests.compatibility.applications.hadoop.configuration import configure
 from tests.compatibility.applications.programs import Program, java
 from tests.compatibility.applications.stage import Stage
 from tests.harness.maven import Jars
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 
 VERSION = "2.6.4"
 JARS = Jars("hbase", (f"org.apache.hbase:hbase-server:{VERSION}-hadoop3",))

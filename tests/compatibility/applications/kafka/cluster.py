@@ -16,7 +16,7 @@ from tests.compatibility.applications.leaders import shows_leader
 from tests.compatibility.applications.programs import COMMANDS, Program, java
 from tests.compatibility.applications.stage import Stage
 from tests.harness.maven import Jars
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 
 VERSION = "3.9.2"
 JARS = Jars("kafka", (f"org.apache.kafka:kafka_2.13:{VERSION}", "org.slf4j:slf4j-simple:1.7.36"))

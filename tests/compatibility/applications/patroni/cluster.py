@@ -14,7 +14,7 @@ from tests.compatibility.applications.patroni import host
 from tests.compatibility.applications.programs import WITHIN_S
 from tests.compatibility.applications.stage import Stage
 from tests.harness import maven
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 
 VERSION = "4.1.5"
 PACKAGES = (f"patroni=={VERSION}", "kazoo==2.11.0", "psycopg2-binary==2.9.13")

@@ -18,7 +18,7 @@ from tests.compatibility.applications.solr.cluster import (
 )
 from tests.compatibility.applications.solr.load import MAIN, Load, config_set
 from tests.compatibility.applications.stage import Run, Stage
-from tests.harness.mixed_ensemble import APACHE, ZKD
+from tests.harness.async_ensemble import APACHE, ZKD
 
 SAMPLES = 5
 RESTING = ("/configs", "/live_nodes", "/overseer_elect", f"/collections/{MAIN}/leaders")

@@ -16,7 +16,7 @@ from kazoo.exceptions import NoNodeError
 from tests.compatibility.applications.programs import WITHIN_S, Program, java
 from tests.compatibility.applications.stage import Stage
 from tests.harness.maven import Jars
-from tests.harness.ports import free_port
+from tests.harness.servers import free_port
 
 VERSION = "9.10.1"
 JARS = Jars(

@@ -6,13 +6,13 @@ import tomllib
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.harness import reference
+from tests.harness import apache
 from tests.harness.maven import Jars
 
 HERE = Path(__file__).parent
 CURATOR_VERSION = "5.9.0"
 _COMMON = (
-    *reference.JARS.artifacts,
+    *apache.JARS.artifacts,
     "org.junit.jupiter:junit-jupiter:5.6.2",
     "org.junit.platform:junit-platform-launcher:1.6.2",
     "org.slf4j:slf4j-api:2.0.13",
@@ -86,11 +86,11 @@ ZOOKEEPER = Suite(
         "zookeeper-tests",
         (
             *_COMMON,
-            f"org.apache.zookeeper:zookeeper:{reference.VERSION}:tests",
+            f"org.apache.zookeeper:zookeeper:{apache.VERSION}:tests",
             "org.apache.commons:commons-collections4:4.4",
             "junit:junit:4.13.2",
         ),
-        reference.JARS.without,
+        apache.JARS.without,
     ),
     replacements=("ZkdCnxnFactory", "JMXEnv", "MetricsUtils"),
     on_zkd=("-Dzookeeper.serverCnxnFactory=zkd.ZkdCnxnFactory",),
@@ -115,7 +115,7 @@ CURATOR = Suite(
             "org.awaitility:awaitility:4.1.1",
             "com.fasterxml.jackson.dataformat:jackson-dataformat-yaml:2.18.1",
         ),
-        reference.JARS.without,
+        apache.JARS.without,
     ),
     replacements=("ZooKeeperServerEmbeddedAdapter",),
 )

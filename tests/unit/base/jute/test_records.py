@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.harness.multis import encode_multi
+from tests.harness.trees import encode_multi
 from zkd.base.jute import messages, records, txn
 from zkd.base.jute.codec import Malformed, Reader, int_
 from zkd.base.jute.protocol import Op

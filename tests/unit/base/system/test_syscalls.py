@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.lacking import OPTIONAL
+from tests.harness.preloads import OPTIONAL
 from zkd.base.system import syscalls
 
 ROOT = Path(__file__).parents[4]

@@ -14,7 +14,7 @@ from zlib import adler32
 
 import pytest
 
-from tests.harness.small_disk import fill, mounted
+from tests.harness.disks import fill, mounted
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401
 from zkd.base import failpoints
 from zkd.base.jute import records as rec

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.base.omitted import placeholder
 from zkd.ops.restore.consequences import Change, exceeded_limits, gains
 from zkd.plugins.trees import CurrentTree

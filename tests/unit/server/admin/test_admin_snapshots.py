@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.snapshot_files import take
+from tests.harness.data_files import take
 from tests.harness.waiting import until
 from zkd import config as configuration
 from zkd.server.admin import snapshot_child

@@ -10,7 +10,7 @@ import pytest
 from one_process import PASSWORD, Client, InOneProcess
 
 from tests.harness import wire
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.wire import RAW_STAT
 from zkd.server.frontend.connections import connection, replies, states
 from zkd.server.frontend.connections.connection import Connection
 

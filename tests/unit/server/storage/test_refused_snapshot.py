@@ -9,7 +9,7 @@ from typing import Any
 import apsw
 import pytest
 
-from tests.harness.generations import new_generation
+from tests.harness.data_files import new_generation
 from tests.unit.server.peer.peer_support import LIFE, Child, configured
 from zkd.base.bus import messages as bus
 from zkd.server.storage.process import Storage

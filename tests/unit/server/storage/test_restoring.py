@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.snapshot_files import take
+from tests.harness.data_files import take
 from zkd import config as configuration
 from zkd.server.storage import restore
 from zkd.storage.engine import Engine

@@ -16,8 +16,8 @@ from net_support import free_port, run, until
 from test_learner_net import LOCAL, Events
 from test_snapshots import AFTER, TREE, ZXID, children, contents, engine_of
 
-from tests.harness.generations import new_generation
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.data_files import new_generation
+from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import DEFAULT_LIMIT
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode

@@ -13,9 +13,9 @@ import pytest
 from net_support import LOOPS, run, until
 from test_learner_net import Pair, tls  # noqa: F401  (a fixture)
 
-from tests.harness.generations import new_generation
-from tests.harness.raw_stat import RAW_STAT
+from tests.harness.data_files import new_generation
 from tests.harness.waiting import quickest
+from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire import sockets

@@ -1,6 +1,6 @@
 """Ensembles of real servers, each member Apache ZooKeeper or zkd, and what is done to them.
 
-`MixedEnsemble` is for tests with an event loop, `BlockingEnsemble` for those without.
+`AsyncEnsemble` is for tests with an event loop, `BlockingEnsemble` for those without.
 
 A member keeps its id, ports and address for the life of the ensemble, whatever kind of server is
 in its place; each kind has a folder of its own per member, so that a kind which comes back may find
@@ -110,7 +110,7 @@ def _applied(address: tuple[str, int]) -> int:
         client.drop()
 
 
-class MixedEnsemble:
+class AsyncEnsemble:
     """`kinds` has a letter per member, the ids from 1 on: "AAZ" is two Apache servers and zkd as 3.
 
     Members start with `start`; nothing runs before. `observers` are ids among them. `settings` are
@@ -427,14 +427,14 @@ async def ensemble(
     observers: Collection[int] = (),
     settings: Mapping[str, str] | None = None,
     hosts: Hosts | None = None,
-) -> AsyncIterator[MixedEnsemble]:
-    """An ensemble that is stopped at the end, its folder removed; see `MixedEnsemble`.
+) -> AsyncIterator[AsyncEnsemble]:
+    """An ensemble that is stopped at the end, its folder removed; see `AsyncEnsemble`.
 
     If the test fails, the ends of the members' logs are printed, which pytest shows. If ZKD_KEEP
     names a folder, the members' folders are copied there.
     """
     with folder_for("ensemble") as folder:
-        members = MixedEnsemble(folder, kinds, observers=observers, settings=settings, hosts=hosts)
+        members = AsyncEnsemble(folder, kinds, observers=observers, settings=settings, hosts=hosts)
         try:
             yield members
         except BaseException:
@@ -455,7 +455,7 @@ class BlockingEnsemble:
         own = {key: str(value) for key, value in settings.items()}
         self._stack = ExitStack()
         last = voters + observers
-        self._members = MixedEnsemble(
+        self._members = AsyncEnsemble(
             self._stack.enter_context(folder_for("ensemble")),
             ZKD * last,
             observers=range(voters + 1, last + 1),

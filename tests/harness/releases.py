@@ -1,16 +1,19 @@
-"""The directories that earlier releases have written (tests/vectors/folders), and their trees."""
+"""Earlier releases: the data directories that they have written (tests/vectors/folders), and their
+sources from the repository's history."""
 
 from __future__ import annotations
 
 import json
+import subprocess
 import tarfile
+import tomllib
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 from tests.harness import wire
-from tests.harness.raw_stat import RAW_STAT
 from tests.harness.trees import CONFIG, read_tree
+from tests.harness.wire import RAW_STAT
 from zkd.storage.treefile.reader import open_tree
 from zkd.testing.throwaway import Server
 from zkd.tree.settings import TreeSettings
@@ -19,7 +22,7 @@ from zkd.tree.stat import client_stat
 FOLDERS = Path(__file__).parents[1] / "vectors" / "folders"
 
 
-def unpacked(name: str, target: Path) -> dict[str, Any]:
+def unpack_data(name: str, target: Path) -> dict[str, Any]:
     """Put the data directory of one archive at `target`; what its clients have seen."""
     with tarfile.open(FOLDERS / f"{name}.tar.xz") as archive:
         seen: dict[str, Any] = json.load(archive.extractfile("seen.json"))  # type: ignore[arg-type]
@@ -56,3 +59,37 @@ def stored_tree(data_dir: Path) -> dict[str, Any]:
             for path, data, stat, acl in reader.nodes()
             if path != CONFIG
         }
+
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+def is_known(release: str) -> bool:
+    """Whether the history has this commit."""
+    command = ["git", "-C", str(ROOT), "cat-file", "-e", f"{release}^{{commit}}"]
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+
+def unpack_sources(release: str, folder: Path) -> Path:
+    """The sources of an earlier release."""
+    folder.mkdir()
+    archive = subprocess.run(
+        ["git", "-C", ROOT, "archive", release, "zkd", "plugins", "pyproject.toml"],
+        capture_output=True,
+        check=True,
+    )
+    subprocess.run(["tar", "x", "-C", folder], input=archive.stdout, check=True)
+    _register_plugins(folder)
+    return folder
+
+
+def _register_plugins(sources: Path) -> None:
+    """Hide the entry points of the installed release, which has more kinds of plugins."""
+    project = tomllib.loads((sources / "pyproject.toml").read_text())["project"]
+    installed = sources / "zkd_server-0.dist-info"
+    installed.mkdir()
+    (installed / "METADATA").write_text("Metadata-Version: 2.1\nName: zkd-server\nVersion: 0\n")
+    with (installed / "entry_points.txt").open("w") as file:
+        for group, entries in project["entry-points"].items():
+            file.write(f"[{group}]\n")
+            file.writelines(f"{name} = {module}\n" for name, module in entries.items())

@@ -1,8 +1,9 @@
-"""Snapshots of data directories, written and checked as `zkd snapshot` does it."""
+"""Makes and checks the files of a server without a server: tree files and snapshots."""
 
 from __future__ import annotations
 
 import gzip
+from collections.abc import Iterable
 from pathlib import Path
 
 import apsw
@@ -11,8 +12,31 @@ from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.ops.snapshots import taking
 from zkd.plugins.formats import ZkdFormat
+from zkd.storage.engine import Engine
+from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.snapshot import opened
+from zkd.storage.treefile.generation import GenerationWriter, NodeRow
+from zkd.storage.txnlog.replay import replayer
 from zkd.tree.settings import TreeSettings
+
+
+def new_generation(engine: Engine) -> GenerationWriter:
+    """A writer of the next tree beside the present one."""
+    number, tree = engine.generation + 1, engine.settings.tree
+    return GenerationWriter(engine.data_dir, number, engine.log.meta.id, tree)
+
+
+def fill(data: Path, nodes: Iterable[NodeRow]) -> None:
+    """Make the files of a server with these znodes, without a server. The root and /zookeeper have
+    to be among them."""
+    settings = StorageSettings()
+    engine = Engine(data, data, settings, effects_of=replayer(settings))
+    engine.open_incarnation()
+    writer = new_generation(engine)
+    writer.nodes(nodes)
+    writer.finish(engine.durable + 1)
+    engine.switch_generation(engine.durable + 1)
+    engine.close()
 
 
 def take(data_dir: Path, log_dir: Path, target: Path, *, packed: bool = False) -> Path:
