@@ -1,6 +1,7 @@
 """Tests run what is in the sources: compiled modules that are older are refused. A failure of an
 ensemble is reported with the ends of its servers' logs. Where several processes run tests at the
-same time (`make test`), those marked `alone` have the machine for themselves."""
+same time (`make test`), those marked `alone` have the machine for themselves.
+`--suite NAME` selects the tests of a suite (suites.toml), which each slow test must name."""
 
 from __future__ import annotations
 
@@ -18,6 +19,7 @@ import pytest
 
 from tests.harness import forking, refusals
 from tests.harness.sources import sources_process
+from tests.suites import SUITES, unknown
 
 ROOT = Path(__file__).resolve().parents[1]
 LOG_END_CHARS = 6000
@@ -28,7 +30,16 @@ ROOM: pytest.StashKey[IO[str] | None] = pytest.StashKey()
 """The locked file of a worker whose next test runs alone, too."""
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--suite", metavar="NAME", help="run the tests of a suite: see `make suite`")
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    if (suite := config.option.suite) is not None:
+        if suite not in SUITES:
+            raise pytest.UsageError(unknown(suite))
+        if config.option.markexpr == "not slow":  # the default, from pyproject.toml
+            config.option.markexpr = ""
     config.addinivalue_line("markers", "alone: watches the clock or needs all cores")
     config.addinivalue_line("markers", "unforked: its servers start with a new interpreter")
     if hasattr(config, "workerinput"):
@@ -51,9 +62,42 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """A suite imports only its own files, because the others need packages that it may lack."""
+    if (suite := config.option.suite) and collection_path.match("test_*.py"):
+        return None if SUITES[suite].collects(collection_path) else True
+    return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem() -> Generator[None, object, object]:
+    """Refuse a slow test that no suite would run."""
+    collected = yield
+    for item in collected if isinstance(collected, list) else ():
+        for marker in item.iter_markers("slow"):
+            if len(marker.args) != 1:
+                problem = 'name one suite, as in `pytest.mark.slow("repetitions")`'
+            elif (name := marker.args[0]) not in SUITES:
+                problem = unknown(name)
+            elif not SUITES[name].collects(item.path):
+                problem = f"the suite {name} does not collect this file; see tests/suites.toml"
+            else:
+                continue
+            raise pytest.Collector.CollectError(f"the slow marker of {item.nodeid}: {problem}")
+    return collected
+
+
+def _is_in_suite(item: pytest.Item, name: str) -> bool:
+    is_marked = any(marker.args == (name,) for marker in item.iter_markers("slow"))
+    return is_marked or SUITES[name].has_path(item.path)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Tests that run alone come first, where they need not wait for other tests. The
     unit tests are last by their name, and are so short that all workers end together."""
+    if suite := config.option.suite:
+        config.hook.pytest_deselected(items=[i for i in items if not _is_in_suite(i, suite)])
+        items[:] = [item for item in items if _is_in_suite(item, suite)]
     if hasattr(config, "workerinput"):
         first = {item.path for item in items if item.get_closest_marker("alone")}
         items.sort(key=lambda item: (item.path not in first, not item.get_closest_marker("alone")))

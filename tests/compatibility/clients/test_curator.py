@@ -34,7 +34,7 @@ def test_a_server_leaves_and_comes_back() -> None:
         assert "ok" in run("Reconfig", hosts, *map(ensemble.line, (1, 2, 3)))
 
 
-@pytest.mark.slow
+@pytest.mark.slow("clients")
 @pytest.mark.parametrize("kinds", ["ZAZ", "AZA", "AAA"])
 def test_a_server_of_a_mixed_ensemble_leaves_and_comes_back(kinds: str) -> None:
     """Server 3 is the leader, of either kind."""

@@ -64,7 +64,7 @@ def shell(port: int, settings: Mapping[str, str]) -> list[str]:
 
 
 @pytest.mark.apache
-@pytest.mark.parametrize("form", ["PEM", pytest.param("JKS", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("form", ["PEM", pytest.param("JKS", marks=pytest.mark.slow("clients"))])
 def test_zkcli(form: str, tmp_path: Path) -> None:
     """It prints what it prints at Apache ZooKeeper, which has the same certificates."""
     if reason := debian.missing():

@@ -25,7 +25,9 @@ def printed(
     return {kind: transcripts(kind, tmp_path_factory.mktemp(kind), names) for kind in (ZKD, APACHE)}
 
 
-@pytest.mark.parametrize("client", [slow(one) if one in BETWEEN else one for one in CLIENTS])
+@pytest.mark.parametrize(
+    "client", [slow(one, suite="clients") if one in BETWEEN else one for one in CLIENTS]
+)
 def test_a_client_prints_the_same(printed: dict[str, dict[str, list[str]]], client: str) -> None:
     """`pytest -rP` shows the transcript."""
     ours, theirs = printed[ZKD][client], printed[APACHE][client]

@@ -146,7 +146,7 @@ def no_daemon_remains(tmp_path: Path) -> Iterator[None]:
 
 
 @pytest.fixture(
-    params=["zkd", pytest.param("apache", marks=[pytest.mark.apache, pytest.mark.slow])]
+    params=["zkd", pytest.param("apache", marks=[pytest.mark.apache, pytest.mark.slow("clients")])]
 )
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> Site:
     return Site(tmp_path, request.param)
@@ -180,7 +180,7 @@ def test_a_server_starts_serves_and_stops(kind: str, tmp_path: Path) -> None:
     assert site.server("status") == site.status(NOT_RUNNING)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("clients")
 def test_a_stale_pid_file_and_a_restart(site: Site) -> None:
     other = site.configure(name="other.cfg")
     site.write("zoo.cfg", "")
@@ -219,7 +219,7 @@ def test_version_and_usage(site: Site) -> None:
     assert "{start|start-foreground|stop|version|restart|status|print-cmd}" in site.errors
 
 
-@pytest.mark.slow
+@pytest.mark.slow("clients")
 def test_a_server_in_the_foreground_has_a_status_but_no_pid_file(site: Site) -> None:
     """This is how systemd runs a server."""
     command = [str(site.folder / "bin" / "zkServer.sh"), "start-foreground"]
@@ -235,7 +235,7 @@ def test_a_server_in_the_foreground_has_a_status_but_no_pid_file(site: Site) -> 
     assert site.server("status") == site.status(NOT_RUNNING)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("clients")
 def test_members_with_their_client_ports_in_the_dynamic_file(site: Site) -> None:
     members = [Site(site.folder / str(number), site.kind) for number in (1, 2)]
     lines = [
@@ -256,7 +256,7 @@ def test_members_with_their_client_ports_in_the_dynamic_file(site: Site) -> None
     assert follower.server("status") == follower.status("Mode: follower")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("clients")
 def test_commands_of_the_client(site: Site) -> None:
     site.start()
     first = f"Connecting to {site.address}"
@@ -341,7 +341,7 @@ def test_a_secure_port_only_and_a_login_from_a_jaas_file(site: Site) -> None:
         assert "x509: " in subprocess.check_output([sys.executable, "-m", "zkd", *shell], text=True)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("clients")
 def test_a_kerberos_login_from_a_jaas_file(own: Site, tmp_path: Path) -> None:
     (tmp_path / "realm").mkdir()
     with kerberos.realm(tmp_path / "realm") as realm:
@@ -407,7 +407,7 @@ def test_a_failed_start_gives_the_reason_and_keeps_the_pid_file(own: Site) -> No
     assert not lives(pid)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("clients")
 def test_no_server_remains_without_its_pid_file(own: Site) -> None:
     (own.folder / "run").symlink_to("nowhere")
     failed = (1, ["Starting zookeeper ... FAILED TO WRITE PID"])

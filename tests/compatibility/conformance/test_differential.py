@@ -42,7 +42,7 @@ def test_zkd_answers_as_apache_zookeeper() -> None:
 
 
 @pytest.mark.apache
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 def test_apache_zookeeper_answers_as_itself() -> None:
     """The comparison finds nothing where there is nothing to find."""
     outcome = _run(REFERENCE, 3, 1000)

@@ -62,7 +62,7 @@ def assert_kept(outcome: Outcome, faults: int) -> None:
     assert sum(op.answered for op in outcome.history.ops) > ANSWERED_MIN
 
 
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 @pytest.mark.apache
 def test_apache_zookeeper_keeps_its_promises_over_kills() -> None:
     """The harness itself, tried on a server that is known to be right."""
@@ -97,7 +97,7 @@ def test_death_of_the_supervisor_leaves_no_orphans() -> None:
         assert_kept(scenario(server, [KillSupervisor()] * ROUNDS), ROUNDS)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 def test_death_with_one_front_end() -> None:
     faults: list[Fault] = [Kill("frontend 1"), Kill("peer"), Kill("storage"), KillAll()]
     with zkd(frontends=1) as server:
@@ -140,7 +140,7 @@ def test_stopped_front_end_holds_up_nobody_else_and_is_not_stale() -> None:
             pytest.fail(f"before {stall.before}, meanwhile {stall.meanwhile}")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("point", points.names())
 def test_death_at_a_fail_point(point: str) -> None:
     """Processes die in this window, under load, until the server is started afresh."""

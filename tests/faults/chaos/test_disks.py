@@ -17,7 +17,7 @@ from tests.harness.disks import Disk
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
 
-pytestmark = pytest.mark.slow  # not every machine has loop devices
+pytestmark = pytest.mark.slow("repetitions")  # not every machine has loop devices
 
 
 def append(path: Path, data: bytes, *, sync: bool = True) -> None:

@@ -37,7 +37,7 @@ from zkd import cli
 from zkd.storage.files import find_log
 from zkd.storage.txnlog.log import LogReader
 
-pytestmark = pytest.mark.slow  # not every machine has loop devices
+pytestmark = pytest.mark.slow("repetitions")  # not every machine has loop devices
 
 BUSY = {
     "flush.interval": "20",

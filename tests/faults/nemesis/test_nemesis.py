@@ -12,7 +12,13 @@ from tests.faults.nemesis.run import Options, run
 from tests.harness import disks, network, preloads
 from tests.harness.variants import slow
 
-SEEDS = (22, 100, slow(2), slow(18), slow(19))
+SEEDS = (
+    22,
+    100,
+    slow(2, suite="ensembles"),
+    slow(18, suite="ensembles"),
+    slow(19, suite="ensembles"),
+)
 """The first two have only this checkout, so faults of other releases cannot fail `make test`.
 Seed 19 restarts a member of Apache ZooKeeper that a reconfiguration has removed."""
 EPISODES = {100: (3, 8, 13, 15)}

@@ -43,7 +43,7 @@ def test_nothing_is_lost_and_all_heal() -> None:
     assert [(r.plan.seed, r.failure) for r in map(run, SEEDS[:80]) if r.failure] == []
 
 
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 def test_all_seeds_hold_and_meet_whatever_can_happen() -> None:
     results = [run(seed) for seed in SEEDS]
     assert [(r.plan.seed, r.failure) for r in results if r.failure] == []

@@ -259,7 +259,7 @@ def test_inhibitions_name_alerts_and_form_no_circle() -> None:
     graphlib.TopologicalSorter(causes).prepare()
 
 
-@pytest.mark.slow
+@pytest.mark.slow("alerts")
 @pytest.mark.skipif(not shutil.which("amtool"), reason="make alerts installs amtool")
 def test_alertmanager_routes_by_severity() -> None:
     file = CONF / "alertmanager.yml"

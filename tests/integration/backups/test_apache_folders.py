@@ -30,7 +30,7 @@ SETTINGS = {
     "maxSessionTimeout": "600000",
     "znode.container.checkIntervalMs": "3600000",
 }
-SLOW = pytest.mark.slow
+SLOW = pytest.mark.slow("apache-folders")
 
 
 @contextlib.contextmanager

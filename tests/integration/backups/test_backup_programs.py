@@ -102,7 +102,9 @@ def whole_life(manual: Manual, server: Server, run_zkd: RunZkd) -> None:
     print(f"\n{manual.version}: {time.monotonic() - begun:.1f} s; {second['seconds']} s a backup")
 
 
-@pytest.mark.parametrize("release", ["debian", pytest.param("current", marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "release", ["debian", pytest.param("current", marks=pytest.mark.slow("backups"))]
+)
 def test_rclone_keeps_a_backup_in_a_directory(
     release: str,
     zookeeper: Server,
@@ -137,7 +139,7 @@ def _s3(directory: Path) -> Iterator[str]:
             process.kill()
 
 
-@pytest.mark.slow
+@pytest.mark.slow("backups")
 def test_rclone_keeps_a_backup_in_s3(
     zookeeper: Server, run_zkd: RunZkd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -147,7 +149,7 @@ def test_rclone_keeps_a_backup_in_s3(
         whole_life(manual, zookeeper, run_zkd)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("backups")
 @pytest.mark.parametrize("release", ["debian", "current"])
 def test_restic_keeps_a_backup(
     release: str,

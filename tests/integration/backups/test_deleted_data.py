@@ -60,7 +60,7 @@ def test_only_new_files_remove_deleted_data(
     check_clean(zookeeper, run_zkd)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("moments")
 def test_one_snapshot_removes_deleted_data_from_all_members(
     run_zkd: RunZkd, tmp_path: Path
 ) -> None:

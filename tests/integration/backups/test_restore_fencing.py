@@ -144,7 +144,7 @@ def test_a_log_that_lacks_its_end_is_continued_above_that_end(
     assert hold(zookeeper.port, "/lock").token > first.token
 
 
-@pytest.mark.slow
+@pytest.mark.slow("moments")
 @pytest.mark.apache
 def test_an_export_after_a_restore_fences_at_apache_zookeeper(
     zookeeper: Server, run_zkd: RunZkd, tmp_path: Path
@@ -160,7 +160,7 @@ def test_an_export_after_a_restore_fences_at_apache_zookeeper(
         assert hold(server.port, "/early").token > first.token + (1 << 32)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("moments")
 def test_restored_members_fence_the_earlier_holders(run_zkd: RunZkd, tmp_path: Path) -> None:
     """One of them has lost its disk, and knows nothing but the snapshot."""
     with Ensemble(3) as ensemble:
@@ -192,7 +192,7 @@ def test_restored_members_fence_the_earlier_holders(run_zkd: RunZkd, tmp_path: P
         again(lambda _: ("--undo",), early, first, second)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("moments")
 def test_members_restored_to_a_moment_without_sessions_answer_earlier_clients(
     run_zkd: RunZkd, tmp_path: Path
 ) -> None:

@@ -61,7 +61,7 @@ def restored_equals_model(server: Server, load: Load, zxid: int, folder: Path, r
         assert served(again.port) == load.at(zxid), hex(zxid)
 
 
-@pytest.mark.parametrize("rounds", [3, pytest.param(60, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("rounds", [3, pytest.param(60, marks=pytest.mark.slow("moments"))])
 def test_random_zxids_under_load_equal_the_model(rounds: int, tmp_path: Path, run_zkd) -> None:
     dice = random.Random(rounds)
     retain = "7d" if rounds == 3 else "70s"  # which takes a tree every 10 s
@@ -81,7 +81,7 @@ def test_random_zxids_under_load_equal_the_model(rounds: int, tmp_path: Path, ru
         assert rounds == 3 or files(server, SnapshotFile)
 
 
-@pytest.mark.parametrize("rounds", [4, pytest.param(100, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("rounds", [4, pytest.param(100, marks=pytest.mark.slow("moments"))])
 def test_subtrees_of_random_zxids_come_back_while_clients_work(rounds: int, run_zkd) -> None:
     dice = random.Random(rounds)
     with zkd.testing.server(OFTEN) as server:

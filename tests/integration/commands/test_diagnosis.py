@@ -290,7 +290,7 @@ def test_a_bundle_has_no_secrets(run_zkd: RunZkd, tmp_path: Path) -> None:
     assert names == ["server.ready", "server.stopping", "server.stopped"]
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_the_timelines_of_members_show_an_election(run_zkd: RunZkd) -> None:
     with testing.ensemble(3) as ensemble:
         members = list(ensemble.members.values())
@@ -313,7 +313,7 @@ def test_the_timelines_of_members_show_an_election(run_zkd: RunZkd) -> None:
         assert {"role.ended", "member.joined"} <= {one["event"] for one in events()}
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_the_timeline_has_a_full_disk_and_its_end(tmp_path: Path) -> None:
     with mounted(tmp_path, 24), testing.server(dataDir=tmp_path / "data") as server:
         client, filler = server.client(), fill(tmp_path)

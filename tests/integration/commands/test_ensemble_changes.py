@@ -117,7 +117,7 @@ def zkd(run_zkd: RunZkd) -> Callable[..., tuple[int, str]]:
     return lambda *words: run_zkd("ensemble", *words)
 
 
-KINDS = [Zkd, pytest.param(Apache, marks=[pytest.mark.apache, pytest.mark.slow])]
+KINDS = [Zkd, pytest.param(Apache, marks=[pytest.mark.apache, pytest.mark.slow("repetitions")])]
 
 
 @pytest.mark.parametrize("kind", KINDS)

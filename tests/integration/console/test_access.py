@@ -343,7 +343,7 @@ def test_a_bad_edit_is_refused(ann: Api) -> None:
     assert [code(edit("add", "a", "r"), one) for one in paths] == ["no_auth", "no_auth", "refused"]
 
 
-@pytest.mark.slow
+@pytest.mark.slow("console")
 def test_a_subtree_near_the_limit_is_handed_over_in_several_requests(
     root: KazooClient, ann: Api
 ) -> None:

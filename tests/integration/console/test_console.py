@@ -387,7 +387,7 @@ def views(alice: KazooClient) -> list[tuple[str, dict[str, str], str]]:
     ]
 
 
-@pytest.mark.parametrize("first", [0, slow(1)])
+@pytest.mark.parametrize("first", [0, slow(1, suite="console")])
 def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
     tab: Tab, alice: KazooClient, modules: Path, visitor: Tab, first: int
 ) -> None:

@@ -141,7 +141,7 @@ def test_a_tenant_is_shown_against_its_limits(tab: Tab, server: testing.Server) 
         expect(row(tab, "Tenants", "shop")).to_contain_text(text)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("console")
 def test_backups_go_from_the_commands_to_a_result(
     tab: Tab, server: testing.Server, tmp_path: Path
 ) -> None:
@@ -180,7 +180,7 @@ def secure_sample(authority: Authority, folder: Path, more: dict[str, object]) -
             process.terminate()
 
 
-@pytest.mark.slow
+@pytest.mark.slow("console")
 def test_a_certificate_is_offered_first_where_clients_need_one(
     browser: Browser, tmp_path: Path
 ) -> None:
@@ -198,7 +198,7 @@ def test_a_certificate_is_offered_first_where_clients_need_one(
             tab.shows("Standalone")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("console")
 def test_the_secure_sample_explains_its_sign_in(browser: Browser, tmp_path: Path) -> None:
     with (
         secure_sample(Authority(tmp_path), tmp_path, {"role.monitor": OPS}) as port,
@@ -216,7 +216,7 @@ def test_the_secure_sample_explains_its_sign_in(browser: Browser, tmp_path: Path
         expect(tab.page.locator(".user")).to_have_text("ops")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("console")
 def test_an_ensemble_from_health_to_an_outage(browser: Browser, tmp_path: Path) -> None:
     """The console runs on a follower, and the server lines have no client ports."""
     with Ensemble(3, **ON, **TENANT, frontends=1) as three:

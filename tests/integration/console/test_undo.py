@@ -129,7 +129,7 @@ def test_a_deleted_subtree_is_found_and_restored_in_ten_clicks(
     assert client.get("/shop/offsets")[0] == b"1000"
 
 
-@pytest.mark.slow
+@pytest.mark.slow("console")
 def test_a_version_is_restored_only_as_its_plan_showed(
     browser: Browser, server: testing.Server
 ) -> None:
@@ -165,7 +165,7 @@ def test_a_version_is_restored_only_as_its_plan_showed(
     assert read(client, "/flag") == {"/flag": (b"first", PUBLISHED)}
 
 
-@pytest.mark.slow
+@pytest.mark.slow("console")
 def test_the_undo_of_a_value_keeps_the_acl(browser: Browser, server: testing.Server) -> None:
     client = server.client(**DEPLOY)
     client.create("/key", b"first", PUBLISHED)
@@ -183,7 +183,7 @@ def test_the_undo_of_a_value_keeps_the_acl(browser: Browser, server: testing.Ser
     assert read(client, "/key") == {"/key": (b"first", STAFF)}
 
 
-@pytest.mark.slow
+@pytest.mark.slow("console")
 def test_each_member_restores_an_application_that_was_deleted_through_another(
     browser: Browser,
 ) -> None:
@@ -204,7 +204,7 @@ def test_each_member_restores_an_application_that_was_deleted_through_another(
             assert client.create(f"{app}/config/routes/r-", sequence=True).endswith(f"{BATCH + 1}")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("console")
 def test_a_subtree_near_the_limit_is_one_entry_and_is_restored(server: testing.Server) -> None:
     client, worker = server.client(**DEPLOY), server.client(timeout=120)
     tree = build(client, "/large", 49_500)

@@ -36,7 +36,7 @@ def cases(*kinds: str, slow: Iterable[str] = ()) -> pytest.MarkDecorator:
         if APACHE in case.upper():
             marks.append(pytest.mark.apache)
         if ZKD not in case.upper() or case in slow:
-            marks.append(pytest.mark.slow)
+            marks.append(pytest.mark.slow("ensembles"))
         parameters.append(pytest.param(case, marks=marks, id=case))
     return pytest.mark.parametrize("kinds", parameters)
 

@@ -15,7 +15,7 @@ from tests.harness.preloads import DAY_S, Clocks, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow]
+pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
 
 HOUR_MS = 3_600_000
 SESSION_MS = 60_000

@@ -16,7 +16,7 @@ from tests.harness.network import Hosts, Network
 from tests.harness.servers import ROOT, Server, folder_for, free_port
 from tests.harness.trees import CONFIG
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.slow("ensembles")
 
 SETTINGS = QUICK | {"reconfigEnabled": "true", "standaloneEnabled": "false", "skipACL": "yes"}
 RELEASE = "b080f3f"

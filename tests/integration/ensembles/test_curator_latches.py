@@ -20,7 +20,7 @@ from tests.harness.async_ensemble import AsyncEnsemble, ensemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.curators import Curators, curators, install
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow, pytest.mark.apache]
+pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles"), pytest.mark.apache]
 
 FOLLOWER, RIVALS, LEADER = 1, 2, 3
 DEFAULT_TICKS = {"tickTime": "2000", "initLimit": "10", "syncLimit": "5"}

@@ -60,7 +60,9 @@ def faults(server: Server) -> list[str]:
     return server.complaints() + list(filter(ERRNO.search, server.log.read_text().splitlines()))
 
 
-@pytest.mark.parametrize("number", [10**30, -INT_MAX - 1, slow(INT_MAX), slow(0)])
+@pytest.mark.parametrize(
+    "number", [10**30, -INT_MAX - 1, slow(INT_MAX, suite="ensembles"), slow(0, suite="ensembles")]
+)
 def test_a_standalone_server_serves(number: int) -> None:
     settings = extreme(number)
     assert len(settings) > 40
@@ -70,7 +72,15 @@ def test_a_standalone_server_serves(number: int) -> None:
         assert faults(server) == []
 
 
-@pytest.mark.parametrize("number", [INT_MAX, slow(10**30), slow(-INT_MAX - 1), slow(0)])
+@pytest.mark.parametrize(
+    "number",
+    [
+        INT_MAX,
+        slow(10**30, suite="ensembles"),
+        slow(-INT_MAX - 1, suite="ensembles"),
+        slow(0, suite="ensembles"),
+    ],
+)
 def test_three_members_serve(number: int) -> None:
     async def work() -> None:
         async with ensemble("ZZZ", settings=extreme(number) | {"frontends": "1"}) as members:

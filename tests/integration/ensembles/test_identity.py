@@ -84,7 +84,7 @@ def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():
         assert three.log.read_text().count("member.other_ensemble sid=1") == 1
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("named", [True, False], ids=["with an ID", "of an earlier release"])
 def test_a_foreign_volume_of_a_higher_epoch_survives_no_restart_of_the_leader(named):
     with Ensemble(3) as ensemble, Ensemble(1, standaloneEnabled="false") as other:
@@ -109,7 +109,7 @@ def test_a_foreign_volume_of_a_higher_epoch_survives_no_restart_of_the_leader(na
             assert {"/own", "/foreign"} & set(seen(ensemble.servers[sid].port)) == {"/own"}
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_data_that_old_volumes_have_outvoted_are_put_aside_and_come_back():
     with Ensemble(3) as ensemble:
         one = ensemble.servers[1]
@@ -129,7 +129,7 @@ def test_data_that_old_volumes_have_outvoted_are_put_aside_and_come_back():
         assert metric(one.port, "zkd_rescued_trees") == 0
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_after_a_recovery_zxids_continue_and_old_members_stay_out():
     with Ensemble(3) as ensemble:
         one, two, three = ensemble.servers.values()
@@ -159,7 +159,7 @@ def test_after_a_recovery_zxids_continue_and_old_members_stay_out():
         until(lambda: "member.other_ensemble sid=2" in one.log.read_text())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
     with Ensemble(3) as ensemble:
         one = ensemble.servers[1]
@@ -189,7 +189,7 @@ def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
         assert not any("sid=9" in server.log.read_text() for server in ensemble.servers.values())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_servers_with_new_numbers_say_why_they_wait_and_serve_after_a_fork():
     with Ensemble(3) as old, Ensemble(0, ready=False) as new:
         create(old.servers[1], "/app")
@@ -225,7 +225,7 @@ def test_a_member_that_starts_standalone_keeps_its_latest_history():
         assert found[before.name].restorable()[-1].last > zxid
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_a_standalone_server_keeps_its_data_if_two_empty_servers_elect_first():
     with Server() as alone, Ensemble(0, ready=False) as grown:
         create(alone, "/app")

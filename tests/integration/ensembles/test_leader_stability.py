@@ -18,7 +18,7 @@ from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import DIFF, Rejoin, cases, need, quickest, same_trees
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow]
+pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
 
 FAR_MS = 40.0
 

@@ -22,7 +22,7 @@ from tests.harness.words import metric, mode
 from tests.integration.ensembles.scenes import cases, need
 from zkd.base.jute.protocol import Err
 
-slow = pytest.mark.slow
+slow = pytest.mark.slow("ensembles")
 SESSION_MS = 2000
 LOCK = wire.create("/lock", b"", wire.OPEN, 1)
 

@@ -36,7 +36,7 @@ def test_a_member_without_its_log_takes_the_data_of_the_leader() -> None:
         assert "member.must_synchronise" in ensemble.servers[sid].log.read_text()
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_members_that_all_lost_their_logs_wait_for_the_operator() -> None:
     with Ensemble(3) as ensemble:
         written = written_to(ensemble)

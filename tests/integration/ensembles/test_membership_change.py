@@ -30,7 +30,7 @@ def restart_others(ensemble: Ensemble, new: int | None = None) -> None:
             restart(ensemble, sid)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_servers_are_added_and_removed_one_at_a_time_while_clients_write() -> None:
     """From three voters to five and back to three: never two leaders, and no write is lost."""
     with Ensemble(3) as ensemble:

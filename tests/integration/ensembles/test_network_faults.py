@@ -17,7 +17,7 @@ from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import cases, need, quickest, same_trees
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow]
+pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
 
 MIXED = ("AAZ", "ZZA")
 KINDS = ("AAA", *MIXED, "ZZZ")

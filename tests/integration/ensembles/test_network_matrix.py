@@ -210,7 +210,9 @@ def play(kind: type[Server], cell: Cell) -> str:
 
 
 @pytest.mark.parametrize(
-    "cell", [cell if str(cell) in DEFAULT else slow(cell) for cell in CELLS], ids=str
+    "cell",
+    [cell if str(cell) in DEFAULT else slow(cell, suite="ensembles") for cell in CELLS],
+    ids=str,
 )
 def test_zkd_serves_wherever_apache_zookeeper_does(cell: Cell) -> None:
     ours = play(Zkd, cell)

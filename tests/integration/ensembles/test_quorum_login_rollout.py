@@ -13,7 +13,7 @@ from zkd.base.sasl import users
 ROUNDS = ("enableSasl", "learnerRequireSasl", "serverRequireSasl")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_an_ensemble_changes_over_without_a_pause(tmp_path: Path) -> None:
     """Three times every server is started again, one after the other, while clients write."""
     users_file = tmp_path / "users.yaml"

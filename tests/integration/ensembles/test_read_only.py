@@ -214,7 +214,7 @@ async def only_reads_then_elsewhere_writes(
 
 
 @cases("AAA", "ZZZ")
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_kazoo_reads_there_and_goes_to_a_server_that_writes(network: Network, kinds: str) -> None:
     async def work(members: AsyncEnsemble) -> None:
         # It asks the first one whether that writes, and then goes to the second with a new session.

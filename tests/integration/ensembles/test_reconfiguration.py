@@ -329,7 +329,7 @@ async def with_members(kinds: str, work: Callable[[Growing], Awaitable[None]]) -
             await members.close()
 
 
-@pytest.mark.parametrize("size", [3, slow(5)])
+@pytest.mark.parametrize("size", [3, slow(5, suite="ensembles")])
 def test_an_ensemble_of_one_grows_and_shrinks_again(size: int) -> None:
     """Under load: what its clients see is checked from the first to the last member."""
 

@@ -91,7 +91,7 @@ def test_a_relay_feeds_its_region_and_is_replaced() -> None:
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 @cases("ZZZZZZ", "AAAZZZ")
 def test_a_frozen_relay_and_an_election_at_home(kinds: str) -> None:
     need(kinds)
@@ -118,7 +118,7 @@ def test_a_frozen_relay_and_an_election_at_home(kinds: str) -> None:
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_a_follower_feeds_its_region_under_tls_and_sasl_and_can_lead(tmp_path: Path) -> None:
     settings = secured(tmp_path) | {"region.east": "1,4,5"}
 
@@ -140,7 +140,7 @@ def test_a_follower_feeds_its_region_under_tls_and_sasl_and_can_lead(tmp_path: P
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_a_neighbour_whose_certificate_is_rejected_is_named(tmp_path: Path) -> None:
     """Server 2 reaches the leader, but its certificate is for another host than its own."""
     ca = Authority(tmp_path)
@@ -170,7 +170,7 @@ def test_a_neighbour_whose_certificate_is_rejected_is_named(tmp_path: Path) -> N
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_an_observer_waits_at_a_busy_relay_for_longer_than_init_limit() -> None:
     """The test plays server 4, whose slow acknowledgement occupies the relay for 10 s."""
     settings = ONE_VOTER | {"region.east": "2,3,4", "initLimit": "6", "syncLimit": "6"}
@@ -198,7 +198,7 @@ def test_an_observer_waits_at_a_busy_relay_for_longer_than_init_limit() -> None:
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 @cases("ZZZA")
 def test_an_observer_of_apache_zookeeper_keeps_its_own_stream(kinds: str) -> None:
     need(kinds)
@@ -215,7 +215,7 @@ def test_an_observer_of_apache_zookeeper_keeps_its_own_stream(kinds: str) -> Non
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_a_relay_refuses_the_writes_of_a_connection_that_was_left_for_a_neighbour() -> None:
     def moves(members: AsyncEnsemble, old: int, new: int) -> None:
         path = f"/from-{old}"
@@ -236,7 +236,7 @@ def test_a_relay_refuses_the_writes_of_a_connection_that_was_left_for_a_neighbou
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_the_age_of_the_data_grows_while_the_leader_is_away() -> None:
     async def work() -> None:
         async with ensemble("ZZZ", observers=(2, 3), settings=ONE_VOTER) as members:
@@ -268,7 +268,7 @@ def test_the_age_of_the_data_grows_while_the_leader_is_away() -> None:
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_readyz_and_the_console_show_regions_sources_and_ages() -> None:
     def look(members: AsyncEnsemble, relay: int, fed: int) -> None:
         ports = {sid: port_of(server) for sid, server in members.servers.items()}

@@ -61,7 +61,7 @@ def secured(directory: Path) -> dict[str, str]:
     }
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_only_the_connection_between_regions_is_compressed(tmp_path: Path) -> None:
     async def work() -> None:
         async with ensemble("ZZZ", settings=APART | secured(tmp_path)) as members:
@@ -79,7 +79,7 @@ def test_only_the_connection_between_regions_is_compressed(tmp_path: Path) -> No
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("compression", ["true", "false"])
 def test_a_remote_observer_follows_an_observer_master(compression: str) -> None:
     settings = {"observerMasterPort": "2191", "quorum.compression": compression}
@@ -113,7 +113,7 @@ def test_apache_zookeeper_in_another_region(kinds: str) -> None:
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("old", [1, 3], ids=["follows", "leads"])
 @pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES.keys())
 def test_an_earlier_release_in_another_region(release: str, old: int, tmp_path: Path) -> None:
@@ -127,7 +127,7 @@ def test_an_earlier_release_in_another_region(release: str, old: int, tmp_path: 
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("masters", [{}, {"observerMasterPort": "2191"}], ids=["leader", "master"])
 def test_a_snapshot_resumes_after_a_cut(masters: dict[str, str]) -> None:
     size = 12_000_000

@@ -17,7 +17,7 @@ from tests.integration.ensembles.scenes import DIFF, SNAP, Rejoin, need, same_tr
 from zkd.base.jute.protocol import Op
 from zkd.cli import main
 
-pytestmark = [pytest.mark.slow, pytest.mark.apache]
+pytestmark = [pytest.mark.slow("ensembles"), pytest.mark.apache]
 KINDS = "AZZ"
 
 

@@ -179,7 +179,11 @@ def test_connections_outlast_a_move_of_the_leader(members):
     ("role", "process"),
     [
         *(("leader", "peer"), ("leader", "storage"), ("follower", "peer")),
-        *(slow("follower", "storage"), slow("observer", "peer"), ("observer", "storage")),
+        *(
+            slow("follower", "storage", suite="ensembles"),
+            slow("observer", "peer", suite="ensembles"),
+            ("observer", "storage"),
+        ),
     ],
 )
 def test_connections_outlast_the_restart_of_a_process(members, role, process):
@@ -233,7 +237,7 @@ def test_writes_in_flight_on_a_broken_link_are_answered_or_sent_again():
         assert children(other, "/a") == names(4)
 
 
-@pytest.mark.parametrize("limit", [slow(1000), 4])
+@pytest.mark.parametrize("limit", [slow(1000, suite="ensembles"), 4])
 def test_the_writes_of_a_client_that_has_moved_are_not_sent_again(limit):
     """Beyond the limit its connection is not read, and so its end is not read either."""
     with wired(far=(1,), globalOutstandingLimit=limit, **PATIENT) as (ensemble, lines):
@@ -385,7 +389,7 @@ def read_until(client, done):
 
 @pytest.mark.parametrize(
     ("sync_limit", "masters"),
-    [(10, False), slow(500, False), slow(10, True)],
+    [(10, False), slow(500, False, suite="ensembles"), slow(10, True, suite="ensembles")],
     ids=["the role ends first", "the lease ends first", "behind a master"],
 )
 def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit, masters):
@@ -420,7 +424,7 @@ def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit
             read_until(reader, lambda: False)
 
 
-@pytest.mark.parametrize("local", ["false", slow("true")])
+@pytest.mark.parametrize("local", ["false", slow("true", suite="ensembles")])
 def test_a_cut_off_observer_closes_for_a_sync_or_write_and_keeps_the_session(local):
     with wired(1, (4,), syncLimit=10, localSessionsEnabled=local, **STALE) as (ensemble, lines):
         port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)
@@ -451,7 +455,7 @@ def test_a_cut_off_observer_closes_for_a_sync_or_write_and_keeps_the_session(loc
         assert client.ask(wire.GET_DATA, wire.watched("/a")).string() == "new"
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_a_session_that_has_attached_without_a_lease_does_not_find_its_lock():
     with wired(1, (4,), syncLimit=10, **STALE) as (ensemble, lines):
         port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)

@@ -15,7 +15,7 @@ from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
 from zkd.cli.ensemble.command import ensemble as command
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow]
+pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
 CLIENTS = {"ZZZ": 4, "ZAZ": 4, "ZZZZZ": 64}
 
 

@@ -33,7 +33,7 @@ PREVIOUS = "b080f3f"
 """The last release without ensemble IDs. It has the present storage format."""
 
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.slow("ensembles"),
     pytest.mark.skipif(not is_known(FIRST), reason=f"the history lacks {FIRST}"),
 ]
 

@@ -14,7 +14,7 @@ from tests.harness.servers import ROOT
 from tests.harness.waiting import until
 from zkd.config import load
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.slow("ensembles")
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from tests.integration.ensembles.scenes import cases, need, same_trees
 
 PATIENT = {"tickTime": "2000", "syncLimit": "300", "initLimit": "300"}
 """No wait of these tests lasts until syncLimit."""
-SLOW = pytest.mark.slow
+SLOW = pytest.mark.slow("ensembles")
 
 
 async def logs(members: AsyncEnsemble, sid: int, text: str, position: int = 0) -> None:

@@ -14,7 +14,13 @@ from zkd.zab.disk_watch import REASON
 
 @pytest.mark.parametrize(
     "role",
-    ["leader", *(pytest.param(one, marks=pytest.mark.slow) for one in ("follower", "observer"))],
+    [
+        "leader",
+        *(
+            pytest.param(one, marks=pytest.mark.slow("ensembles"))
+            for one in ("follower", "observer")
+        ),
+    ],
 )
 def test_a_member_whose_storage_stands_still_steps_back_and_returns(role: str) -> None:
     with Ensemble(3, int(role == "observer"), syncLimit=10) as ensemble:

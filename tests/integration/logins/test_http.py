@@ -357,7 +357,7 @@ class IdentityProvider(http.server.BaseHTTPRequestHandler):
         self.end_headers()
 
 
-@pytest.mark.slow
+@pytest.mark.slow("logins")
 def test_a_browser_signs_in_at_another_site_and_comes_back_to_its_page(
     port: int, passes: Passes, tmp_path: Path
 ) -> None:

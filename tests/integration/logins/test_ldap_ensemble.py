@@ -22,7 +22,7 @@ from tests.harness.plugins import installed
 from tests.harness.waiting import until
 from tests.integration.logins.slapd import SERVICE, Slapd, user_dn
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.slow("logins")
 
 RECHECK_S, AUTH_TIMEOUT_S, GRACE_S = 3, 3, 10
 HANG_S = 60

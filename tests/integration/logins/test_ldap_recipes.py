@@ -30,7 +30,7 @@ from tests.integration.logins.slapd import Slapd, user_dn
 from tests.integration.logins.test_ldap import ids, login, outcome
 from zkd.plugins.api import AuthFailed, Expired
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.slow("logins")
 
 HOST, DOMAIN_HOST = "198.18.0.1", "198.18.0.3"
 PASSWORD = "A long password 1"

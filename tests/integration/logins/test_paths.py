@@ -321,7 +321,7 @@ def test_why_says_what_it_cannot_know(
     assert (found["entry"], "hunter2" in str(found)) == ("home:cy:cdrwa", False)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("logins")
 def test_defaults_and_why_with_apache_zookeeper(run_zkd: RunZkd) -> None:
     with BlockingEnsemble(2) as ensemble:
         ensemble.start(2, APACHE)

@@ -314,7 +314,7 @@ def test_a_secret_from_a_file_appears_nowhere(served: Site) -> None:
             assert WORD not in served.get(served.admin, path, login)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("logins")
 def test_the_support_bundle_has_no_secret(served: Site) -> None:
     assert not served.accepts("crash")
     bundle = served.folder / "bundle.tar.gz"
@@ -326,7 +326,7 @@ def test_the_support_bundle_has_no_secret(served: Site) -> None:
     assert WORD not in content
 
 
-@pytest.mark.slow
+@pytest.mark.slow("logins")
 def test_clients_are_served_while_a_reload_hangs(served: Site) -> None:
     served.configure(mode="hang")
     os.kill(served.pid, signal.SIGHUP)

@@ -67,7 +67,13 @@ ZKD_HAS_TWO = {1: ZKD, 2: ZKD, 3: APACHE}, (1, 3)
 
 @pytest.mark.parametrize(
     "who",
-    [*(pytest.param(who, marks=pytest.mark.slow) for who in (ZKD_FOLLOWS, ZKD_LEADS)), ZKD_HAS_TWO],
+    [
+        *(
+            pytest.param(who, marks=pytest.mark.slow("ensembles"))
+            for who in (ZKD_FOLLOWS, ZKD_LEADS)
+        ),
+        ZKD_HAS_TWO,
+    ],
 )
 def test_any_member_is_killed_under_load_and_comes_back(
     mixed: BlockingEnsemble, who: tuple[dict[int, str], tuple[int, int]]

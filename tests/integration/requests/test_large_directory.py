@@ -153,7 +153,7 @@ def test_others_are_answered_during_a_long_read(run: Run, op: int, rest: bytes) 
     assert is_overtaken(run, op, wire.text(DIRECTORY) + rest)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("large")
 def test_a_million_children(run: Run) -> None:
     witness = Witness(run.server.port, "/witness")
     try:

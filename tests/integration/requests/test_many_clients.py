@@ -142,7 +142,7 @@ def test_a_thousand_clients_come_back_at_once_and_none_loses_its_session() -> No
     storm(1_000)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("crowds")
 def test_ten_thousand_clients_come_back_at_once_and_none_loses_its_session() -> None:
     storm(10_000)
 
@@ -200,6 +200,6 @@ def test_fifty_thousand_watches_have_their_place() -> None:
     watches(50_000)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("crowds")
 def test_a_million_watches_have_their_place() -> None:
     watches(1_000_000)

@@ -164,7 +164,7 @@ def test_usage_is_exact_after_a_reload_among_writes_and_after_a_restart(server: 
     assert until(lambda: usage(server.port, "late")) == wanted
 
 
-@pytest.mark.slow
+@pytest.mark.slow("ensembles")
 def test_the_leader_limits_writes_through_any_member_also_after_an_election() -> None:
     def create(port: int, path: str, login: bytes = b"bob:secret") -> int:
         with wire.Client(port) as client:

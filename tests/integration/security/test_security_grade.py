@@ -98,7 +98,8 @@ def planted(kind: Kind, folder: Path) -> Iterator[tuple[Guarded, Leaks]]:
 
 
 @pytest.mark.parametrize(
-    "name", [*CLOSED, *(pytest.param(name, marks=pytest.mark.slow) for name in MORE_CLOSED)]
+    "name",
+    [*CLOSED, *(pytest.param(name, marks=pytest.mark.slow("access")) for name in MORE_CLOSED)],
 )
 def test_a_stranger_gets_nothing_at_grade_a(tmp_path: Path, name: str) -> None:
     kind = (CLOSED | MORE_CLOSED)[name]
@@ -142,7 +143,7 @@ def test_the_probe_finds_the_plants_of_an_open_server(tmp_path: Path) -> None:
         until(complete, why=lambda: found)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("access")
 @pytest.mark.parametrize("name", LEAKING)
 def test_each_key_that_opens_a_port_lowers_the_grade(tmp_path: Path, name: str) -> None:
     kind, protocol = LEAKING[name]

@@ -68,6 +68,6 @@ def test_two_hundred_thousand_znodes_are_no_reason_to_wait(tmp_path: Path) -> No
     start(tmp_path, 200_000)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("large")
 def test_ten_million_znodes_are_no_reason_to_wait(tmp_path: Path) -> None:
     start(tmp_path, 10_000_000)

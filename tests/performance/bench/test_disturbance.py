@@ -7,7 +7,7 @@ import pytest
 from tests.performance.bench import disturbance, servers
 
 
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 def test_each_disturbance_of_one_front_end_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(disturbance, "TREE", 500)
     monkeypatch.setattr(disturbance, "REPEATS", 1)

@@ -35,7 +35,7 @@ def test_what_grows_with_the_tree_is_a_miss() -> None:
     assert table(rows, grown).splitlines()[-1] == ("| 500 | 1.10 | 1024 | 89 | 0.89 (0.89-0.89) |")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 def test_the_generator_takes_the_trees_for_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     """It checks every value that it reads."""
     build()

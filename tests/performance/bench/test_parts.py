@@ -16,7 +16,7 @@ def test_the_medians_of_the_parts() -> None:
     assert parts.medians(lines) == {"a": 2, "b": 5}
 
 
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 def test_a_server_notes_the_parts_of_its_writes_and_cold_reads(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -43,7 +43,7 @@ def test_planted_duplicates_are_found(running):
     assert running.play(Kind("planted", plant)).faults == {"Writes twice": 2}
 
 
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 def test_without_the_wait_every_client_notices_a_handover():
     with (
         folder_for("elections") as directory,

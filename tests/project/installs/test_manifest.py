@@ -18,7 +18,7 @@ from tests.project.installs.kubelet import MANIFEST
 
 TOOLS = ("etcd", "kube-apiserver", "kubectl", "openssl")
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.slow("packages"),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
     pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason=f"needs {TOOLS}"),
 ]

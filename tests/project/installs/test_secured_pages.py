@@ -22,7 +22,7 @@ from tests.project.systemd.pages import State, Step, follow_steps, steps
 
 MISSING = missing() or apache.missing()
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.slow("secured-pages"),
     pytest.mark.skipif(MISSING is not None, reason=str(MISSING)),
     pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
 ]

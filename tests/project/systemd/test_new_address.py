@@ -29,7 +29,7 @@ $ zkd ensemble zk1,zk2,zk3
 """
 
 
-@pytest.mark.parametrize("moved", [(3,), slow((1, 2, 3))], ids=["one", "each"])
+@pytest.mark.parametrize("moved", [(3,), slow((1, 2, 3), suite="runbooks")], ids=["one", "each"])
 def test_the_others_find_a_member_at_its_new_address(
     tmp_path: Path, moved: tuple[int, ...]
 ) -> None:

@@ -54,7 +54,7 @@ def test_commands_for_one_server(tmp_path: Path) -> None:
     follow_here("commands.md", tmp_path, chosen=chosen)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("runbooks")
 def test_commands(tmp_path: Path) -> None:
     states = {"zkd ensemble restart": ENSEMBLE, "zkd shed": ONE_SERVER}
     follow_here("commands.md", tmp_path, states=states)

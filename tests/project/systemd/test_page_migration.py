@@ -118,7 +118,7 @@ def test_one_server(tmp_path: Path) -> None:
     follow_here(str(page), tmp_path, before=FUNCTIONS + ONE_SERVER)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("runbooks")
 def test_a_log_in_another_folder(tmp_path: Path) -> None:
     """What was written last is in the log alone, and that is not beside the snapshot."""
     move = section("Migrate a standalone server")
@@ -135,7 +135,7 @@ def test_a_log_in_another_folder(tmp_path: Path) -> None:
     follow_here(str(page), tmp_path, before=FUNCTIONS + log_dir + ONE_SERVER)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("runbooks")
 def test_an_ensemble(tmp_path: Path) -> None:
     """One machine after the other; then back on one of them."""
     there, _, back = section("Migrate without downtime").partition("**To roll back**")

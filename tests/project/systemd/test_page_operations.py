@@ -12,7 +12,7 @@ from tests.project.systemd.site import build
 from tests.project.systemd.test_pages import newcomer
 
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.slow("runbooks"),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 

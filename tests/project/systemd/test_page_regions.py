@@ -8,7 +8,10 @@ import pytest
 
 from tests.project.systemd.pages import follow_here, no_room
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}")]
+pytestmark = [
+    pytest.mark.slow("runbooks"),
+    pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}"),
+]
 
 MEMBERS = r"""
 mkdir -p /etc/zkd /srv/bin

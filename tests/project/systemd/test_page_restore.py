@@ -51,7 +51,7 @@ def test_restore(tmp_path: Path) -> None:
     follow_here("restore.md", tmp_path, before=SERVER, chosen=chosen)
 
 
-@pytest.mark.slow
+@pytest.mark.slow("runbooks")
 def test_disaster_recovery(tmp_path: Path) -> None:
     chosen = [step for step in STEPS if step.section == DISASTER]
     follow_here("restore.md", tmp_path, states={DISASTER: LOST_ENSEMBLE}, chosen=chosen)

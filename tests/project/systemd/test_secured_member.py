@@ -7,7 +7,7 @@ import pytest
 from tests.project.systemd.machine import machine, missing
 
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.slow("runbooks"),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 

@@ -76,7 +76,7 @@ def test_a_reload_fails_if_the_file_is_refused(booted: Machine, zkd: str) -> Non
     until(lambda: "reload" not in booted.told("zkd status --json"))
 
 
-@pytest.mark.slow
+@pytest.mark.slow("runbooks")
 def test_a_unit_gives_up_only_for_a_fault_in_the_configuration(booted: Machine, zkd: str) -> None:
     lines = ["dataDir=/var/lib/zkd/again", "clientPort=2186", "admin.enableServer=false"]
     service = install(booted, "/etc/zkd/again.cfg", *lines)
@@ -92,7 +92,7 @@ def test_a_unit_gives_up_only_for_a_fault_in_the_configuration(booted: Machine, 
     booted.run(f"systemctl disable --now {service} zkd-snapshot@again.timer")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("runbooks")
 def test_a_member_without_a_leader_does_not_claim_to_serve(booted: Machine) -> None:
     lines = ["dataDir=/var/lib/zkd/lone", "clientPort=2187", "admin.enableServer=false"]
     lines += ["initLimit=5", "syncLimit=2"]
@@ -103,7 +103,7 @@ def test_a_member_without_a_leader_does_not_claim_to_serve(booted: Machine) -> N
     booted.run(f"systemctl disable --now {service} zkd-snapshot@lone.timer")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("runbooks")
 @pytest.mark.parametrize("group", ["adm", "zkd"])
 def test_the_log_keeps_its_group_at_a_rotation(booted: Machine, group: str) -> None:
     log = f"/var/log/zkd/{group}.log"
@@ -184,7 +184,7 @@ def test_several_servers_on_one_machine_each_with_its_snapshots(booted: Machine)
     assert booted.told("systemctl --failed --no-legend") == ""
 
 
-@pytest.mark.slow
+@pytest.mark.slow("runbooks")
 def test_backups_run_in_their_closed_units(booted: Machine) -> None:
     """The server is a member, which the continuous backup has to ask also after its restart."""
 
@@ -208,7 +208,7 @@ def test_backups_run_in_their_closed_units(booted: Machine) -> None:
     booted.run(f"systemctl disable --now {service} zkd-backup-follow@kept")
 
 
-@pytest.mark.slow
+@pytest.mark.slow("runbooks")
 def test_the_units_work_beside_root_and_after_a_new_destination(booted: Machine) -> None:
     config = "/etc/zkd/late.cfg"
     lines = ["dataDir=/var/lib/zkd/late", "clientPort=2185", "admin.enableServer=false"]

@@ -287,7 +287,7 @@ def run(seed: int, directory: Path, clock: Clock) -> Counter[str]:
     return counts
 
 
-@pytest.mark.parametrize("seed", [0, 1, *map(slow, range(2, 6))])
+@pytest.mark.parametrize("seed", [0, 1, *(slow(seed, suite="moments") for seed in range(2, 6))])
 def test_a_restore_gives_the_right_tree_or_refuses(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -295,7 +295,7 @@ def test_a_restore_gives_the_right_tree_or_refuses(
     assert counts["whole: right"]
 
 
-@pytest.mark.slow
+@pytest.mark.slow("moments")
 def test_many_restores_give_the_right_tree_or_refuse(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

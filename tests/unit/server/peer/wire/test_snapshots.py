@@ -269,7 +269,7 @@ def test_a_learner_that_does_not_read_is_given_up(on_loop: OnLoop, tmp_path: Pat
     on_loop(work())
 
 
-@pytest.mark.slow
+@pytest.mark.slow("repetitions")
 def test_a_million_nodes_need_no_more_memory_than_few(tmp_path: Path) -> None:
     few, many = (filled(tmp_path / str(count), count) for count in (100_000, 1_000_000))
     learner = filled(tmp_path / "learner", 10)
