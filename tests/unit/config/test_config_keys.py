@@ -129,7 +129,10 @@ ACTED_ON_HERE = frozenset(
 def sources() -> str:
     """The code that may read the configuration."""
     found = [*(ROOT / "zkd").rglob("*.py"), *(ROOT / "plugins").rglob("*.py")]
-    left_out = (ROOT / "zkd" / "config", ROOT / "zkd" / "server" / "frontend" / "limits.py")
+    left_out = (
+        ROOT / "zkd" / "config",
+        ROOT / "zkd" / "server" / "frontend" / "flow" / "limits.py",
+    )
     derived = (ROOT / "zkd" / "config" / "derived.py").read_text()  # the settings of libraries
     derived += (ROOT / "zkd" / "config" / "gate.py").read_text()  # the admin port calls it
     return (
@@ -160,7 +163,7 @@ def test_writing_a_documented_default_changes_nothing() -> None:
 
 def used_limits(code: str) -> str:
     """The source of those classes of frontend/limits.py that the code uses."""
-    text = (ROOT / "zkd" / "server" / "frontend" / "limits.py").read_text()
+    text = (ROOT / "zkd" / "server" / "frontend" / "flow" / "limits.py").read_text()
     classes = re.split(r"(?m)^class ", text)[1:]
     names = {one: re.split(r"[(:]", one)[0] for one in classes}
     used = [one for one, name in names.items() if re.search(rf"\b{name}\b", code)]
