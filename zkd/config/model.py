@@ -19,11 +19,9 @@ from zkd.config.sections.admin import AdminSettings
 from zkd.config.sections.backup import BackupSettings
 from zkd.config.sections.basic import BasicSettings, BehaviorSettings
 from zkd.config.sections.limits import LimitSettings
-from zkd.config.sections.own import OwnSettings
+from zkd.config.sections.own import OwnSettings, TenantSettings, TraceSettings
 from zkd.config.sections.quorum import QuorumSettings
 from zkd.config.sections.security import SecuritySettings
-from zkd.config.sections.tenants import TenantSettings
-from zkd.config.sections.traces import TraceSettings
 from zkd.config.servers import Membership, ServerLine
 from zkd.config.tenants import read as read_tenants
 from zkd.tree.default_acls import DefaultAcl

@@ -170,7 +170,7 @@ KEEP: Final = 27
 
 # For traces.
 TRACES: Final = 31
-"""(TRACES, [sample]): requests that are traced, as in zkd/telemetry/traces/sample.py."""
+"""(TRACES, [sample]): requests that are traced, as in zkd/telemetry/traces.py."""
 
 # Codes of items in REQUESTS beside the client's own opcodes; negative, so that none can collide.
 NEW_SESSION: Final = -10

@@ -461,3 +461,46 @@ class OwnSettings:
         default_text="none",
         reloadable=True,
     )
+
+
+@dataclass(frozen=True, init=False, repr=False, eq=False)
+class TraceSettings:
+    """How many requests are traced, and where their spans go."""
+
+    trace_rate: float = own(
+        "trace.rate",
+        REAL,
+        0.0,
+        "Maximum number of requests traced per second. If it is above 0, slow requests are traced "
+        "in addition.",
+        minimum=0,
+        maximum=1000,
+        reloadable=True,
+    )
+    trace_exporter: str = own(
+        "trace.exporter", TEXT, "otlp", "Name of the plugin that exports spans."
+    )
+    trace_id_prefix: int = own(
+        "trace.id.prefix",
+        INT,
+        1,
+        "Upper half of a write's trace ID; the lower half is the zxid. Use a different number for "
+        "each ensemble.",
+        minimum=1,
+    )
+
+
+@dataclass(frozen=True, init=False, repr=False, eq=False)
+class TenantSettings:
+    """Limits for applications that share a server."""
+
+    tenant_settings: Mapping[str, str] = pattern(
+        "tenant.*",
+        TEXT,
+        "Defines a tenant. tenant.NAME.paths and tenant.NAME.identities select its subtrees and "
+        "clients. tenant.NAME.requests (per second), .znodes, .bytes, .metadata and .watches set "
+        "its limits.",
+        default_text="none",
+        own=True,
+        reloadable=True,
+    )

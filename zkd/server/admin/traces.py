@@ -22,8 +22,7 @@ from zkd.plugins.api import TraceExporter
 from zkd.plugins.guard import described
 from zkd.plugins.imports import Imports
 from zkd.server.admin.exporters import exporter_settings
-from zkd.telemetry.traces.sample import Sample
-from zkd.telemetry.traces.spans import spans_of
+from zkd.telemetry.traces import Sample, spans_of
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -15,7 +15,7 @@ from zkd.base.bus.messages import decode
 from zkd.base.jute.protocol import Err
 from zkd.server.frontend.connections import replies
 from zkd.server.frontend.reporting.traces import SLOW_MAX, find_reply
-from zkd.telemetry.traces.sample import Sample
+from zkd.telemetry.traces import Sample
 
 Begin = Callable[..., InOneProcess]
 

@@ -26,7 +26,7 @@ from zkd.server.frontend.reporting.request_metrics import (
     path_of,
     user_of,
 )
-from zkd.telemetry.traces.sample import Sample
+from zkd.telemetry.traces import Sample
 
 if TYPE_CHECKING:
     from zkd.base.bus.sockets import Outbox

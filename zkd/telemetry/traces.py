@@ -1,22 +1,48 @@
-"""The spans of a traced request. Attributes follow OpenTelemetry's conventions for databases."""
+"""Request traces: the sample that a front-end records, and the spans that admin builds from it.
+
+Attributes follow OpenTelemetry's conventions for databases.
+"""
 
 from __future__ import annotations
 
 import random
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkd.base.escape import printable
 from zkd.base.jute.protocol import Err
 from zkd.plugins.api import Span
 from zkd.telemetry.metrics.moments import hops
-from zkd.telemetry.traces.sample import Sample
 
 ERRORS: Final = {code: name for name, code in vars(Err).items() if name.isupper()}
 API_ERROR: Final = -100
 """Codes between this one and 0 are faults of the server. Lower ones, such as NO_NODE, are answers
 that programs expect."""
 LOW_64: Final = (1 << 64) - 1
+
+
+class Sample(NamedTuple):
+    """One request that has been answered. It holds no data of a znode and no secret."""
+
+    operation: str
+    path: str
+    """Empty if the request has none, or it is not known."""
+    error: int
+    zxid: int
+    """Of the transaction of a write; of the state that a read has seen."""
+    is_write: bool
+    arrived: float
+    answered: float
+    """Both in seconds of the monotonic clock."""
+    session: int
+    address: str
+    port: int
+    user: str
+    """Empty without a login."""
+    request_bytes: int
+    """0 if it is not known."""
+    reply_bytes: int
+    is_slow: bool
 
 
 def spans_of(

@@ -1,1 +1,0 @@
-"""Request traces: the samples that a front-end records, and the spans built from them."""
