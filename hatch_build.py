@@ -116,12 +116,12 @@ zkd/storage/treefile/changes.py
 zkd/storage/treefile/counters.py
 zkd/storage/engine.py
 zkd/storage/txnlog/log.py
-zkd/storage/txnlog/logkeeper.py
+zkd/storage/txnlog/keeper.py
 zkd/storage/txnlog/mark.py
 zkd/storage/treefile/noderows.py
-zkd/storage/txnlog/pending.py
+zkd/storage/txnlog/replay.py
 zkd/storage/treefile/sums.py
-zkd/storage/treefile/treewriter.py
+zkd/storage/treefile/writer.py
 zkd/tree/acl.py
 zkd/tree/apply.py
 zkd/tree/base.py

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from tests.harness import wire
 from tests.harness.waiting import until
 from zkd.cli.history.changes import history
-from zkd.ops.archive.history import History
+from zkd.ops.archive.history import ArchiveHistory
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.timeline import timelines
 from zkd.storage.txnlog.log import MAX_ZXID
@@ -54,7 +54,7 @@ def stored(data_dir: Path) -> dict[str, Author | None]:
         return {
             one.path: (who := one.caller)
             and (who.address.partition(":")[0], who.identity, who.server)
-            for one in History([*earlier, present], "").changes("/", recursive=True)
+            for one in ArchiveHistory([*earlier, present], "").changes("/", recursive=True)
             if one.op == "create"
         }
 

@@ -45,10 +45,11 @@ from zkd.base.bus.sockets import Inbox, StreamOutbox
 from zkd.base.jute.protocol import Op
 from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
+from zkd.storage.files import LOG_NAME
 from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import FRESH_NODES
-from zkd.storage.treefile.tree import TreeReader, open_tree
-from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.storage.txnlog.log import LogReader
 from zkd.testing.ports import stable_ports
 from zkd.tree.prepare import Preparer
 from zkd.tree.settings import TreeSettings

@@ -12,10 +12,10 @@ from zkd.base.system.termination import unwound_on_sigterm
 from zkd.base.units import plural
 from zkd.cli import options
 from zkd.cli.progress import bar
-from zkd.ops.apache import export_job
+from zkd.ops.apache import exporting
 from zkd.ops.apache.folders import ID_MAX, MYID, read_number
 from zkd.ops.client.target import Target
-from zkd.storage.apache.apache_log import FOLDER
+from zkd.storage.apache.log_file import FOLDER
 
 
 @click.command()
@@ -56,11 +56,11 @@ def export(
     """
     if snapshot is not None and target.is_named:
         raise click.UsageError("specify either --snapshot or a server, not both")
-    export_job.require_directories(into, into_log)
+    exporting.require_directories(into, into_log)
     source = snapshot or target.files
     with bar(as_json) as progress:
-        done = export_job.export(source, into, into_log, my_id, progress)
-    data_dir, log_dir = export_job.directories(into, into_log)
+        done = exporting.export(source, into, into_log, my_id, progress)
+    data_dir, log_dir = exporting.directories(into, into_log)
     if as_json:
         report = {
             "snapshot": str(done.snapshot),

@@ -15,8 +15,8 @@ from zkd.cli.progress import bar
 from zkd.config import Config
 from zkd.config.derived import storage_settings
 from zkd.ops.client.target import Target
-from zkd.ops.restore import log_end
-from zkd.storage.repair.check import Finding
+from zkd.ops.restore import stopped
+from zkd.storage.repair.check import FileFinding
 from zkd.storage.repair.check import check as check_files
 from zkd.storage.repair.recovery import GivenUp
 
@@ -38,8 +38,8 @@ def check(target: Target, accept_log_end: bool, as_json: bool) -> None:
     Exit status: 1 if a problem is found.
     """
     server = target.files
-    log_end.require_log(server)
-    given_up = log_end.accept_log_end(server) if accept_log_end else None
+    stopped.require_log(server)
+    given_up = stopped.accept_log_end(server) if accept_log_end else None
     with bar(as_json) as progress:
         findings = check_files(
             server.data_dir, server.data_log_dir, storage_settings(server).tree, progress
@@ -52,7 +52,9 @@ def check(target: Target, accept_log_end: bool, as_json: bool) -> None:
         raise SystemExit(1)
 
 
-def _report(server: Config, findings: list[Finding], given_up: GivenUp | None) -> dict[str, Any]:
+def _report(
+    server: Config, findings: list[FileFinding], given_up: GivenUp | None
+) -> dict[str, Any]:
     report: dict[str, Any] = {
         "data_dir": str(server.data_dir),
         "data_log_dir": str(server.data_log_dir),
@@ -85,7 +87,7 @@ def _described(zxid: int, body: bytes) -> dict[str, Any]:
     return fields if path is None else fields | {"path": path}
 
 
-def _print(server: Config, findings: list[Finding], given_up: GivenUp | None) -> None:
+def _print(server: Config, findings: list[FileFinding], given_up: GivenUp | None) -> None:
     if given_up is not None:
         click.echo("\n".join(_accepted(given_up)))
     for finding in findings:

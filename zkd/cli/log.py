@@ -23,7 +23,7 @@ from zkd.ops.client.text import data_object
 from zkd.ops.diagnosis.log_files import opened_log
 from zkd.ops.diagnosis.log_statistics import LogStatistics
 from zkd.ops.diagnosis.transactions import Selection, Transaction
-from zkd.storage.txnlog.log_scan import Fault
+from zkd.storage.txnlog.scan import Fault
 from zkd.tree.paths import is_below
 
 _LINE: Final = "{:<24}  {:<11}  {:<17}  {:<14}  {:>7}  {:>7}  {:<10}  {}"

@@ -30,7 +30,7 @@ from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.stopped import StoppedServer, is_running
 from zkd.plugins.trees import require_data
 from zkd.storage.files import find_log
-from zkd.storage.snapshots.renewal import ZXID_MAX, Renewal, line_of
+from zkd.storage.snapshots.renewal import ZXID_MAX, Renewal, lineage_of
 from zkd.storage.snapshots.restore import ExistingData, Restored
 from zkd.storage.snapshots.undo import Undone
 from zkd.tree.paths import ROOT
@@ -350,7 +350,7 @@ def _print_succession(
     server: Config, source: EnsembleIdentity, renewed: EnsembleIdentity | None
 ) -> None:
     """Warn that a copy for tests can take the place of its source at a backup destination."""
-    inherited = [one for one in renewed.former if one in line_of(source)] if renewed else []
+    inherited = [one for one in renewed.former if one in lineage_of(source)] if renewed else []
     if inherited:
         config = "CONFIG" if server.source is None else shlex.quote(str(server.source))
         click.echo(

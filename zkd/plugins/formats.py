@@ -21,14 +21,14 @@ from zkd.plugins.api import (
     SnapshotSource,
 )
 from zkd.plugins.trees import TreeSource, tree_settings
-from zkd.storage.apache.apache_format import (
+from zkd.storage.apache.snappy import SnappyWriter
+from zkd.storage.apache.snapshot_file import (
     FormatError,
     SnapshotReader,
     open_snapshot,
     write_snapshot,
     zxid_of,
 )
-from zkd.storage.apache.snappy import SnappyWriter
 from zkd.storage.identity import META_KEY
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.treefile import schema

@@ -24,8 +24,7 @@ from zkd.storage.errors import DiskFull, LogCorrupt
 from zkd.storage.files import find_log
 from zkd.storage.identity import META_KEY
 from zkd.storage.treefile.generation import NodeRow
-from zkd.storage.treefile.reader import Node, TreeReader, open_tree
-from zkd.storage.treefile.rows import Row
+from zkd.storage.treefile.reader import Node, Row, TreeReader, open_tree
 from zkd.storage.treefile.schema import join, read_meta, split
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader

@@ -20,8 +20,8 @@ from struct import Struct
 import apsw
 
 from zkd.base.system.files import open_descriptor
-from zkd.storage.files import with_beside
-from zkd.storage.treefile.paced_sync import Patience, write_back
+from zkd.storage.files import database_files
+from zkd.storage.paced_sync import Patience, write_back
 
 BUSY_TIMEOUT_MS = 5000
 CLOSING_WAIT_MS = 200
@@ -52,6 +52,12 @@ _FLOCK = Struct("hhqqi4x")
 _in_use: dict[Path, bool] | None = None
 """In `leaving_no_trace`: whether another process has a database open, once it was looked at."""
 
+INDEX_HEADER_BYTES = 96
+"""The two copies of the header, at the start of a `-shm`."""
+_INDEX_FRAMES = Struct("=14xHI")
+"""`szPage` and `mxFrame` in that header, in the byte order of the machine."""
+REWRITE_BYTES = 1 << 20
+
 
 def open_writer(
     path: Path,
@@ -66,7 +72,7 @@ def open_writer(
     `second`: beside another one of this process, so all files must be there (FileNotFoundError).
     SQLite would make an empty one in the place of one that was removed."""
     if second:
-        for file in with_beside(path):
+        for file in database_files(path):
             file.stat()
     flags = apsw.SQLITE_OPEN_READWRITE if second else WRITER_FLAGS
     db = apsw.Connection(str(path), flags=flags, vfs=vfs or None, statementcachesize=STATEMENTS)
@@ -171,7 +177,7 @@ def _at_rest(path: Path) -> bool:
     """
     if os.access(path.parent, os.W_OK):
         return False
-    main, *beside = with_beside(path)
+    main, *beside = database_files(path)
     return main.exists() and not any(file.exists() for file in beside)
 
 
@@ -291,3 +297,25 @@ def is_full(error: BaseException) -> bool:
         isinstance(error, apsw.IOError)
         and getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_SHMSIZE
     )
+
+
+def revalidate_wal(path: Path) -> None:
+    """Prepare a database for a new writer. This process must not have the database open."""
+    if not has_connections(path) or not wal_path(path).exists():
+        return
+    with open_descriptor(f"{path}-shm", os.O_RDWR | os.O_CLOEXEC) as index:
+        page_bytes, frames = _INDEX_FRAMES.unpack(
+            os.pread(index, _INDEX_FRAMES.size, 0).ljust(_INDEX_FRAMES.size, b"\0")
+        )
+        frame_bytes = FRAME_HEADER_BYTES + page_bytes
+        _write_again(path, WAL_HEADER_BYTES + frames * frame_bytes)
+        settle_wal(path)
+        os.pwrite(index, bytes(INDEX_HEADER_BYTES), 0)
+
+
+def _write_again(path: Path, size: int) -> None:
+    """Make the start of the WAL dirty in the page cache: readers may be using those frames."""
+    with open_descriptor(wal_path(path), os.O_RDWR | os.O_CLOEXEC) as fd:
+        at = 0
+        while piece := os.pread(fd, min(REWRITE_BYTES, size - at), at):
+            at += os.pwrite(fd, piece, at)

@@ -33,17 +33,23 @@ from zkd.storage import database
 from zkd.storage.errors import (
     DiskFull,
     FilesLost,
-    LogBehind,
-    LogCorrupt,
     LogFailed,
     LogFull,
     TreeDamaged,
 )
-from zkd.storage.files import LOG_NAME, SMALL, TREES, DiskReserve, Lock, find_log, with_beside
+from zkd.storage.files import (
+    LOG_NAME,
+    SMALL_FILES,
+    TREES,
+    DirectoryLock,
+    DiskReserve,
+    database_files,
+    find_log,
+    tree_path,
+)
 from zkd.storage.repair.aside import FOUND, Folders, put_aside
-from zkd.storage.repair.presence import Presence, keep_young
+from zkd.storage.repair.presence import Presence, touch_live_files
 from zkd.storage.repair.recovery import (
-    EffectsOf,
     Opened,
     Progress,
     explained,
@@ -52,25 +58,13 @@ from zkd.storage.repair.recovery import (
     replay,
 )
 from zkd.storage.settings import StorageSettings
-from zkd.storage.treefile import shared_wal, stored_settings
+from zkd.storage.treefile import stored_settings
 from zkd.storage.treefile.generation import remove_tree
-from zkd.storage.treefile.reader import tree_path
-from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.treefile.writer import TreeWriter
+from zkd.storage.txnlog.keeper import LogKeeper
 from zkd.storage.txnlog.log import MAX_ZXID
-from zkd.storage.txnlog.logkeeper import LogKeeper
-from zkd.storage.txnlog.mark import Claims
-from zkd.storage.txnlog.pending import Pending
-
-__all__ = [
-    "Engine",
-    "FilesLost",
-    "LogBehind",
-    "LogCorrupt",
-    "LogFailed",
-    "LogFull",
-    "StorageSettings",
-    "TreeDamaged",
-]
+from zkd.storage.txnlog.mark import MarkClaims
+from zkd.storage.txnlog.replay import EffectsOf, PendingRows
 
 ROOM_BYTES = 1 << 20
 """Least room beside the reserve with which a server goes on whose disk was full."""
@@ -133,15 +127,15 @@ class Engine:
         self._volumes = {folder: folder.stat().st_dev for folder in (self.data_dir, self.log_dir)}
         self._know_files()
 
-    def _lock(self) -> list[Lock]:
-        locks: list[Lock] = []
+    def _lock(self) -> list[DirectoryLock]:
+        locks: list[DirectoryLock] = []
         folders = [self.data_dir]
         if self.log_dir.resolve() != self.data_dir.resolve():
             folders.append(self.log_dir)
         try:
             for folder in folders:
                 self._folder(folder)
-                locks.append(Lock(folder))
+                locks.append(DirectoryLock(folder))
         except BaseException:
             for lock in locks:
                 lock.release()
@@ -177,12 +171,12 @@ class Engine:
         self.dead = ""
         self.halted = False
         self.replayed = 0
-        self._claims = Claims()
+        self._claims = MarkClaims()
         self._unfolded: deque[list[Txn]] = deque()
         self._uncommitted: deque[list[Txn]] = deque()
         for path in (self.log_dir / LOG_NAME, *self.data_dir.glob(TREES)):
             with explained(path, ""):
-                shared_wal.recover(path)
+                database.revalidate_wal(path)
         opened = open_files(self.data_dir, self.log_dir, settings, self._migrating, progress)
         self.log, self.tree, self.mark = opened.log, opened.tree, opened.mark
         self.created = opened.created
@@ -193,7 +187,7 @@ class Engine:
         self.durable = self.log.end
         self.committed = self.tree.zxid
         self.keeper = LogKeeper(self.log, settings)
-        self._pending = Pending(self.log, self.effects_of, self.tree, 0)
+        self._pending = PendingRows(self.log, self.effects_of, self.tree, 0)
         try:
             self._recover(opened, progress)
         except BaseException:
@@ -360,7 +354,7 @@ class Engine:
     def rescue(self, alive: Callable[[], None]) -> Path:
         """Before `switch_generation`: keep a copy of the tree with the whole log applied; the copy.
         Raises OperatorError."""
-        from zkd.storage.repair.rescue import require_room, rescue
+        from zkd.storage.repair.saving import require_room, rescue
 
         require_room(self.tree.path)
         self.commit(self.durable)
@@ -403,7 +397,7 @@ class Engine:
         self._uncommitted.clear()
         self.durable, self.committed = self.log.end, zxid
         self._pending.close()
-        self._pending = Pending(self.log, self.effects_of, new, self.durable)
+        self._pending = PendingRows(self.log, self.effects_of, new, self.durable)
         self._know_files()
         self.keeper.recount()
         self.must_synchronise = ""
@@ -446,7 +440,7 @@ class Engine:
 
     def _know_files(self) -> None:
         locks = [lock.path for lock in self._locks]
-        databases = [*with_beside(self.log.path), *with_beside(self.tree.path)]
+        databases = [*database_files(self.log.path), *database_files(self.tree.path)]
         self._presence = Presence([*databases, self.mark.path, *locks])
 
     def lost(self) -> dict[Path, str]:
@@ -456,7 +450,7 @@ class Engine:
 
     def _remember_small_files(self) -> None:
         """Keep their contents. The peer makes the session key before it opens an incarnation."""
-        for path in (self.data_dir / name for name in SMALL):
+        for path in (self.data_dir / name for name in SMALL_FILES):
             if path not in self._small or path.suffix == ".json":  # those change
                 with suppress(OSError):  # not made yet, or not for this user to read
                     self._small[path] = path.read_bytes()
@@ -468,7 +462,7 @@ class Engine:
         if not lost:
             self._remember_small_files()
             return lost
-        databases = {*with_beside(self.log.path), *with_beside(self.tree.path)}
+        databases = {*database_files(self.log.path), *database_files(self.tree.path)}
         if not databases.isdisjoint(lost):
             raise FilesLost(", ".join(map(str, lost)))
         for lock in self._locks:
@@ -479,9 +473,9 @@ class Engine:
         self._know_files()
         return lost
 
-    def keep_young(self) -> None:
+    def touch_live_files(self) -> None:
         """Call it now and then: no job that removes old files finds one of these."""
-        keep_young(dict.fromkeys((self.data_dir, self.log_dir)))
+        touch_live_files(dict.fromkeys((self.data_dir, self.log_dir)))
 
     def save(self, alive: Callable[[], None]) -> list[Path]:
         """After FilesLost: write what is open to where it belongs, whole and durable. Nothing more
@@ -500,14 +494,14 @@ class Engine:
         for folder, device in self._volumes.items():
             require_same_volume(folder, device)
         for db, path in ((self.tree.db, self.tree.path), (self.log.db, self.log.path)):
-            if set(with_beside(path)).isdisjoint(lost):
+            if set(database_files(path)).isdisjoint(lost):
                 continue
             if path in lost and path.exists():
                 self.data_dir.mkdir(parents=True, exist_ok=True)
-                others = [other for other in with_beside(path) if other.exists()]
+                others = [other for other in database_files(path) if other.exists()]
                 moved += put_aside(Folders(self.data_dir, self.log_dir), others, FOUND)
             save(db, path, alive)
-            self._saved.update(with_beside(path))
+            self._saved.update(database_files(path))
         with explained(self.log_dir, ""):
             if self.mark.path in lost:
                 self.mark.renew(self._claims)

@@ -29,7 +29,7 @@ OLD_MARK_NAME = "log.mark"
 TREE_FILE = re.compile(r"tree-(\d+)\.db(-wal|-shm)?$")
 TREES = "tree-*.db"
 """In dataDir: the tree's generations."""
-BESIDE = ("-wal", "-shm")
+WAL_SUFFIXES = ("-wal", "-shm")
 """What SQLite adds to the name of an open database."""
 LOCK_NAME = "zkd.lock"
 RESERVE_NAME = "reserve"
@@ -44,10 +44,10 @@ PERMIT_NAME = "initialize"
 """In dataDir: lets a server with db.autocreate=false start without data, once."""
 END_SESSIONS_NAME = "end-sessions"
 """In dataDir: the next process that opens the data ends their sessions, and removes this file."""
-SMALL: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME, IDENTITY_NAME)
+SMALL_FILES: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME, IDENTITY_NAME)
 """In dataDir: files that the next start needs, a few bytes each."""
-LIVE = (
-    *(f"{LOG_NAME}*", MARK_NAME, f"{TREES}*", LOCK_NAME, RESERVE_NAME, *SMALL),
+LIVE_FILES = (
+    *(f"{LOG_NAME}*", MARK_NAME, f"{TREES}*", LOCK_NAME, RESERVE_NAME, *SMALL_FILES),
     *("process-starts.json", "observers/*"),
     *(SOCKETS_RECORD, f"{SOCKETS_NAME}/*"),
 )
@@ -70,9 +70,9 @@ def pending_restore(folder: Path, ident: str) -> Path:
     return folder / PENDING_RESTORES.replace("*", ident)
 
 
-def with_beside(path: Path) -> list[Path]:
+def database_files(path: Path) -> list[Path]:
     """The files of one database."""
-    return [path, *(path.with_name(path.name + suffix) for suffix in BESIDE)]
+    return [path, *(path.with_name(path.name + suffix) for suffix in WAL_SUFFIXES)]
 
 
 def find_log(folder: Path) -> Path:
@@ -87,7 +87,7 @@ def find_mark(folder: Path) -> Path:
     return folder / (OLD_MARK_NAME if find_log(folder).name == OLD_LOG_NAME else MARK_NAME)
 
 
-class Lock:
+class DirectoryLock:
     """The right to write to a directory, until `release` or the process's end. Both the file in it
     and the directory are locked: the file can be removed, and some file systems cannot lock a
     directory.
@@ -96,7 +96,7 @@ class Lock:
     longer than the process that it comes from.
     """
 
-    _held: weakref.WeakSet[Lock] = weakref.WeakSet()
+    _held: weakref.WeakSet[DirectoryLock] = weakref.WeakSet()
 
     def __init__(self, folder: Path) -> None:
         self.path = folder / LOCK_NAME
@@ -109,7 +109,7 @@ class Lock:
             raise self._taken("unknown") from e
         except OSError:
             pass  # a network file system: the file's lock must do
-        Lock._held.add(self)
+        DirectoryLock._held.add(self)
 
     def _locked_file(self) -> int:
         fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
@@ -168,7 +168,7 @@ def is_locked(directory: Path) -> bool:
 
 
 def _forget_locks() -> None:
-    for lock in list(Lock._held):
+    for lock in list(DirectoryLock._held):
         lock.release()
 
 

@@ -38,7 +38,7 @@ def read(data_dir: Path) -> EnsembleIdentity:
         raise OperatorError(f"is damaged: {error}", str(path), mend) from error
 
 
-def if_sound(data_dir: Path) -> EnsembleIdentity:
+def read_or_empty(data_dir: Path) -> EnsembleIdentity:
     """The identity of a data directory, empty if it cannot be read: for saving and repairing."""
     try:
         return read(data_dir)

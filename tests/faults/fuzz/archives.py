@@ -33,7 +33,7 @@ from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.store import Store
 from zkd.ops.archive.timeline import Timeline
 from zkd.ops.backup import status
-from zkd.ops.backup.state import State
+from zkd.ops.backup.state import BackupState
 from zkd.plugins.formats import ZkdFormat
 from zkd.server.admin.console.sample_file import FILE_NAME, SampleFile
 from zkd.server.admin.console.sample_store import FIELDS, Sample, SampleStore
@@ -231,10 +231,10 @@ def records(data: bytes) -> None:
 
 
 @cache
-def _data_dir() -> tuple[Path, State, int]:
+def _data_dir() -> tuple[Path, BackupState, int]:
     """A directory in which all records are one file, its backup's state, and that file."""
     folder = Path(tempfile.mkdtemp())
-    state = State(folder, "destination")
+    state = BackupState(folder, "destination")
     state.folder.mkdir(parents=True)
     descriptor = os.open(state.folder / "sent", os.O_WRONLY | os.O_CREAT, 0o600)
     backup = f"{status.FOLDER}/{status.BACKUP}"
@@ -246,7 +246,7 @@ def _data_dir() -> tuple[Path, State, int]:
 def written_records() -> Iterator[bytes]:
     yield callers.journal_lines(CALLERS) + callers.reached_line({1: 9, 2: 4})
     with scratch() as folder:
-        state = State(folder, "destination")
+        state = BackupState(folder, "destination")
         with state.locked(""):
             state.record_sent("0123abcd.json", 250)
             state.record_removed("0123abcd.json")

@@ -23,8 +23,8 @@ from zkd.ops.apache.importing import ImportOptions, import_folders
 from zkd.ops.apache.model import ApacheModel
 from zkd.ops.client.subtree import key_values, lines
 from zkd.plugins.formats import ApacheFormat
-from zkd.storage.apache import apache_format
-from zkd.storage.apache.apache_log import FOLDER, logged_above
+from zkd.storage.apache import snapshot_file
+from zkd.storage.apache.log_file import FOLDER, logged_above, write_txn_log
 from zkd.storage.apache.snappy import SnappyWriter
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots import restore
@@ -44,7 +44,7 @@ def _sealed(data: bytes) -> bytes:
     """A snapshot or a log with the right checksums in the places of SEAL and RECORD."""
     if data.startswith(RECORD):
         file = io.BytesIO()
-        apache_format.write_txn_log(file, data.split(RECORD)[1:])
+        write_txn_log(file, data.split(RECORD)[1:])
         return file.getvalue()
     content, *parts = data.split(SEAL)
     for part in parts:
@@ -72,7 +72,7 @@ def apache_snapshot(data: bytes) -> None:
     """A snapshot is verified by its plugin."""
     with scratch() as folder:
         (folder / SNAPSHOT).write_bytes(_sealed(data))
-        apache_format.is_snapshot(folder / SNAPSHOT)
+        snapshot_file.is_snapshot(folder / SNAPSHOT)
         with suppress(ValueError):
             ApacheFormat().verify(folder / SNAPSHOT)
 
@@ -89,7 +89,7 @@ def apache_log(data: bytes) -> None:
     """A log is read, and applied to the model that verifies an import."""
     with scratch() as folder, closing(ApacheModel(Path(":memory:"))) as model:
         (folder / LOG).write_bytes(_sealed(data))
-        snapshot = apache_format.SnapshotReader(io.BytesIO(_sealed(_snapshot())))
+        snapshot = snapshot_file.SnapshotReader(io.BytesIO(_sealed(_snapshot())))
         model.load(snapshot.nodes(), snapshot.sessions)
         with suppress(OperatorError, Malformed):
             for _, body in logged_above(folder, TREE_ZXID):

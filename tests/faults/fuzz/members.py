@@ -22,7 +22,7 @@ from zkd.ops.local import authors, views
 from zkd.ops.local.members import Replies, Silence, checked
 from zkd.plugins.formats import ZkdFormat
 from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
-from zkd.storage.apache.snap_stream import read_stream, write_stream
+from zkd.storage.apache.conversion import read_stream, write_stream
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import TreeReader
 from zkd.telemetry.status.events import Event, text_without_paths

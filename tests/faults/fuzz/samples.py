@@ -15,7 +15,7 @@ from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
 from zkd.ops.archive.callers import OPEN, Caller
 from zkd.plugins.trees import CurrentTree
-from zkd.storage.apache.apache_tree import write_tree_file
+from zkd.storage.apache.conversion import write_tree_file
 from zkd.storage.treefile.reader import TreeReader
 from zkd.tree.settings import TreeSettings
 

@@ -18,8 +18,8 @@ from zkd.config import load
 from zkd.ops.apache.folders import ApacheFolders
 from zkd.ops.apache.importing import ImportOptions, import_folders
 from zkd.plugins.formats import ApacheFormat
-from zkd.storage.apache import apache_format, snappy
-from zkd.storage.apache.apache_log import FOLDER
+from zkd.storage.apache import snappy, snapshot_file
+from zkd.storage.apache.log_file import FOLDER, write_txn_log
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots import restore
 from zkd.storage.txnlog.replay import replayer
@@ -34,7 +34,7 @@ def test_a_transaction_that_no_start_can_apply_is_refused_before_any_file_is_val
         ApacheFormat().write(tree, source / SNAPSHOT)
     header = txn.TxnHeader(samples.SESSION, 1, samples.TREE_ZXID + 1, samples.TIME_MS, Op.DELETE)
     with (source / LOG).open("wb") as log:
-        apache_format.write_txn_log(log, [txn.encode(header, rec.DeleteTxn("no slash"))])
+        write_txn_log(log, [txn.encode(header, rec.DeleteTxn("no slash"))])
     data, settings = tmp_path / "data", StorageSettings(tree=samples.SETTINGS)
     refusal = "transaction 0x9 cannot be read: a transaction without a path"
     with pytest.raises(OperatorError, match=refusal):
@@ -58,7 +58,7 @@ def test_the_length_of_a_snappy_block_reserves_no_memory(tmp_path: Path) -> None
     path.write_bytes(snappy.MAGIC + bytes(8) + snappy.BLOCK_MAX.to_bytes(4, "big"))
     tracemalloc.start()
     try:
-        assert not apache_format.is_snapshot(path)
+        assert not snapshot_file.is_snapshot(path)
         assert tracemalloc.get_traced_memory()[1] < snappy.BLOCK_MAX // 10
     finally:
         tracemalloc.stop()
@@ -71,9 +71,9 @@ def test_the_size_in_a_snappy_block_has_an_end(byte: bytes) -> None:
 
 
 def test_the_limit_of_acls_holds_within_one_list(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(apache_format, "ACLS_MAX", 1000)
+    monkeypatch.setattr(snapshot_file, "ACLS_MAX", 1000)
     one_list = b"\0\0\0\1" + bytes(8) + acls.encode([(1, "world", "anyone")] * 1000)
-    source = apache_format.SummingReader(io.BytesIO(one_list), "snapshot")
-    with pytest.raises(apache_format.FormatError, match="more than 1000 bytes of ACLs"):
-        apache_format.read_acls(source)
+    source = snapshot_file.SummingReader(io.BytesIO(one_list), "snapshot")
+    with pytest.raises(snapshot_file.FormatError, match="more than 1000 bytes of ACLs"):
+        snapshot_file.read_acls(source)
     assert source.offset < 1100

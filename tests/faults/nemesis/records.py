@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from tests.faults.chaos.checker import describe, told_at
 from tests.faults.chaos.history import History, Kind, Op
-from zkd.ops.archive.history import History as Archive
+from zkd.ops.archive.history import ArchiveHistory as Archive
 
 UNSIGNED = (1 << 64) - 1
 Span = tuple[int, int]

@@ -18,7 +18,7 @@ from tests.harness.wire import SESSION_EXPIRED, SESSION_MOVED
 from tests.integration.ensembles import judge as ensembles
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
-from zkd.ops.archive.history import History as Archive
+from zkd.ops.archive.history import ArchiveHistory as Archive
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.local.histories import backup_history, server_history
 

@@ -23,7 +23,8 @@ from tests.harness.words import complete
 from zkd.server.admin.metrics import Starts
 from zkd.server.admin.observed_log import ObservedLog
 from zkd.server.admin.observers import BATCH_BYTES, LogPurged
-from zkd.storage.txnlog.log import LOG_NAME, LogReader, LogWriter
+from zkd.storage.files import LOG_NAME
+from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.telemetry.status.health import lag
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server

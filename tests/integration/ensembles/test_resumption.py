@@ -29,7 +29,7 @@ from zkd.base.jute.protocol import Err
 from zkd.cli.doctor import doctor
 from zkd.cli.leader import leader as leader_command
 from zkd.ops.client.server_status import inquire
-from zkd.storage.treefile.tree import open_tree
+from zkd.storage.treefile.reader import open_tree
 
 PATIENT = {"election.wait": "25s"}
 """A busy machine may take longer than the default."""

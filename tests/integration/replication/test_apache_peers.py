@@ -28,7 +28,7 @@ from zkd.config.servers import parse_membership
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.server.peer.wire.snapshots import receive_snapshot, send_snapshot
-from zkd.storage.apache.apache_format import SnapshotReader, open_snapshot
+from zkd.storage.apache.snapshot_file import SnapshotReader, open_snapshot
 from zkd.storage.engine import Engine
 from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings

@@ -24,7 +24,8 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "unit" / "storage"))
 from storage_model import effects_of
 
 from tests.harness.wire import RAW_STAT
-from zkd.storage.engine import Engine, StorageSettings
+from zkd.storage.engine import Engine
+from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.reader import open_tree
 from zkd.tree.effects import CHANGED, CREATED, STAT
 from zkd.tree.settings import TreeSettings

@@ -23,8 +23,9 @@ from zkd.base.jute.protocol import Op
 from zkd.ops.archive.names import SegmentFile
 from zkd.plugins.trees import open_current
 from zkd.storage import identity
-from zkd.storage.apache.apache_format import read_txn_log, write_txn_log
-from zkd.storage.engine import Engine, LogBehind
+from zkd.storage.apache.log_file import read_txn_log, write_txn_log
+from zkd.storage.engine import Engine
+from zkd.storage.errors import LogBehind
 from zkd.storage.files import LOG_NAME
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.renewal import related

@@ -22,7 +22,7 @@ from zkd.config.runtime import (
     prepare_runtime_dir,
     record,
 )
-from zkd.storage.files import LOCK_NAME, Lock
+from zkd.storage.files import LOCK_NAME, DirectoryLock
 
 DATA = Path("/var/lib/zkd")
 
@@ -102,7 +102,7 @@ def test_a_server_of_an_earlier_release_is_recognized_by_its_lock(tmp_path: Path
     data.mkdir()
     sockets.mkdir()
     record(data, sockets)
-    lock = Lock(data)
+    lock = DirectoryLock(data)
     try:
         shutil.copytree(data, copy)
         with listen(sockets, "storage", 1):

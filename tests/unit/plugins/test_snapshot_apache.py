@@ -12,7 +12,7 @@ from plugins.test_snapshot_zkd import NODES, SESSION, ZXID, Source, stat
 import zkd_snapshot_apache as plugin
 from zkd.base.errors import OperatorError
 from zkd.plugins.api import SnapshotFormat, SnapshotNode
-from zkd.storage.apache.apache_format import GZIP_MAGIC, is_snapshot
+from zkd.storage.apache.snapshot_file import GZIP_MAGIC, is_snapshot
 from zkd.storage.snapshots.snapshot import opened
 from zkd.tree import acl as acls
 from zkd.tree.settings import TreeSettings

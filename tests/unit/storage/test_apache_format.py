@@ -15,14 +15,14 @@ from storage_model import SMALL
 
 from tests.harness import apache, words
 from tests.harness.data_files import new_generation
-from zkd.storage.apache.apache_format import (
+from zkd.storage.apache.log_file import read_txn_log
+from zkd.storage.apache.snappy import SnappyError, decode_block
+from zkd.storage.apache.snapshot_file import (
     FormatError,
     SnapshotReader,
     open_snapshot,
-    read_txn_log,
     write_snapshot,
 )
-from zkd.storage.apache.snappy import SnappyError, decode_block
 from zkd.storage.engine import Engine
 from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings

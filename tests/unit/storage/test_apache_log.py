@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from zkd.base.errors import OperatorError
-from zkd.storage.apache.apache_format import SNAPSHOT_MAGIC
-from zkd.storage.apache.apache_log import newest_snapshot, rows_above
+from zkd.storage.apache.log_file import newest_snapshot, rows_above
+from zkd.storage.apache.snapshot_file import SNAPSHOT_MAGIC
 
 VECTORS = Path(__file__).parents[2] / "vectors"
 

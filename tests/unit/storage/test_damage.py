@@ -13,7 +13,8 @@ from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
 from zkd.base.errors import OperatorError
 from zkd.storage.database import PAGE_BYTES, open_writer
-from zkd.storage.engine import Engine, LogBehind, TreeDamaged
+from zkd.storage.engine import Engine
+from zkd.storage.errors import LogBehind, TreeDamaged
 from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.reader import TreeReader

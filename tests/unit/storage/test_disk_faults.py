@@ -16,10 +16,11 @@ from faulty_vfs import Faults, faulty
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
 from zkd.storage import database
-from zkd.storage.engine import Engine, LogFailed, LogFull
+from zkd.storage.engine import Engine
+from zkd.storage.errors import LogFailed, LogFull
 from zkd.storage.repair.check import check
-from zkd.storage.treefile import treewriter
-from zkd.storage.txnlog import logkeeper
+from zkd.storage.treefile import writer
+from zkd.storage.txnlog import keeper as logkeeper
 from zkd.storage.txnlog.log import LogReader
 
 ON_FAULTY = replace(SMALL, vfs="faulty", flush_interval_s=0.0)
@@ -28,7 +29,7 @@ ON_FAULTY = replace(SMALL, vfs="faulty", flush_interval_s=0.0)
 @pytest.fixture
 def faults(monkeypatch: pytest.MonkeyPatch) -> Iterator[Faults]:
     monkeypatch.setattr(logkeeper, "RETRY_S", 0.01)
-    monkeypatch.setattr(treewriter, "RETRY_S", 0.01)
+    monkeypatch.setattr(writer, "RETRY_S", 0.01)
     with faulty() as plan:
         yield plan
 

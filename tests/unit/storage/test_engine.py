@@ -28,14 +28,16 @@ from storage_model import (
 
 from zkd.base.errors import OperatorError
 from zkd.storage import database
-from zkd.storage.engine import Engine, LogFull, StorageSettings, TreeDamaged
+from zkd.storage.engine import Engine
+from zkd.storage.errors import LogFull, TreeDamaged
 from zkd.storage.repair import check as check_module
 from zkd.storage.repair import recovery
 from zkd.storage.repair.check import check, tree_digest
+from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.schema import EMPTY_BYTES, EMPTY_DIGEST, EMPTY_NODES
+from zkd.storage.txnlog.keeper import STEP_BYTES, TAIL_BYTES
 from zkd.storage.txnlog.log import LogReader
-from zkd.storage.txnlog.logkeeper import STEP_BYTES, TAIL_BYTES
 
 EAGER = StorageSettings(flush_interval_s=0.0, log_wal_bytes=64 * 1024, reserve_bytes=4096)
 

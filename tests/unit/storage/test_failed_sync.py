@@ -17,7 +17,8 @@ from faulty_vfs import faulty
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
 from zkd.storage import database
-from zkd.storage.engine import Engine, LogFailed
+from zkd.storage.engine import Engine
+from zkd.storage.errors import LogFailed
 from zkd.storage.repair.check import check
 
 READER = """

@@ -15,7 +15,8 @@ from storage_model import SMALL, Model, effects_of, open_engine, work_until
 from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.storage import identity
-from zkd.storage.engine import Engine, LogBehind, TreeDamaged
+from zkd.storage.engine import Engine
+from zkd.storage.errors import LogBehind, TreeDamaged
 from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.restore import ExistingData, restore

@@ -14,7 +14,7 @@ from zkd import testing
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME, find_log, find_mark
-from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.repair.renaming import rename_old_files
 from zkd.storage.txnlog.log import LogReader
 
 JOBS = (
@@ -76,10 +76,10 @@ def test_a_renaming_that_ends_anywhere_is_finished_by_the_next_start(
     mark = find_mark(folder).read_bytes()
     failpoints.arm(f"{point}=eio")
     with pytest.raises(OSError, match=point):
-        take_new_names(folder)
+        rename_old_files(folder)
     assert end_of(folder) == 20
     assert find_mark(folder).read_bytes() == mark
-    take_new_names(folder)
+    rename_old_files(folder)
     assert {path.name.removesuffix("-shm") for path in folder.iterdir()} == {
         LOG_NAME,
         f"{LOG_NAME}-wal",
@@ -92,5 +92,5 @@ def test_a_renaming_that_ends_anywhere_is_finished_by_the_next_start(
 def test_of_two_logs_none_is_chosen(folder: Path) -> None:
     (folder / LOG_NAME).write_bytes((folder / OLD_LOG_NAME).read_bytes())
     with pytest.raises(OperatorError, match="there are two logs") as told:
-        take_new_names(folder)
+        rename_old_files(folder)
     assert OLD_MARK_NAME in told.value.mend

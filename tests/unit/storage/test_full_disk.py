@@ -13,7 +13,8 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine
 
 from zkd.base.errors import OperatorError
-from zkd.storage.engine import Engine, LogFull
+from zkd.storage.engine import Engine
+from zkd.storage.errors import LogFull
 from zkd.storage.repair.check import check
 from zkd.storage.treefile.reader import open_tree
 

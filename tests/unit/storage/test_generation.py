@@ -20,10 +20,12 @@ from test_engine import random_txns
 from tests.harness.data_files import new_generation
 from zkd.base.errors import OperatorError
 from zkd.storage import database
-from zkd.storage.engine import Engine, TreeDamaged
+from zkd.storage.engine import Engine
+from zkd.storage.errors import TreeDamaged
+from zkd.storage.files import tree_path
 from zkd.storage.repair.check import check
 from zkd.storage.treefile.generation import GenerationWriter
-from zkd.storage.treefile.reader import open_tree, tree_path
+from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.schema import FRESH_NODES
 from zkd.storage.txnlog.log import LogReader
 

@@ -1,4 +1,4 @@
-"""zkd.storage.treefile.treewriter.in_order: the merge of sorted runs."""
+"""zkd.storage.treefile.writer.in_order: the merge of sorted runs."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from zkd.storage.treefile.treewriter import RUN, SAMPLED, in_order
+from zkd.storage.treefile.writer import RUN, SAMPLED, in_order
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.cli.test_log import create
 from zkd.storage.txnlog.log import ALL_ZXIDS, MAX_ZXID, LogWriter
-from zkd.storage.txnlog.log_scan import Fault, ZkdLog
+from zkd.storage.txnlog.scan import Fault, ZkdLog
 
 LATER = 2 << 32
 

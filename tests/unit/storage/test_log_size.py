@@ -11,8 +11,8 @@ import pytest
 from storage_model import Model, open_engine, work_until
 
 from zkd.server.storage.warnings import EarlyWarnings
-from zkd.storage.engine import StorageSettings
-from zkd.storage.txnlog import logkeeper
+from zkd.storage.settings import StorageSettings
+from zkd.storage.txnlog import keeper as logkeeper
 from zkd.storage.txnlog.log import LogReader
 
 MB = 1 << 20

@@ -10,9 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from zkd.storage import database
-from zkd.storage.treefile import paced_sync
-from zkd.storage.treefile.paced_sync import PAUSE_MAX_S, PIECE_BYTES, write_back
+from zkd.storage import database, paced_sync
+from zkd.storage.paced_sync import PAUSE_MAX_S, PIECE_BYTES, write_back
 from zkd.storage.txnlog.log import LogWriter
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from zkd.storage.repair.presence import Presence, keep_young
+from zkd.storage.repair.presence import Presence, touch_live_files
 
 DAY_S = 86_400
 
@@ -59,6 +59,6 @@ def test_old_files_that_are_used_get_the_present_time(tmp_path: Path) -> None:
     for name, (age_s, _) in ages.items():
         (tmp_path / name).touch()
         os.utime(tmp_path / name, (now - age_s, now - age_s))
-    keep_young([tmp_path])
+    touch_live_files([tmp_path])
     for name, (_, after_s) in ages.items():
         assert now - (tmp_path / name).stat().st_mtime == pytest.approx(after_s, abs=60)

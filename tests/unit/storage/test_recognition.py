@@ -15,7 +15,7 @@ from zkd.storage.apache.snappy import MAGIC
 from zkd.storage.engine import Engine
 from zkd.storage.files import LOG_NAME
 from zkd.storage.settings import StorageSettings
-from zkd.storage.snapshots.recognition import HEAD_BYTES, NoSnapshot, Recognised, recognise
+from zkd.storage.snapshots.recognition import HEAD_BYTES, NoSnapshot, SnapshotKind, recognize
 from zkd.storage.snapshots.snapshot import opened
 from zkd.storage.txnlog.replay import replayer
 
@@ -32,9 +32,9 @@ def by_snappy(content: bytes) -> bytes:
 @pytest.mark.parametrize("apache", [True, False])
 def test_what_zkd_reads_is_known_by_its_content(apache: bool) -> None:
     content = (APACHE if apache else SQLITE) + bytes(2 * HEAD_BYTES)
-    assert recognise(content[:HEAD_BYTES], "") == Recognised(apache, packed=False)
-    assert recognise(gzip.compress(content)[:HEAD_BYTES], "") == Recognised(apache, packed=True)
-    assert recognise(by_snappy(content[:32768]), "") == Recognised(apache, packed=True)
+    assert recognize(content[:HEAD_BYTES], "") == SnapshotKind(apache, packed=False)
+    assert recognize(gzip.compress(content)[:HEAD_BYTES], "") == SnapshotKind(apache, packed=True)
+    assert recognize(by_snappy(content[:32768]), "") == SnapshotKind(apache, packed=True)
 
 
 @pytest.mark.parametrize(
@@ -61,17 +61,17 @@ def test_what_zkd_reads_is_known_by_its_content(apache: bool) -> None:
 )
 def test_what_is_no_snapshot_is_named(content: bytes, what: str) -> None:
     with pytest.raises(NoSnapshot, match=what) as raised:
-        recognise(content, "FILE")
+        recognize(content, "FILE")
     assert (raised.value.where, bool(raised.value.mend)) == ("FILE", True)
     if content:
         with pytest.raises(NoSnapshot, match=what.partition(": it has")[0]):
-            recognise(gzip.compress(content), "FILE")
+            recognize(gzip.compress(content), "FILE")
 
 
 def test_damaged_packing() -> None:
     for packed in (b"\x1f\x8b" + b"x" * 100, by_snappy(b"x" * 100)[:-5], MAGIC):
         with pytest.raises(NoSnapshot, match=r"damaged gzip|snappy file is incomplete"):
-            recognise(packed, "")
+            recognize(packed, "")
 
 
 @pytest.fixture(name="tree", scope="module")

@@ -14,8 +14,8 @@ import pytest
 from test_apache_format import EXTENDED, PLAIN, SETTINGS, VECTORS, imported, read, vectors
 
 from zkd.base.errors import OperatorError
-from zkd.storage.apache.apache_format import FormatError
-from zkd.storage.apache.snap_stream import StreamEnd, read_stream, write_stream
+from zkd.storage.apache.conversion import StreamEnd, read_stream, write_stream
+from zkd.storage.apache.snapshot_file import FormatError
 from zkd.storage.engine import Engine
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.treefile.generation import GenerationWriter

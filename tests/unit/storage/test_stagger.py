@@ -18,8 +18,8 @@ from zkd.config.servers import Membership
 from zkd.storage.database import PAGE_BYTES
 from zkd.storage.engine import Engine
 from zkd.storage.stagger import wait_for_slot
-from zkd.storage.treefile import treewriter
-from zkd.storage.txnlog import logkeeper
+from zkd.storage.treefile import writer
+from zkd.storage.txnlog import keeper as logkeeper
 
 TIMES = st.floats(0, 4e9)
 SLOTS = st.sampled_from([0.2, 2 / 3, 30.0])
@@ -135,7 +135,7 @@ def test_memory_and_large_wals_do_not_wait_for_the_slot(tmp_path: Path, clocks: 
     with member(tmp_path, 2, flush_bytes=100_000, tree_wal_bytes=20_000) as engine:
         feed(engine, [model.create(f"/n{i}", bytes(10_000)) for i in range(20)])
         settle(engine)
-        clocks.steady += treewriter.READERS_S
+        clocks.steady += writer.READERS_S
         settle(engine)
         assert (engine.tree.flushes, engine.tree.checkpoints) == (1, 1)
         assert engine.keeper.checkpoints == 1

@@ -17,14 +17,14 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Err
 from zkd.base.jute.txn import HEADER
 from zkd.server.admin.console import scans
-from zkd.storage.apache.snap_stream import SIGNATURE, write_stream
+from zkd.storage.apache.conversion import SIGNATURE, write_stream
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import Node, TreeReader
 from zkd.storage.treefile.schema import FRESH_NODES
-from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import READ_SLICE, LogReader, LogWriter
 from zkd.tree import acl as acls
 from zkd.tree.errors import ClientRefusal

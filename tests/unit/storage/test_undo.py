@@ -26,7 +26,7 @@ from zkd.storage.files import (
     pending_restore,
 )
 from zkd.storage.repair import aside
-from zkd.storage.repair.aside import Folders, take_back
+from zkd.storage.repair.aside import Folders, roll_back
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.renewal import NEW_IDENTITY
 from zkd.storage.snapshots.restore import ExistingData, Restored, restore
@@ -185,15 +185,15 @@ def test_an_interruption_changes_nothing(
 
         with monkeypatch.context() as patched:
             patched.setattr(Path, "rename", limited)
-            patched.setattr(aside, "take_back", lambda _: None)
+            patched.setattr(aside, "roll_back", lambda _: None)
             try:
                 doing(tmp_path)
             except KeyboardInterrupt:
                 ended += 1
             else:
                 break
-        assert take_back(folders)
-        assert not take_back(folders)
+        assert roll_back(folders)
+        assert not roll_back(folders)
         found = listing(tmp_path)
         assert {name: found.get(name) for name in before} == before
         drafts = found.keys() - before - {f"data/{NEW_IDENTITY}"}

@@ -23,12 +23,12 @@ from zkd.base.jute.codec import buffer, int_, long, string
 from zkd.base.jute.protocol import Op
 from zkd.server.frontend.reading.cache import Cache
 from zkd.server.frontend.reading.tree_view import TreeView
-from zkd.storage.apache.snap_stream import SIGNATURE, read_stream
+from zkd.storage.apache.conversion import SIGNATURE, read_stream
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import TreeReader
-from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.treefile.writer import TreeWriter
 from zkd.tree import effects as fx
 from zkd.tree import quota
 from zkd.tree.settings import TreeSettings

@@ -19,7 +19,7 @@ from zkd.cli.progress import bar
 from zkd.ops.archive.history import time_text
 from zkd.ops.backup import verification
 from zkd.ops.backup.job import BackupJob
-from zkd.ops.backup.verification import Verdict
+from zkd.ops.backup.verification import BackupVerdict
 from zkd.ops.local.processes import committed_of
 from zkd.ops.snapshots.taking import NICENESS
 
@@ -58,7 +58,7 @@ def verify(job: BackupJob, scratch: Path | None, as_json: bool) -> None:
     raise SystemExit(1 if result.faults else 0)
 
 
-def _lines(result: Verdict) -> list[str]:
+def _lines(result: BackupVerdict) -> list[str]:
     lines = [f"read {plural(result.files, 'file')}"]
     if (trial := result.trial) is not None:
         lines.append(
@@ -83,7 +83,7 @@ def _ago(time_ms: int) -> str:
     return f"{time_text(time_ms)}, {duration(max(0, time.time() * 1000 - time_ms))} ago"
 
 
-def _as_object(result: Verdict) -> dict[str, object]:
+def _as_object(result: BackupVerdict) -> dict[str, object]:
     restored = None
     if (trial := result.trial) is not None:
         newest_ms = trial.transaction_ms

@@ -17,11 +17,11 @@ from zkd.base.system import rights
 from zkd.base.units import duration
 from zkd.cli import options
 from zkd.config import Config
+from zkd.ops.archive.recording import seal_history
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble import recovery
 from zkd.ops.ensemble.losses import Held, Losses
 from zkd.ops.local.server_files import require_folders
-from zkd.ops.snapshots.origin import seal_history
 from zkd.storage.snapshots.separation import fork as fork_data
 
 

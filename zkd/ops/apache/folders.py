@@ -14,8 +14,8 @@ from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.system import textfiles
-from zkd.storage.apache.apache_format import zxid_of
-from zkd.storage.apache.apache_log import FOLDER, log_files
+from zkd.storage.apache.log_file import FOLDER, log_files
+from zkd.storage.apache.snapshot_file import zxid_of
 from zkd.storage.files import find_log
 
 EPOCH_FILES: Final = ("acceptedEpoch", "currentEpoch")

@@ -22,16 +22,16 @@ from zkd.config.loader import data_directories
 from zkd.ops.apache.folders import ID_MAX, MYID, ApacheFolders, outer, read_number
 from zkd.ops.apache.model import ApacheModel
 from zkd.ops.apache.source import ACCEPT_END, SourceState, apply_log, counted, load_snapshot
+from zkd.ops.archive.recording import seal_history
 from zkd.ops.client.target import Target
-from zkd.ops.snapshots.origin import seal_history
 from zkd.plugins.trees import CurrentTree
-from zkd.storage.apache.apache_format import is_snapshot
-from zkd.storage.apache.apache_log import FOLDER, logged_above
-from zkd.storage.apache.apache_tree import write_tree_file
+from zkd.storage.apache.conversion import write_tree_file
+from zkd.storage.apache.log_file import FOLDER, logged_above
+from zkd.storage.apache.snapshot_file import is_snapshot
 from zkd.storage.files import find_log
-from zkd.storage.repair.aside import Folders, take_back
+from zkd.storage.repair.aside import Folders, roll_back
 from zkd.storage.repair.check import Progress
-from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.repair.renaming import rename_old_files
 from zkd.storage.snapshots import restore
 from zkd.storage.snapshots.renewal import Renewal
 from zkd.storage.treefile.reader import TreeReader
@@ -122,8 +122,8 @@ def import_folders(
     for folder in (data_dir, log_dir):
         make_folder(folder)
     with restore.locked(data_dir, log_dir), restore.writing(data_dir), ExitStack() as stack:
-        take_back(Folders(data_dir, log_dir))
-        take_new_names(log_dir)
+        roll_back(Folders(data_dir, log_dir))
+        rename_old_files(log_dir)
         there = restore.files_of(data_dir) + restore.files_of(log_dir)
         killed = (log_dir / restore.NEW_LOG).exists() and not find_log(log_dir).exists()
         if there and not (options.replace or killed):  # a killed import leaves a tree without a log
@@ -168,13 +168,13 @@ def import_folders(
         if there:
             seal_history(server)
         reader = stack.enter_context(closing(TreeReader(path)))
-        job = restore.Restore(reader, data_dir, log_dir, settings, replayer(settings), progress)
+        job = restore.RestoreJob(reader, data_dir, log_dir, settings, replayer(settings), progress)
         logged = islice(logged_above(source.log_dir, reader.zxid), state.transactions)
         standalone = settings.commit_on_append and not any(epochs)
         identity_at = partial(Renewal().of_import, job.folders, standalone=standalone)
         job.anew(logged, fuzzy=True, identity_at=identity_at, epochs=epochs, verify=compare)
         needed = model.needed_settings()
-    _, _, refusal = restore.opened_once(data_dir, log_dir, settings, replayer(settings))
+    _, _, refusal = restore.recover_once(data_dir, log_dir, settings, replayer(settings))
     my_id, sessions = _keep_my_id(data_dir, source_id), len(model.sessions)
     state.warnings += _advice(server, needed, sessions)
     if source_id not in (None, my_id):

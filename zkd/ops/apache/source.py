@@ -16,9 +16,9 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.ops.apache.folders import ApacheFolders
 from zkd.ops.apache.model import ApacheModel
-from zkd.storage.apache.apache_format import FormatError, SnapshotReader, open_snapshot, zxid_of
-from zkd.storage.apache.apache_log import LogDamaged, logged_above
-from zkd.storage.apache.apache_tree import UNKNOWN_ACL
+from zkd.storage.apache.conversion import UNKNOWN_ACL
+from zkd.storage.apache.log_file import LogDamaged, logged_above
+from zkd.storage.apache.snapshot_file import FormatError, SnapshotReader, open_snapshot, zxid_of
 from zkd.storage.repair.check import Progress
 from zkd.storage.treefile.schema import FRESH_NODES
 

@@ -19,7 +19,7 @@ from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import Segment, time_of
 from zkd.ops.archive.store import Store
 from zkd.ops.archive.timeline import Span, Timeline, timelines
-from zkd.storage.snapshots.renewal import Renewal, line_of, related
+from zkd.storage.snapshots.renewal import Renewal, lineage_of, related
 from zkd.storage.txnlog.log import MAX_ZXID
 
 SPANS_SHOWN: Final = 4
@@ -58,7 +58,7 @@ class Point:
         return None if body is None else time_of(body)
 
 
-class History:
+class ArchiveHistory:
     """Timelines; a server's present one comes last. All methods raise OperatorError."""
 
     def __init__(self, timelines: Sequence[Timeline], where: str) -> None:
@@ -79,7 +79,7 @@ class History:
         """The identity of which a restore to a point makes the next one. It is the point's, but a
         fork that goes back to before the fork does not become the original's successor."""
         present = self.timelines[-1]
-        if present.is_present and line_of(point.ensemble) & set(present.ensemble.copy_of):
+        if present.is_present and lineage_of(point.ensemble) & set(present.ensemble.copy_of):
             return present.ensemble
         return point.ensemble
 
@@ -215,7 +215,7 @@ class History:
                 refusal = self._ambiguous(moment, point, mark)
         raise refusal
 
-    def _ambiguous(self, moment: Moment, point: Point, mark: times.Mark) -> OperatorError:
+    def _ambiguous(self, moment: Moment, point: Point, mark: times.TimeMark) -> OperatorError:
         is_own = mark.timeline is point.timeline
         why = (
             "a clock was set backward" if is_own else "the timelines disagree, or files are missing"
@@ -352,7 +352,7 @@ def span_text(span: Span) -> str:
 
 def with_archive(renewal: Renewal, store: Store) -> Renewal:
     """Return a renewal that also knows the zxids and identities in a store. OperatorError."""
-    history = History(timelines(store), store.where)
+    history = ArchiveHistory(timelines(store), store.where)
     return replace(
         renewal,
         highest_zxid=max(renewal.highest_zxid, history.highest_zxid()),

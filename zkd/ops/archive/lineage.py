@@ -17,8 +17,7 @@ from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import time_of
 from zkd.ops.archive.timeline import Timeline
 from zkd.storage.snapshots.renewal import related
-from zkd.storage.treefile.reader import TreeReader
-from zkd.storage.treefile.rows import Rows, subtree
+from zkd.storage.treefile.reader import RowSource, TreeReader, subtree
 from zkd.storage.treefile.schema import join
 from zkd.storage.txnlog.log import LogReader
 from zkd.tree.paths import ROOT
@@ -176,7 +175,7 @@ def _is_of_old_release(timeline: Timeline) -> bool:
 # -- trees -------------------------------------------------------------------------------------
 
 
-def share_a_znode(past: TreeReader, present: Rows, log: LogReader | None = None) -> bool:
+def share_a_znode(past: TreeReader, present: RowSource, log: LogReader | None = None) -> bool:
     """Whether two trees have a znode that one transaction has created in both. A transaction in the
     `log` of the present tree counts too: it may not be in the tree's file yet."""
     for parent, name, _, stat, _ in islice(subtree(past, ROOT), COMPARED_NODES):

@@ -49,7 +49,7 @@ class Manifest:
     rivals: tuple[str, ...] = ()
     """The timelines of copies of this data that have gone their own way."""
     first: int | None = None
-    """The zxid from which the timeline could be restored at its beginning (reach.py)."""
+    """The zxid from which the timeline could be restored at its beginning (timeline.py)."""
 
     def encode(self) -> bytes:
         """Return the manifest as a line of JSON."""

@@ -2,31 +2,36 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from shutil import disk_usage
 from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.system.ownership import make_folder
+from zkd.config.model import Config
 from zkd.ops.archive.manifest import Manifest, Origin
 from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
-from zkd.ops.archive.retention import Limits, snapshot_is_due, superfluous
+from zkd.ops.archive.retention import HistoryLimits, snapshot_is_due, superfluous
 from zkd.ops.archive.segment import now_ms
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import Timeline, put_manifest, put_segment
+from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import tree_path
 
 PACKED_AT_BEST: Final = 10
 """A tree's file is not expected to get smaller than by this factor."""
 
+_LOCAL: Final = ("localhost", "::1", "0.0.0.0", "::")
+
 
 class SnapshotTooLarge(OperatorError):
     """The history has no room for a snapshot."""
 
-    def __init__(self, limits: Limits, where: str) -> None:
+    def __init__(self, limits: HistoryLimits, where: str) -> None:
         super().__init__(
             f"the compressed tree exceeds its limit of {limits.snapshot_bytes} bytes in the "
             "history",
@@ -36,10 +41,10 @@ class SnapshotTooLarge(OperatorError):
         )
 
 
-def limits_of(store: FolderStore, time_ms: int, size: int) -> Limits:
+def limits_of(store: FolderStore, time_ms: int, size: int) -> HistoryLimits:
     """The limits of a history on its disk as that is now. Raises OperatorError, OSError."""
     free = disk_usage(store.path.parent).free
-    return Limits.on_disk(time_ms, size, free, sum(store.sizes().values()))
+    return HistoryLimits.on_disk(time_ms, size, free, sum(store.sizes().values()))
 
 
 def recorded(timeline: ServerTimeline) -> int:
@@ -97,14 +102,14 @@ def base_of(timeline: Timeline) -> SnapshotFile | None:
     return SnapshotFile(timeline.name, 0, span.first_ms) if span.first == 0 else None
 
 
-def needs_snapshot(timeline: ServerTimeline, base: SnapshotFile, limits: Limits) -> bool:
+def needs_snapshot(timeline: ServerTimeline, base: SnapshotFile, limits: HistoryLimits) -> bool:
     """Whether a snapshot is due, given the newest one. Raises OperatorError."""
     above = [file for file in timeline.files if file.last > base.zxid]
     sizes = timeline.store.sizes()
     return snapshot_is_due(base, above, sizes, timeline.node_count, limits, now_ms())
 
 
-def add_snapshot(timeline: ServerTimeline, limits: Limits) -> SnapshotFile:
+def add_snapshot(timeline: ServerTimeline, limits: HistoryLimits) -> SnapshotFile:
     """Copy the server's tree into its history. Raises OperatorError, SnapshotTooLarge, OSError."""
     with suppress(FileNotFoundError):  # `put_snapshot` reports it
         plain = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
@@ -119,9 +124,38 @@ def add_snapshot(timeline: ServerTimeline, limits: Limits) -> SnapshotFile:
     return timeline.put_snapshot(timeline.store, watch=watch)
 
 
-def trim(store: FolderStore, present: str, limits: Limits) -> None:
+def trim(store: FolderStore, present: str, limits: HistoryLimits) -> None:
     """Remove what is beyond the limits, and what killed processes have left. `present`: the name of
     the server's timeline. Raises OperatorError."""
     store.remove_partial()
     for name in superfluous(store.sizes(), present, limits, now_ms()):
         store.remove(name)
+
+
+def origin_of(config: Config) -> Origin:
+    """The server of a configuration on this machine. A loopback address of a member is written with
+    the name of this machine: other machines have the same one. So is a wildcard address."""
+    here = socket.gethostname()
+    members = []
+    for line in config.membership.servers.values() if config.distributed else ():
+        for address in line.addresses:
+            is_local = address.host in _LOCAL or address.host.startswith("127.")
+            host = f"{here}/{address.host}" if is_local else address.host
+            members.append(f"{host}:{address.quorum_port}")
+    return Origin(here, str(config.data_dir.resolve()), config.my_id or 0, tuple(sorted(members)))
+
+
+def seal_history(config: Config, *, may_be_short: bool = False) -> None:
+    """Put the end of a stopped server's log into its history, before its log or identity is
+    replaced. Missing or damaged files and a full disk are no error: they may be the reason.
+    `may_be_short`: transactions may have followed the end of the log."""
+    if config.history_retain:
+        with (
+            suppress(OperatorError, OSError),
+            leaving_no_trace(),
+            closing(
+                ServerTimeline(config.data_dir, config.data_log_dir, omit=config.history_omit)
+            ) as timeline,
+        ):
+            timeline.is_complete &= not may_be_short
+            seal(timeline, origin_of(config))

@@ -26,7 +26,7 @@ from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile import schema
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.reader import TreeReader
-from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import count_between
 from zkd.storage.txnlog.replay import REPLAY_CACHE_BYTES
 from zkd.tree.settings import TreeSettings

@@ -21,14 +21,14 @@ REPLAY_TXNS_A_NODE: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class HistoryLimits:
     """How far back a history reaches at least, unless it would need more than its room."""
 
     time_ms: int
     room: int
 
     @classmethod
-    def on_disk(cls, time_ms: int, size: int, free: int, used: int) -> Limits:
+    def on_disk(cls, time_ms: int, size: int, free: int, used: int) -> HistoryLimits:
         """The limits of a history that takes `used` bytes of a disk with `free` bytes left."""
         return cls(time_ms, min(size, int((free + used) * DISK_SHARE)))
 
@@ -43,7 +43,7 @@ def snapshot_is_due(
     above: Sequence[SegmentFile],
     sizes: Mapping[str, int],
     nodes: int,
-    limits: Limits,
+    limits: HistoryLimits,
     now_ms: int,
 ) -> bool:
     """Whether the segments above the newest snapshot call for another snapshot by their number,
@@ -60,7 +60,9 @@ def snapshot_is_due(
     )
 
 
-def superfluous(sizes: Mapping[str, int], present: str, limits: Limits, now_ms: int) -> list[str]:
+def superfluous(
+    sizes: Mapping[str, int], present: str, limits: HistoryLimits, now_ms: int
+) -> list[str]:
     """The names of the files to remove, the oldest first. `sizes`: of all files by their names.
     The last segment of the timeline `present` always stays: it shows where to continue."""
     found = [file for name in sizes if (file := parse(name)) is not None]

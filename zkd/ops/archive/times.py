@@ -23,7 +23,7 @@ SKEW_MS: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class TimeMark:
     """A timeline was at `zxid` when a clock showed `time_ms`."""
 
     timeline: Timeline
@@ -32,7 +32,7 @@ class Mark:
 
 
 @dataclass(frozen=True, slots=True)
-class State:
+class TimedState:
     """By its own timeline the tree of `zxid` lasted from `since_ms` until `until_ms`, which is the
     time of the next transaction if that is known. `place` is `zxid`, or the floor of restored data
     that have no transaction of their own yet."""
@@ -44,7 +44,7 @@ class State:
     until_ms: float
 
 
-def states_at(timeline: Timeline, time_ms: float) -> Iterator[State]:
+def states_at(timeline: Timeline, time_ms: float) -> Iterator[TimedState]:
     """For each span that covers a time, the state before its first later transaction. A snapshot
     without transactions covers only the time at which it was taken. Raises OperatorError."""
     runs = timeline.runs()
@@ -55,7 +55,9 @@ def states_at(timeline: Timeline, time_ms: float) -> Iterator[State]:
             yield state
 
 
-def _state_in(timeline: Timeline, span: Span, runs: Sequence[Span], time_ms: float) -> State | None:
+def _state_in(
+    timeline: Timeline, span: Span, runs: Sequence[Span], time_ms: float
+) -> TimedState | None:
     zxid, since_ms, following = span.first, span.first_ms, None
     for run in runs:
         if max(run.first_ms, run.last_ms) > time_ms:
@@ -71,7 +73,7 @@ def _state_in(timeline: Timeline, span: Span, runs: Sequence[Span], time_ms: flo
     floor = floor_of(timeline)
     upto = max(zxid, floor) if following is None else zxid_of(following)
     if (upto >> 32) - (zxid >> 32) < EPOCH_JUMP:
-        return State(timeline, zxid, zxid, since_ms, until_ms)
+        return TimedState(timeline, zxid, zxid, since_ms, until_ms)
     # A restore or a recovery has come between. Before it, the ensemble may have been ahead.
     restored_ms = min(
         (one.time_ms for one in timeline.snapshots if one.zxid == zxid), default=math.inf
@@ -79,11 +81,11 @@ def _state_in(timeline: Timeline, span: Span, runs: Sequence[Span], time_ms: flo
     if zxid == span.first:
         restored_ms = span.first_ms
     if zxid < floor <= upto and restored_ms <= time_ms:
-        return State(timeline, zxid, floor, restored_ms, until_ms)
-    return State(timeline, zxid, zxid, since_ms, since_ms) if since_ms == time_ms else None
+        return TimedState(timeline, zxid, floor, restored_ms, until_ms)
+    return TimedState(timeline, zxid, zxid, since_ms, since_ms) if since_ms == time_ms else None
 
 
-def objection(state: State, time_ms: float, timelines: Sequence[Timeline]) -> Mark | None:
+def objection(state: TimedState, time_ms: float, timelines: Sequence[Timeline]) -> TimeMark | None:
     """Something in the timelines by which a time may mean another state. Raises OperatorError."""
     earliest = min(time_ms, state.since_ms + SKEW_MS)
     latest = max(time_ms + 1, state.until_ms - SKEW_MS)
@@ -103,11 +105,11 @@ def objection(state: State, time_ms: float, timelines: Sequence[Timeline]) -> Ma
             if other is None:
                 return min(marks, key=lambda mark: abs(mark.time_ms - time_ms))
             if not _is_same(state, other):
-                return Mark(timeline, other.zxid, time_ms)
+                return TimeMark(timeline, other.zxid, time_ms)
     return None
 
 
-def _marks(timeline: Timeline, state: State) -> Iterator[tuple[int, Mark, bool]]:
+def _marks(timeline: Timeline, state: TimedState) -> Iterator[tuple[int, TimeMark, bool]]:
     """What a timeline knows of times, each with its place among the zxids, and whether it is exact.
     The others say only that the zxid had been reached: a member may have been behind or stopped.
 
@@ -117,17 +119,17 @@ def _marks(timeline: Timeline, state: State) -> Iterator[tuple[int, Mark, bool]]
         if run.first <= state.place < run.last or run.first < state.zxid <= run.last:
             for segment in timeline.segments(run.first, run.last):
                 for body in segment:
-                    yield zxid_of(body), Mark(timeline, zxid_of(body), time_of(body)), True
+                    yield zxid_of(body), TimeMark(timeline, zxid_of(body), time_of(body)), True
         else:
-            yield run.first + 1, Mark(timeline, run.first + 1, run.first_ms), True
-            yield run.last, Mark(timeline, run.last, run.last_ms), True
+            yield run.first + 1, TimeMark(timeline, run.first + 1, run.first_ms), True
+            yield run.last, TimeMark(timeline, run.last, run.last_ms), True
     floor = floor_of(timeline)
     for snapshot in timeline.snapshots:
-        yield max(snapshot.zxid, floor), Mark(timeline, snapshot.zxid, snapshot.time_ms), False
+        yield max(snapshot.zxid, floor), TimeMark(timeline, snapshot.zxid, snapshot.time_ms), False
     zxid, time_ms = timeline.quiet_until()
     if time_ms:
         was_replaced = max(zxid, floor) < floor_of(state.timeline) <= state.place
-        yield max(zxid, floor), Mark(timeline, zxid, time_ms), was_replaced
+        yield max(zxid, floor), TimeMark(timeline, zxid, time_ms), was_replaced
 
 
 def _has_never_served(timeline: Timeline) -> bool:
@@ -135,7 +137,7 @@ def _has_never_served(timeline: Timeline) -> bool:
     return not timeline.ensemble.id and timeline.end() < floor_of(timeline)
 
 
-def _is_same(one: State, other: State) -> bool:
+def _is_same(one: TimedState, other: TimedState) -> bool:
     if one.zxid != other.zxid:
         return False
     return is_same_transaction(*(state.timeline.transaction(one.zxid) for state in (one, other)))

@@ -15,8 +15,13 @@ from zkd.base.system.files import make_durable
 from zkd.config import Config
 from zkd.ops.archive.timeline import Timeline, timelines
 from zkd.ops.backup import status
-from zkd.ops.backup.command_store import CommandStore
-from zkd.ops.backup.destination import Destination, destination_of, is_configured, state_of
+from zkd.ops.backup.destination import (
+    CommandStore,
+    Destination,
+    destination_of,
+    is_configured,
+    state_of,
+)
 
 
 @dataclass(frozen=True, slots=True)

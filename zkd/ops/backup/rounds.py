@@ -20,7 +20,7 @@ from zkd.ops.backup import status
 from zkd.ops.backup.destination import Destination
 from zkd.ops.backup.job import BackupJob
 from zkd.ops.backup.sending import Round, Sender
-from zkd.ops.backup.state import Locked, State, name_for
+from zkd.ops.backup.state import BackupState, Locked, name_for
 
 RETRY_MAX_S: Final = 30.0
 """The longest pause of --follow after a round that failed."""
@@ -198,7 +198,7 @@ class EditedCommands:
     def adopt_unnamed(self) -> None:
         """Give a named destination the files that its command has sent without the name."""
         state = self.destination.state
-        unnamed = State(self.config.data_dir, name_for(self.config.backup_put))
+        unnamed = BackupState(self.config.data_dir, name_for(self.config.backup_put))
         if self.config.backup_name and unnamed.name != state.name and unnamed.folder.is_dir():
             with unnamed.locked(self.destination.store.where):
                 state.absorb(unnamed)

@@ -23,11 +23,11 @@ from zkd.ops.archive.lineage import share_a_znode
 from zkd.ops.archive.manifest import Manifest
 from zkd.ops.archive.names import ManifestFile, SnapshotFile
 from zkd.ops.archive.packing import Damaged
-from zkd.ops.archive.reach import shortfall_ms
+from zkd.ops.archive.recording import origin_of
 from zkd.ops.archive.replay import write_tree_at
 from zkd.ops.archive.segment import Segment, now_ms
 from zkd.ops.archive.server import CACHE_BYTES, BackupSource, ServerTimeline
-from zkd.ops.archive.timeline import Timeline, put_segment, timelines
+from zkd.ops.archive.timeline import Timeline, put_segment, shortfall_ms, timelines
 from zkd.ops.backup.admission import Place, admit, continues, contradicts
 from zkd.ops.backup.beginnings import (
     begins_late,
@@ -36,16 +36,14 @@ from zkd.ops.backup.beginnings import (
     send_base,
     was_skipped,
 )
-from zkd.ops.backup.catalog import Catalog
+from zkd.ops.backup.catalog import Catalog, purge
 from zkd.ops.backup.destination import Destination
 from zkd.ops.backup.merging import Merger
-from zkd.ops.backup.purging import purge
 from zkd.ops.backup.retention import Rule, base_of
-from zkd.ops.snapshots.origin import origin_of
 from zkd.storage import identity
 from zkd.storage.files import tree_path
 from zkd.storage.repair.check import Progress
-from zkd.storage.snapshots.renewal import line_of, related
+from zkd.storage.snapshots.renewal import lineage_of, related
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import EMPTY_NODES
 from zkd.storage.txnlog.log import MAX_ZXID, count_between
@@ -67,7 +65,7 @@ class Round:
     `complete_ms`: it has all that the server had acknowledged at this time (ms since 1970); None if
     the server is a member that does not serve, or if the round did not write to the destination.
     `gap`: this round has left out transactions. `size`: bytes sent. `shortfall_ms`: see
-    zkd/ops/archive/reach.py. `contenders`: see `Place`. `omitted`: transactions were not sent,
+    zkd/ops/archive/timeline.py. `contenders`: see `Place`. `omitted`: transactions were not sent,
     because the server has them only without their values.
     """
 
@@ -215,8 +213,8 @@ class Sender:
     ) -> None:
         """Without manifests to read, the server's own record shows that it has other data now."""
         folder = self._destination.state.folder
-        sent = identity.if_sound(folder)
-        if line_of(sent) and not related(sent, ensemble) and not take_over:
+        sent = identity.read_or_empty(folder)
+        if lineage_of(sent) and not related(sent, ensemble) and not take_over:
             raise OperatorError(
                 "this data directory has sent backups of another ensemble to the destination: "
                 f"their ensemble ID is {sent}; this server's ensemble ID is {ensemble}",

@@ -36,7 +36,7 @@ def name_for(text: str) -> str:
     return hashlib.sha256(os.fsencode(text)).hexdigest()[:12]
 
 
-class State:
+class BackupState:
     """The directory of one destination. Only the holder of `locked` may change it."""
 
     def __init__(self, data_dir: Path, name: str) -> None:
@@ -88,13 +88,13 @@ class State:
         for path in (self._timelines, self._sent, self.folder / IDENTITY_NAME, *self.unsent()):
             path.unlink(missing_ok=True)
 
-    def others(self) -> list[State]:
+    def others(self) -> list[BackupState]:
         """The states of the server's other destinations."""
         folders = (path for path in self.folder.parent.iterdir() if path.is_dir())
         names = sorted({path.name for path in folders} - {self.name})
-        return [State(self.folder.parents[1], name) for name in names]
+        return [BackupState(self.folder.parents[1], name) for name in names]
 
-    def absorb(self, other: State) -> None:
+    def absorb(self, other: BackupState) -> None:
         """Take over and remove another state of the same destination. The caller holds both locks.
         If this is interrupted, it can be repeated."""
         for timeline in other.timelines():

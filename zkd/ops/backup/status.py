@@ -11,7 +11,8 @@ import json
 import math
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -19,6 +20,8 @@ from typing import Any, Final
 from zkd.base.errors import BAD_JSON
 from zkd.base.system import ownership
 from zkd.base.system.files import replacing
+from zkd.config import Config
+from zkd.ops.snapshots.taking import whole_snapshots
 
 FOLDER: Final = "backup"
 BACKUP: Final = "last-backup.json"
@@ -27,7 +30,7 @@ CONFIGURED: Final = "configured.txt"
 
 
 @dataclass(frozen=True, slots=True)
-class Status:
+class BackupStatus:
     """The attempts of one kind. Times are Unix times in seconds.
 
     `first_s`: of the first attempt. `good_s`: of the last good one, which took `seconds`; None
@@ -43,7 +46,7 @@ class Status:
     ambiguous: bool = False
 
 
-def read(data_dir: Path, name: str) -> Status | None:
+def read(data_dir: Path, name: str) -> BackupStatus | None:
     """The status in the file BACKUP or VERIFY; None if it is missing or unreadable."""
     try:
         fields = json.loads((data_dir / FOLDER / name).read_bytes())
@@ -51,7 +54,9 @@ def read(data_dir: Path, name: str) -> Status | None:
             None if fields[key] is None else _finite(fields[key]) for key in ("good_s", "seconds")
         )
         found = _finite(fields.get("shortfall_s", 0)), bool(fields.get("ambiguous"))
-        return Status(_finite(fields["first_s"]), good_s, seconds, str(fields["error"]), *found)
+        return BackupStatus(
+            _finite(fields["first_s"]), good_s, seconds, str(fields["error"]), *found
+        )
     except (OSError, *BAD_JSON):
         return None
 
@@ -71,14 +76,14 @@ def record_success(
     ambiguous: bool = False,
 ) -> None:
     """Record a good attempt and its duration."""
-    before = read(data_dir, name) or Status(good_s)
-    status = Status(before.first_s, good_s, seconds, "", shortfall_s, ambiguous)
+    before = read(data_dir, name) or BackupStatus(good_s)
+    status = BackupStatus(before.first_s, good_s, seconds, "", shortfall_s, ambiguous)
     _write(data_dir / FOLDER / name, json.dumps(asdict(status)))
 
 
 def record_failure(data_dir: Path, name: str, error: str) -> None:
     """Record a failed attempt; the time of the last good one stays."""
-    before = read(data_dir, name) or Status(time.time())
+    before = read(data_dir, name) or BackupStatus(time.time())
     _write(data_dir / FOLDER / name, json.dumps(asdict(replace(before, error=error))))
 
 
@@ -126,7 +131,7 @@ def gauges(data_dir: Path, *, configured: bool) -> dict[str, Callable[[], float 
             since_s = begun_s if first is None else first.first_s
         return None if since_s is None else round(max(0.0, time.time() - since_s), 1)
 
-    def of(name: str, value: Callable[[Status], float | None]) -> Callable[[], float | None]:
+    def of(name: str, value: Callable[[BackupStatus], float | None]) -> Callable[[], float | None]:
         return lambda: None if (status := read(data_dir, name)) is None else value(status)
 
     return {
@@ -137,4 +142,44 @@ def gauges(data_dir: Path, *, configured: bool) -> dict[str, Callable[[], float 
         "zkd_backup_restore_seconds": of(VERIFY, lambda one: one.seconds),
         "zkd_backup_shortfall_seconds": of(BACKUP, lambda one: round(one.shortfall_s, 1)),
         "zkd_backup_ambiguous": of(BACKUP, lambda one: int(one.ambiguous)),
+    }
+
+
+def summary(config: Config) -> dict[str, Any]:
+    """Return the destination, the last backup and verification, and the snapshots as JSON values.
+    The commands of a destination are left out, because they may contain credentials."""
+    kind = "directory" if config.backup_to is not None else "command" if config.backup_put else None
+    return {
+        "destination": kind,
+        "directory": None if config.backup_to is None else str(config.backup_to),
+        "backup": _attempts(read(config.data_dir, BACKUP), is_backup=True),
+        "verification": _attempts(read(config.data_dir, VERIFY), is_backup=False),
+        "snapshots": _snapshots(whole_snapshots(config.data_dir)),
+    }
+
+
+def _attempts(found: BackupStatus | None, *, is_backup: bool) -> dict[str, Any] | None:
+    if found is None:
+        return None
+    fields: dict[str, Any] = {
+        "good_ms": None if found.good_s is None else int(found.good_s * 1000),
+        "failed": bool(found.error),
+        "error": found.error or None,
+    }
+    if is_backup:
+        fields |= {"shortfall_seconds": round(found.shortfall_s), "ambiguous": found.ambiguous}
+    return fields
+
+
+def _snapshots(paths: Iterable[Path]) -> dict[str, Any]:
+    files = []
+    for path in paths:
+        with suppress(FileNotFoundError):  # it has just been purged
+            files.append(path.stat())
+    times = [int(one.st_mtime * 1000) for one in files]
+    return {
+        "count": len(files),
+        "bytes": sum(one.st_size for one in files),
+        "oldest_ms": min(times, default=None),
+        "newest_ms": max(times, default=None),
     }

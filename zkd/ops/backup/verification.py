@@ -55,7 +55,7 @@ class Trial:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class BackupVerdict:
     """The result of a verification. `trial` is None if the restore failed. `agrees`: see
     `_agrees_with_server`. `complete_ms`: until when the state was the server's, in Unix ms."""
 
@@ -67,7 +67,9 @@ class Verdict:
     seconds: float
 
 
-def verify(job: BackupJob, committed: Committed, scratch: Path, progress: Progress) -> Verdict:
+def verify(
+    job: BackupJob, committed: Committed, scratch: Path, progress: Progress
+) -> BackupVerdict:
     """Check a backup, and record the result if the server's metrics are about it. Raises
     OperatorError if the backup cannot be checked."""
     data_dir = job.config.data_dir
@@ -85,7 +87,9 @@ def verify(job: BackupJob, committed: Committed, scratch: Path, progress: Progre
     return result
 
 
-def _verify(job: BackupJob, committed: Committed, scratch: Path, progress: Progress) -> Verdict:
+def _verify(
+    job: BackupJob, committed: Committed, scratch: Path, progress: Progress
+) -> BackupVerdict:
     begun = time.monotonic()
     files, faults = _read_all(job.timelines(), progress)
     trial, agrees, complete_ms = None, None, 0
@@ -99,7 +103,7 @@ def _verify(job: BackupJob, committed: Committed, scratch: Path, progress: Progr
             f"the digest of the restored tree differs from the server's digest at 0x{trial.zxid:x}"
         )
         faults.append(Damaged(what, job.destination.store.where))
-    return Verdict(files, faults, trial, agrees, complete_ms, time.monotonic() - begun)
+    return BackupVerdict(files, faults, trial, agrees, complete_ms, time.monotonic() - begun)
 
 
 def _restore(job: BackupJob, scratch: Path, progress: Progress) -> tuple[Trial, int]:

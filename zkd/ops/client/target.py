@@ -39,7 +39,7 @@ from zkd.ops.local.server_files import folders_of, has_tree, is_binary
 from zkd.storage.database import leaving_no_trace
 
 if TYPE_CHECKING:
-    from zkd.ops.archive.history import History
+    from zkd.ops.archive.history import ArchiveHistory
     from zkd.plugins.trees import CurrentTree
 
 SERVICE_CONFIG: Final = Path("/etc/zkd/zoo.cfg")
@@ -270,7 +270,7 @@ class Target(Access):
         return acknowledged_tree(self.files, warn)
 
     @contextmanager
-    def history(self, *, from_backup: bool = False) -> Iterator[History]:
+    def history(self, *, from_backup: bool = False) -> Iterator[ArchiveHistory]:
         """The history of the server, or with `from_backup` its backup. SERVER may also be the
         directory of a backup."""
         from zkd.ops.archive.store import FolderStore

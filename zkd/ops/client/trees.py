@@ -23,8 +23,7 @@ from zkd.plugins.api import SnapshotNode, SnapshotSource
 from zkd.plugins.trees import TreeSource
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.repair.check import Progress
-from zkd.storage.treefile.reader import TreeReader
-from zkd.storage.treefile.rows import subtree
+from zkd.storage.treefile.reader import TreeReader, subtree
 from zkd.storage.treefile.schema import join
 from zkd.tree.settings import TreeSettings
 

@@ -11,14 +11,14 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.ops.client.target import Target
 from zkd.ops.local.server_files import is_binary
-from zkd.storage.apache.apache_format import LOG_MAGIC, SNAPSHOT_MAGIC
-from zkd.storage.apache.apache_log import FOLDER, log_files
+from zkd.storage.apache.log_file import FOLDER, LOG_MAGIC, log_files
+from zkd.storage.apache.snapshot_file import SNAPSHOT_MAGIC
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import LOG_NAME, find_log
 from zkd.storage.snapshots.recognition import SQLITE_MAGIC
 from zkd.storage.treefile.stored_settings import log_dir_of
 from zkd.storage.txnlog.log import ALL_ZXIDS
-from zkd.storage.txnlog.log_scan import ApacheLog, ScannedLog, ZkdLog
+from zkd.storage.txnlog.scan import ApacheLog, ScannedLog, ZkdLog
 
 
 @contextmanager

@@ -21,9 +21,10 @@ from zkd.base.jute.protocol import Op
 from zkd.base.jute.txn import HEADER, HEADER_BYTES, TxnHeader, decode
 from zkd.ops.archive.history import Moment
 from zkd.ops.client.text import code_name
+from zkd.storage.files import LOG_NAME
 from zkd.storage.treefile.schema import unsigned
-from zkd.storage.txnlog.log import ALL_ZXIDS, LOG_NAME, MAX_ZXID, LogReader
-from zkd.storage.txnlog.log_scan import Row, ScannedLog, Tell
+from zkd.storage.txnlog.log import ALL_ZXIDS, MAX_ZXID, LogReader
+from zkd.storage.txnlog.scan import Row, ScannedLog, Tell
 from zkd.tree.paths import is_below
 
 

@@ -17,13 +17,13 @@ from zkd.config import Config, dynamic_files, properties, remembered, wildcards
 from zkd.config.derived import storage_settings
 from zkd.config.remembered import Remembered
 from zkd.config.servers import PARTICIPANT, Membership, ServerLine
+from zkd.ops.archive.recording import seal_history
 from zkd.ops.client.access import Access
 from zkd.ops.client.server_status import inquire
 from zkd.ops.ensemble.joiner import OPEN, reach
 from zkd.ops.ensemble.losses import Held, Losses, refusals
 from zkd.ops.local.server_files import require_folders
-from zkd.ops.snapshots.origin import seal_history
-from zkd.storage.files import Lock, find_log
+from zkd.storage.files import DirectoryLock, find_log
 from zkd.storage.snapshots.renewal import Renewal
 from zkd.storage.snapshots.separation import recovered
 from zkd.storage.treefile.stored_settings import log_dir_of
@@ -56,7 +56,7 @@ def recover(
     require_folders(server)
     with ExitStack() as owned, ExitStack() as locked:
         if not only_plan:
-            locked.callback(Lock(server.data_dir).release)
+            locked.callback(DirectoryLock(server.data_dir).release)
         owned.callback(give_to_owner, server.data_dir)
         own = _in_directory(server.data_dir, server.data_log_dir)
         held = [_held(one, access) for one in others]

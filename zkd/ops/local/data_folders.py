@@ -14,8 +14,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.base.system.ownership import make_folder
 from zkd.config import exposures
-from zkd.storage.files import LOCK_NAME, MARK_NAME
-from zkd.storage.txnlog.log import LOG_NAME
+from zkd.storage.files import LOCK_NAME, LOG_NAME, MARK_NAME
 
 if TYPE_CHECKING:
     from zkd.config import Config

@@ -18,7 +18,7 @@ from zkd.base.system.files import make_durable
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.config import Config, remembered
 from zkd.config.loader import data_directories, examine
-from zkd.storage.apache.apache_log import FOLDER as APACHE
+from zkd.storage.apache.log_file import FOLDER as APACHE
 from zkd.storage.files import (
     IDENTITY_NAME,
     LOG_NAME,
@@ -27,8 +27,8 @@ from zkd.storage.files import (
     PERMIT_NAME,
     TREES,
 )
-from zkd.storage.repair.aside import Folders, put_aside, take_back
-from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.repair.aside import Folders, put_aside, roll_back
+from zkd.storage.repair.renaming import rename_old_files
 from zkd.storage.snapshots.restore import files_of, later_snapshots, locked
 from zkd.zab.quorum import verifier_of
 
@@ -135,8 +135,8 @@ def put_data_aside(data_dir: Path, log_dir: Path) -> tuple[Path, ...]:
         return ()
     with locked(data_dir, log_dir):
         there = Folders(data_dir, log_dir)
-        take_back(there)
-        take_new_names(log_dir)
+        roll_back(there)
+        rename_old_files(log_dir)
         found = [*files_of(log_dir), *files_of(data_dir), *later_snapshots(data_dir, -1)]
         found += [data_dir / name for name in _KNOWN if (data_dir / name).exists()]
         return put_aside(there, dict.fromkeys(found))

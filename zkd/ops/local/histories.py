@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.ops.archive.history import History
+from zkd.ops.archive.history import ArchiveHistory
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.store import FolderStore, Store
 from zkd.ops.archive.timeline import timelines
@@ -16,7 +16,7 @@ from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import HISTORY_NAME, find_log
 
 
-def backup_history(store: Store) -> History:
+def backup_history(store: Store) -> ArchiveHistory:
     """The timelines in a store. Raises OperatorError if there are none."""
     found = timelines(store)
     if not found:
@@ -25,21 +25,21 @@ def backup_history(store: Store) -> History:
             "server's CONFIG"
         )
         raise OperatorError("no backup or server data found", store.where, mend)
-    return History(found, store.where)
+    return ArchiveHistory(found, store.where)
 
 
 @contextmanager
-def server_history(config: Config) -> Iterator[History]:
+def server_history(config: Config) -> Iterator[ArchiveHistory]:
     """The timelines of a running or stopped server; the last one is a `ServerTimeline` unless the
     log is lost. No file is made or changed. Raises OperatorError."""
     with leaving_no_trace():
         store = history_store(config)
         if not find_log(config.data_log_dir).exists() and (left := timelines(store)):
-            yield History(left, store.where)
+            yield ArchiveHistory(left, store.where)
             return
         with closing(present_timeline(config)) as present:
             earlier = [one for one in timelines(store) if one.name != present.name]
-            yield History([*earlier, present], store.where)
+            yield ArchiveHistory([*earlier, present], store.where)
 
 
 def history_store(config: Config) -> FolderStore:

@@ -23,7 +23,7 @@ from zkd.base.system.files import make_durable
 from zkd.base.system.service_user import SERVICE_CONFIGS
 from zkd.config.loader import data_directories
 from zkd.ops.backup.destination import require_absolute
-from zkd.storage.apache.apache_log import refuse_folders
+from zkd.storage.apache.log_file import refuse_folders
 
 SHIPPED_PROGRAM = "/usr/bin/zkd"
 STATE = Path("/var/lib/zkd")

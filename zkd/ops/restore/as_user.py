@@ -19,8 +19,7 @@ from zkd.base.jute.codec import Reader, buffer, int_, int_at, long, string, wrap
 from zkd.base.jute.protocol import Op, Perm
 from zkd.ops.restore.consequences import Change
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan
-from zkd.storage.treefile.reader import Node
-from zkd.storage.treefile.rows import Row, Rows
+from zkd.storage.treefile.reader import Node, Row, RowSource
 from zkd.storage.treefile.schema import join
 from zkd.tree import acl as acls
 from zkd.tree import ephemeral, rewrite
@@ -107,7 +106,7 @@ class Reducer:
     goes to `reduce`."""
 
     def __init__(
-        self, user: User, present: Rows, past: Rows, settings: TreeSettings, top: str,
+        self, user: User, present: RowSource, past: RowSource, settings: TreeSettings, top: str,
         *, only_missing: bool, op: str | None = None, only: Container[str] | None = None,
     ) -> None:  # fmt: skip
         """`op`: one of UNDOABLE, or None to undo all operations. `only`: the znodes that may be
@@ -272,7 +271,7 @@ def _is_same_znode(one: Node, other: Node) -> bool:
     return one[1][CZXID:MZXID] == other[1][CZXID:MZXID]
 
 
-def _node(tree: Rows, path: str) -> Node:
+def _node(tree: RowSource, path: str) -> Node:
     node = tree.node(path)
     assert node is not None, "a plan names only znodes of its trees"
     return node

@@ -17,8 +17,7 @@ from zkd.base.jute.protocol import Perm
 from zkd.base.omitted import is_omitted
 from zkd.config.gate import letters
 from zkd.plugins.trees import CurrentTree
-from zkd.storage.treefile.reader import Node
-from zkd.storage.treefile.rows import subtree
+from zkd.storage.treefile.reader import Node, subtree
 from zkd.storage.treefile.schema import join
 from zkd.tree import acl as acls
 from zkd.tree import quota

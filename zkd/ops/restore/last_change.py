@@ -12,7 +12,7 @@ from zkd.base.jute.changes import CLOSED, EXPIRED
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
-from zkd.ops.archive.history import History, Moment, time_text
+from zkd.ops.archive.history import ArchiveHistory, Moment, time_text
 from zkd.ops.local.histories import server_history
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.tree import ephemeral
@@ -65,11 +65,11 @@ def last_change(server: Config, path: str) -> LastChange:
         return last_change_in(whole, path)
 
 
-def last_change_in(whole: History, path: str) -> LastChange:
+def last_change_in(whole: ArchiveHistory, path: str) -> LastChange:
     """See `last_change`. Only the end of the history is read: a gap may hide a later change, and
     the changes of an earlier timeline may have been discarded."""
     timeline = whole.timelines[-1]
-    history = History([timeline], whole.where)
+    history = ArchiveHistory([timeline], whole.where)
     if not (spans := timeline.spans()):
         raise OperatorError("the history is empty", whole.where, "restore from a backup")
     span = spans[-1]

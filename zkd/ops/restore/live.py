@@ -41,7 +41,7 @@ from zkd.storage.errors import RowDamaged
 from zkd.storage.repair.check import Progress
 from zkd.storage.repair.recovery import explained
 from zkd.storage.snapshots.difference import Difference, Leaves
-from zkd.storage.treefile.rows import Row, Rows
+from zkd.storage.treefile.reader import Row, RowSource
 from zkd.storage.treefile.schema import join
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree import ephemeral, rewrite
@@ -168,7 +168,9 @@ class LiveRestore:
         rewriting.write(self.session, parts, server.jute_maxbuffer)
 
 
-def _with_removable_parents(parts: Iterable[bytes], past: Rows, server: Config) -> Iterator[bytes]:
+def _with_removable_parents(
+    parts: Iterable[bytes], past: RowSource, server: Config
+) -> Iterator[bytes]:
     """Add the creation of containers and TTL znodes just before their children. The server may have
     removed them since the plan, because they were empty. A create ignores an existing znode, so the
     first child is followed by its parent's counter, for a parent that is not the planned one."""
@@ -243,7 +245,7 @@ def first_plan(past: PastTree, request: Request, committed: int | None) -> Itera
         yield plan
 
 
-def _with_consequences(plan: Plan, present: CurrentTree, past: Rows, server: Config) -> Plan:
+def _with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server: Config) -> Plan:
     def changes(prefix: str) -> Iterator[Change]:
         for verb, path in plan.steps():
             if path.startswith(prefix):
@@ -264,7 +266,9 @@ def _with_consequences(plan: Plan, present: CurrentTree, past: Rows, server: Con
 
 
 @contextmanager
-def planned(present: Rows, past: Rows, request: Request, leaves: Leaves | None) -> Iterator[Plan]:
+def planned(
+    present: RowSource, past: RowSource, request: Request, leaves: Leaves | None
+) -> Iterator[Plan]:
     """List the writes that make the requested subtree equal to the past one. Raises
     OperatorError."""
     server = request.server
@@ -299,7 +303,7 @@ def planned(present: Rows, past: Rows, request: Request, leaves: Leaves | None) 
         yield plan
 
 
-def _require_no_ephemeral_above(path: str, present: Rows, settings: TreeSettings) -> None:
+def _require_no_ephemeral_above(path: str, present: RowSource, settings: TreeSettings) -> None:
     while path != ROOT:
         node = present.node(path := parent_and_name(path)[0])
         if node is not None and ephemeral.kind(owner(node[1]), settings) == ephemeral.NORMAL:

@@ -13,7 +13,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.ops.archive.history import History, Moment, Point, time_text, timeline_text
+from zkd.ops.archive.history import ArchiveHistory, Moment, Point, time_text, timeline_text
 from zkd.ops.archive.lineage import comparable, share_a_znode
 from zkd.ops.archive.names import ManifestFile, parse
 from zkd.ops.archive.replay import tree_at
@@ -26,10 +26,9 @@ from zkd.ops.snapshots.reading import opened_snapshot
 from zkd.storage import identity
 from zkd.storage.repair.check import Progress
 from zkd.storage.repair.recovery import explained
-from zkd.storage.snapshots.renewal import line_of, related
+from zkd.storage.snapshots.renewal import lineage_of, related
 from zkd.storage.snapshots.snapshot import ensemble_of
-from zkd.storage.treefile.reader import TreeReader
-from zkd.storage.treefile.rows import Rows
+from zkd.storage.treefile.reader import RowSource, TreeReader
 from zkd.storage.treefile.schema import EMPTY_NODES
 
 
@@ -118,7 +117,7 @@ class RestoreSource:
                     past = _described(stack.enter_context(tree), history, point, server)
             yield past
 
-    def _history(self, server: Config) -> AbstractContextManager[History]:
+    def _history(self, server: Config) -> AbstractContextManager[ArchiveHistory]:
         if self.path is not None:
             return Target(given=str(self.path)).history(from_backup=self.from_backup)
         if self.from_backup:
@@ -126,14 +125,16 @@ class RestoreSource:
         return server_history(server)
 
 
-def _described(reader: TreeReader, history: History, point: Point, server: Config) -> PastTree:
+def _described(
+    reader: TreeReader, history: ArchiveHistory, point: Point, server: Config
+) -> PastTree:
     """Add to the tree of a point what the history knows of it."""
     present = history.timelines[-1]
     is_own = isinstance(present, ServerTimeline) and present.data_dir == server.data_dir
-    ours = identity.if_sound(server.data_dir)
+    ours = identity.read_or_empty(server.data_dir)
     is_related = related(point.ensemble, ours)
     if is_related is False:  # an emptied directory keeps the history of its earlier ensemble
-        is_own = is_own and not line_of(point.ensemble).isdisjoint(ours.copy_of)
+        is_own = is_own and not lineage_of(point.ensemble).isdisjoint(ours.copy_of)
     elif is_related is None:
         recorded = history_store(server).path
         own = (
@@ -153,13 +154,13 @@ def _described(reader: TreeReader, history: History, point: Point, server: Confi
     )
 
 
-def require_same_ensemble(past: PastTree, server: Config, present: Rows, nodes: int) -> None:
+def require_same_ensemble(past: PastTree, server: Config, present: RowSource, nodes: int) -> None:
     """Raises OperatorError if a tree comes from another ensemble than the server's, whose tree is
     `present` and has `nodes` znodes. The identities decide; where one is missing, the trees do. A
     server without znodes of clients takes any tree."""
     if nodes <= EMPTY_NODES or past.is_own:
         return
-    own = identity.if_sound(server.data_dir)
+    own = identity.read_or_empty(server.data_dir)
     is_related = related(past.ensemble, own)
     if is_related or (is_related is None and share_a_znode(past.reader, present)):
         return

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -17,26 +17,33 @@ from typing import Final
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.base.system.ownership import give_to_owner
 from zkd.config import Config
 from zkd.config.derived import storage_settings, tree_settings
 from zkd.ops.archive.history import with_archive
+from zkd.ops.archive.recording import seal_history
 from zkd.ops.archive.store import Store
 from zkd.ops.backup.destination import configured_store, is_configured
 from zkd.ops.local.histories import history_store
 from zkd.ops.local.processes import committed_of, folder_of_server, may_be_member
+from zkd.ops.local.server_files import require_folders
 from zkd.ops.restore.live import Plan, Preview, Request, first_plan, present_tree
 from zkd.ops.restore.past import PastTree, RestoreSource, require_same_ensemble
-from zkd.ops.snapshots.origin import seal_history
 from zkd.ops.snapshots.reading import native_file
-from zkd.storage.files import PENDING_RESTORES, find_log
+from zkd.storage import identity
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.engine import Engine
+from zkd.storage.files import END_SESSIONS_NAME, LOG_NAME, PENDING_RESTORES, find_log
 from zkd.storage.repair.aside import Folders, put_aside
-from zkd.storage.repair.check import Progress, check
-from zkd.storage.snapshots.renewal import Renewal
+from zkd.storage.repair.check import Progress, check, check_tree_readable
+from zkd.storage.repair.recovery import GivenUp
+from zkd.storage.snapshots.renewal import Renewal, highest_zxid, order_end_of_sessions
 from zkd.storage.snapshots.restore import (
     ExistingData,
-    Restore,
     Restored,
+    RestoreJob,
     is_in_apache_folder,
+    later_snapshots,
     locked,
     require_restorable,
     restore,
@@ -44,6 +51,8 @@ from zkd.storage.snapshots.restore import (
 )
 from zkd.storage.snapshots.snapshot import require_related
 from zkd.storage.snapshots.undo import Undone, undo
+from zkd.storage.treefile.reader import open_tree
+from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.paths import ROOT
 
@@ -130,7 +139,7 @@ class StoppedServer:
                 _require_own(past, server)
             elif not other_ensemble and existing is ExistingData.REPLACE:
                 require_related(past.ensemble, past.where, *folders, "--other-ensemble")
-            job = Restore(past.reader, *folders, settings, replayer(settings), self.progress)
+            job = RestoreJob(past.reader, *folders, settings, replayer(settings), self.progress)
             require_restorable(job, past.where, existing)
             yield past
 
@@ -239,3 +248,63 @@ def _require_own(past: PastTree, server: Config) -> None:
                 require_related(past.ensemble, past.where, *folders, "--other-ensemble")
             return
         require_same_ensemble(past, server, present, present.node_count)
+
+
+def require_log(server: Config) -> None:
+    """Raises OperatorError unless the server's directories and its log exist."""
+    require_folders(server)
+    if not find_log(server.data_log_dir).exists():
+        raise OperatorError(
+            f"{LOG_NAME} does not exist",
+            str(server.data_log_dir),
+            "if this is the server's dataLogDir, see docs/repair.md; otherwise specify the correct "
+            "directory",
+        )
+
+
+def accept_log_end(server: Config) -> GivenUp:
+    """Let the log of a stopped server end where it does. After an OperatorError nothing is given
+    up. A tree that cannot be read is reported first, because it must be repaired first."""
+    for found in check_tree_readable(server.data_dir, server.data_log_dir):
+        raise OperatorError(found.what, found.where, found.mend)
+    folders = Folders(server.data_dir, server.data_log_dir)
+    standalone = not server.distributed and not _was_member(server)
+    reached = highest_zxid(folders)
+    seal_history(server, may_be_short=True)  # a loss begins a new timeline
+    moved: list[Path] = []
+
+    def renews(end: int, promised: int) -> bool:
+        return standalone and promised > end  # a member gets the rest from its leader
+
+    def prepare(end: int, promised: int) -> None:
+        """All that must be durable before a server can start with the shorter log."""
+        with writing(folders.data):
+            if renews(end, promised):
+                order_end_of_sessions(folders.data / END_SESSIONS_NAME)
+                renewed = identity.read_or_empty(folders.data).renewed(max(reached, promised))
+                identity.write(folders.data, renewed)
+            moved.extend(put_aside(folders, later_snapshots(folders.data, end)))
+
+    settings = replace(storage_settings(server), accept_log_end=True, before_giving_up=prepare)
+    try:
+        engine = Engine(folders.data, folders.log, settings, effects_of=replayer(settings))
+        given_up = engine.given_up or GivenUp("", engine.durable, engine.durable, ())
+        engine.close()
+        # A complete log can have later snapshots too.
+        moved.extend(put_aside(folders, later_snapshots(folders.data, given_up.end)))
+    finally:
+        for folder in {folders.data, folders.log}:
+            give_to_owner(folder)
+    renewed = renews(given_up.end, given_up.promised)
+    return replace(given_up, snapshots=tuple(moved), renewed=renewed)
+
+
+def _was_member(server: Config) -> bool:
+    """Whether the tree is a member's, also if the command was given only its dataDir."""
+    with (
+        suppress(OperatorError, apsw.Error),  # the engine reports a damaged file
+        leaving_no_trace(),
+        closing(open_tree(server.data_dir, server.data_log_dir, cache_bytes=0)) as tree,
+    ):
+        return is_member(tree.db)
+    return False

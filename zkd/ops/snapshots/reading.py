@@ -98,7 +98,7 @@ def _converted(
 
 def _is_native(path: Path) -> bool:
     try:
-        recognition.look_at(path)
+        recognition.recognize_file(path)
     except recognition.NoSnapshot:
         return False
     return True

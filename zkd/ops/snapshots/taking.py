@@ -105,7 +105,7 @@ def take(
             progress=progress,
         )
         with contextlib.closing(tree):
-            tree.ensemble = identity.if_sound(config.data_dir).text()
+            tree.ensemble = identity.read_or_empty(config.data_dir).text()
             path, fresh = _write(config, form, tree, output)
     removed: tuple[Path, ...] = ()
     if output is None:

@@ -9,7 +9,7 @@ from typing import Final
 from zkd.base.jute.changes import CLOSED, EXPIRED, MULTI, REAPED
 from zkd.config import Config
 from zkd.ops.archive.changes import HistoryEntry
-from zkd.ops.archive.history import History, Moment
+from zkd.ops.archive.history import ArchiveHistory, Moment
 from zkd.ops.local.authors import with_authors
 from zkd.ops.sql.conditions import Condition, bounds, equal_text, in_ms, prefix
 from zkd.ops.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View, text_of, time_of
@@ -79,7 +79,7 @@ VIEW: Final = View(
 
 
 def rows(
-    history: History,
+    history: ArchiveHistory,
     server: Config | None,
     late: set[str],
     conditions: Sequence[Condition],

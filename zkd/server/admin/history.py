@@ -22,13 +22,12 @@ from zkd.ops.archive import filed_callers, recording
 from zkd.ops.archive.callers import Callers
 from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.archive.omitted_files import store_paths
-from zkd.ops.archive.reach import first_restorable, shortfall_ms
-from zkd.ops.archive.retention import PERIODS, Limits
+from zkd.ops.archive.recording import origin_of
+from zkd.ops.archive.retention import PERIODS, HistoryLimits
 from zkd.ops.archive.segment import SEGMENT_BYTES, time_of
 from zkd.ops.archive.server import ServerTimeline, SnapshotUnavailable
 from zkd.ops.archive.store import FolderStore
-from zkd.ops.archive.timeline import timelines
-from zkd.ops.snapshots.origin import origin_of
+from zkd.ops.archive.timeline import first_restorable, shortfall_ms, timelines
 from zkd.server.admin.callers import CallerJournal
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.stagger import wait_for_slot
@@ -231,7 +230,7 @@ class Recorder:
         self._measure(timeline)
         self._measure_shortfall(timeline, limits)
 
-    def _take_snapshot(self, timeline: ServerTimeline, limits: Limits) -> bool:
+    def _take_snapshot(self, timeline: ServerTimeline, limits: HistoryLimits) -> bool:
         """Take a snapshot at once if there is none, otherwise in this member's slot when due.
         False if the server's tree cannot be copied yet."""
         base = recording.base_of(timeline)
@@ -276,7 +275,7 @@ class Recorder:
         first = timeline.log.body(timeline.log.first() or 0)
         self._oldest_ms = min(found + ([] if first is None else [time_of(first)]), default=0)
 
-    def _measure_shortfall(self, timeline: ServerTimeline, limits: Limits) -> None:
+    def _measure_shortfall(self, timeline: ServerTimeline, limits: HistoryLimits) -> None:
         """Warn when moments within history.retain can no longer be restored."""
         timeline.list_again(self._store.names())
         earlier = [one for one in timelines(self._store) if one.name != timeline.name]

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from zkd.base.bus.queries import Statistics
-from zkd.ops.backup.summary import summary
+from zkd.ops.backup.status import summary
 from zkd.ops.local.tenants import tenants_in
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.status.contacts import contacts_in

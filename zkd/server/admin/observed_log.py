@@ -14,8 +14,9 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.server.admin.observers import BATCH_BYTES, LogPurged
 from zkd.storage.errors import LogCorrupt
+from zkd.storage.files import LOG_NAME
 from zkd.storage.repair.presence import Identity, identity
-from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.storage.txnlog.log import LogReader
 from zkd.telemetry import logs
 
 

@@ -33,7 +33,8 @@ from zkd.server.peer.held import Held
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
 from zkd.storage import identity
-from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.storage.files import LOG_NAME
+from zkd.storage.txnlog.log import LogReader
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -257,7 +258,7 @@ class Standalone(Primary):
     def _rise_above_floor(self) -> None:
         """After a restore or a recovery, begin an epoch above every zxid that was given up."""
         validator = self.validator
-        floor = identity.if_sound(self._config.data_dir).floor
+        floor = identity.read_or_empty(self._config.data_dir).floor
         if floor and validator.zxid >> 32 <= floor:
             validator.zxid = (floor + 1) << 32
             self.begin_renewed_epoch()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.storage.treefile.tree import TreeReader, open_tree
+from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.tree.errors import ClientRefusal
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from zkd.base.jute.protocol import Op
 from zkd.config.derived import tree_settings
 from zkd.server.peer.frontend_link import Conn
 from zkd.server.peer.tenants import PeerTenants
-from zkd.storage.treefile.tree import TreeReader, open_tree
+from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.telemetry.logs.malformed import MalformedRequests
 from zkd.tree.acl import Limits
 from zkd.tree.containers import ContainerManager, ContainerSettings

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base.bus.txns import BODY, EFFECTS, ZXID
 from zkd.base.jute.txn import time_of
 from zkd.storage.files import LOG_NAME, TREES
-from zkd.storage.repair import rescue
+from zkd.storage.repair import saving
 from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.moments import Marks, known
 from zkd.telemetry.metrics.namespace_writes import NamespaceWrites
@@ -25,7 +25,7 @@ from zkd.tree.effects import CHANGED
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.server.storage.exposed_files import ExposedFiles
+    from zkd.server.storage.warnings import ExposedFiles
     from zkd.storage.engine import Engine
     from zkd.telemetry.logs import Log
 
@@ -81,7 +81,7 @@ class StorageMetrics(Metrics):
         self.gauge("zkd_tree_bytes", lambda: size_of(self._data, f"{TREES}*"))
         self.gauge("zkd_log_backlog_txns", lambda: engine.tree.pinned_txns)
         self.gauge_set("zkd_sequence_highest", self._sequence)
-        self.gauge("zkd_rescued_trees", lambda: rescue.count(self._data))
+        self.gauge("zkd_rescued_trees", lambda: saving.count_rescued(self._data))
         self.gauge_set("zkd_exposed_files", exposed.counts)
         self.gauge_set("zkd_disk_free_bytes", self._disk_free)
         self.gauge_set("zkd_disk_full_seconds", self._disk_full)

@@ -47,13 +47,13 @@ from zkd.base.bus.txns import of_message
 from zkd.base.errors import OperatorError
 from zkd.base.units import WAIT_MAX_S
 from zkd.config.derived import storage_settings
-from zkd.server.storage import lost_files, restore, standalone_identity
-from zkd.server.storage.exposed_files import ExposedFiles
+from zkd.server.storage import maintenance
 from zkd.server.storage.metrics import StorageMetrics, free_bytes, size_of
 from zkd.server.storage.subscribers import Subscribers
-from zkd.server.storage.warnings import EarlyWarnings
+from zkd.server.storage.warnings import EarlyWarnings, ExposedFiles
 from zkd.storage import database, formats, identity
-from zkd.storage.engine import Engine, FilesLost, LogFailed, LogFull
+from zkd.storage.engine import Engine
+from zkd.storage.errors import FilesLost, LogFailed, LogFull
 from zkd.storage.files import LOG_NAME, TREES
 from zkd.storage.txnlog.replay import replayer
 from zkd.telemetry import logs
@@ -96,10 +96,10 @@ class Storage:
         self.began = time.monotonic()
         self._told_at = 0.0
         """When the log has last been told how far the start is."""
-        self.restored = restore.take_up(config, settings, self.log, child.alive)
+        self.restored = maintenance.run_pending_restores(config, settings, self.log, child.alive)
         """What came of a restore that this life began with."""
         if not config.distributed:
-            standalone_identity.seal_before_fork(config)
+            maintenance.seal_before_fork(config)
         self.engine = Engine(
             config.data_dir,
             config.data_log_dir,
@@ -112,7 +112,7 @@ class Storage:
             self.engine.needed_above = 0
         self._tell_migration()
         if not config.distributed:
-            standalone_identity.settle(config.data_dir, self.engine.epochs[0], self.log)
+            maintenance.settle_identity(config.data_dir, self.engine.epochs[0], self.log)
         for note in self.engine.notes:
             self.log.warning("storage.note", note=note)
         self.bus = child.join_bus()
@@ -192,7 +192,7 @@ class Storage:
             self._serve()
             self.engine.check_files()
         except FilesLost:
-            lost_files.save(self.engine, self.child, self.log)
+            maintenance.save_lost_files(self.engine, self.child, self.log)
         self.engine.close()
         for path in (self.engine.log.path, self.engine.tree.path):
             if database.has_wal(path):
@@ -250,7 +250,7 @@ class Storage:
             self.warnings.history(engine.keeper.backlog_bytes, engine.keeper.hold_bytes)
         if now >= self.times_at:
             self.times_at = now + TIMES_EVERY_S
-            engine.keep_young()
+            engine.touch_live_files()
         self.subscribers.tell_admin(now)
 
     # -- the way of a batch --------------------------------------------------------------------

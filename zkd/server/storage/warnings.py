@@ -11,10 +11,12 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+from zkd.config import exposures
 
 if TYPE_CHECKING:
-    from zkd.server.storage.exposed_files import ExposedFiles
+    from zkd.config import Config
     from zkd.telemetry.logs import Log
 
 LOOK_EVERY_S = 5.0
@@ -30,6 +32,8 @@ LAG_BYTES = 128 << 20
 """The history lags when it is this far behind, or half as far as the purge waits for it."""
 CAUGHT_UP = 4
 """The history has caught up when its backlog is this many times smaller than a lag."""
+
+EXPOSED_EVERY_S: Final = 10.0
 
 
 def low_water(total: int) -> int:
@@ -98,3 +102,35 @@ class EarlyWarnings:
         elif self._low[folder] and free > mark * ENOUGH:
             self._low[folder] = False
             self._log.info("disk.enough", folder=str(folder), free=free)
+
+
+class ExposedFiles:
+    """Looks for such files. `look` may be called often; `counts` by any thread."""
+
+    def __init__(self, log: Log, config: Config) -> None:
+        self._log = log
+        self._config = config
+        self._known: dict[str, exposures.Exposure] = {}
+        """By the command that ends it: of a directory's files one stands for all."""
+        self._next = 0.0
+
+    def counts(self) -> dict[str, int]:
+        """How many were found, by what everybody may do; nothing where there is none."""
+        kinds = ["write" if one.starts else "read" for one in self._known.values()]
+        return {kind: kinds.count(kind) for kind in kinds}
+
+    def look(self, now: float) -> None:
+        """`now`: monotonic."""
+        if now < self._next:
+            return
+        self._next = now + EXPOSED_EVERY_S
+        exposed = (*exposures.readable(self._config), *exposures.writable(self._config))
+        found = {one.command: one for one in exposed}
+        for one in [one for command, one in found.items() if command not in self._known]:
+            self._log.warning(
+                "files.exposed", path=str(one.path), what=one.what, mend=one.command,
+                next_start="possible" if one.starts else "refused",
+            )  # fmt: skip
+        if self._known and not found:
+            self._log.info("files.private")
+        self._known = found

@@ -81,7 +81,7 @@ def preload() -> None:
 
     import zkd.base.bus.sockets
     import zkd.plugins.auth
-    import zkd.storage.treefile.treewriter
+    import zkd.storage.treefile.writer
     import zkd.storage.txnlog.log
     import zkd.telemetry.metrics.loop_stalls
     import zkd.telemetry.metrics.moments

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from zkd.storage.files import MARK_NAME
 from zkd.storage.txnlog.log import LogMeta
-from zkd.storage.txnlog.mark import Claims
+from zkd.storage.txnlog.mark import MarkClaims
 
 GO_ON = "`zkd check --accept-log-end` continues from the end of the log"
 MEND_TREE = (
@@ -40,7 +40,7 @@ MEND_LOG = (
 )
 
 
-def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: Claims | None) -> str:
+def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: MarkClaims | None) -> str:
     """Why the tree cannot be gone on with from this log; "" if it can."""
     if tree_zxid < meta.purged_to:
         return f"the tree is at 0x{tree_zxid:x}, but the log starts after 0x{meta.purged_to:x}"
@@ -54,14 +54,16 @@ def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: Claims | 
     return ""
 
 
-def was_copied_before_tree(meta: LogMeta, end: int, tree_zxid: int, claims: Claims | None) -> bool:
+def was_copied_before_tree(
+    meta: LogMeta, end: int, tree_zxid: int, claims: MarkClaims | None
+) -> bool:
     """Whether log and mark agree with each other, and the tree is later than both. A log that loses
     its end leaves the mark ahead of it; a copy of a running server's files does not."""
     agree = claims is not None and claims.cut == meta.cut and not missing(meta, end, 0, claims)[0]
     return agree and tree_zxid > end
 
 
-def missing(meta: LogMeta, end: int, tree_zxid: int, claims: Claims | None) -> tuple[str, int]:
+def missing(meta: LogMeta, end: int, tree_zxid: int, claims: MarkClaims | None) -> tuple[str, int]:
     """What the log lacks of what was said to be durable: (reason, zxid), ("", 0) if nothing."""
     if tree_zxid > end:
         return f"the log ends at 0x{end:x}, before its own tree (0x{tree_zxid:x})", tree_zxid

@@ -25,7 +25,7 @@ JOURNAL: Final = "restore-moves.json"
 REPLACED, UNDONE, FOUND = "replaced", "undone", "found"
 """What a restore has moved, what undoing one has, and files that had the names of open ones."""
 RESCUED: Final = "rescued"
-"""What a member has kept before a leader's snapshot replaced it (rescue.py)."""
+"""What a member has kept before a leader's snapshot replaced it (saving.py)."""
 ABOUT: Final = "about.json"
 """In each of these directories: the `common_zxid` of `move`."""
 _NAME: Final = re.compile(rf"({REPLACED}|{UNDONE}|{FOUND}|{RESCUED})-(\d{{8}}-\d{{6}})(?:-(\d+))?")
@@ -116,7 +116,7 @@ def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None
             one.source.rename(one.target)
         _sync(moves)
     except BaseException:
-        take_back(folders)
+        roll_back(folders)
         raise
     journal.unlink()
     sync_folder(folders.data)
@@ -130,7 +130,7 @@ def common_zxid(folder: Path) -> int | None:
         return None
 
 
-def take_back(folders: Folders) -> bool:
+def roll_back(folders: Folders) -> bool:
     """Undo the moves that were interrupted; whether there were any."""
     journal = folders.data / JOURNAL
     if not journal.exists():

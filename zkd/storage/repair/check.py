@@ -20,7 +20,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.errors import LogCorrupt, RowDamaged, inaccessible
-from zkd.storage.files import TREES, find_log, find_mark
+from zkd.storage.files import TREES, find_log, find_mark, tree_path
 from zkd.storage.repair.agreement import (
     GO_ON,
     MEND_LOG,
@@ -29,10 +29,10 @@ from zkd.storage.repair.agreement import (
     missing,
     tree_fault,
 )
-from zkd.storage.treefile.reader import TreeReader, tree_path
+from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import OMITTED
 from zkd.storage.txnlog.log import LogMeta, LogReader, follows
-from zkd.storage.txnlog.mark import Claims, read_mark
+from zkd.storage.txnlog.mark import MarkClaims, read_mark
 from zkd.tree import ephemeral, stat
 from zkd.tree.digest import MASK, node_digest
 from zkd.tree.settings import TreeSettings
@@ -43,7 +43,7 @@ PER_KIND = 5
 
 
 @dataclass(frozen=True)
-class Finding:
+class FileFinding:
     """One thing that is wrong: in which file, what, and what to do."""
 
     where: str
@@ -84,7 +84,7 @@ def check(
     log_dir: Path,
     settings: TreeSettings | None = None,
     progress: Progress = _quiet,
-) -> list[Finding]:
+) -> list[FileFinding]:
     """Everything that is wrong with the files of one server; empty if nothing is. Raises
     OperatorError if a full disk or the permissions prevent the check."""
     log_path = find_log(log_dir)
@@ -93,19 +93,19 @@ def check(
         log = LogReader(log_path)
     except (apsw.Error, OperatorError, UnicodeDecodeError) as e:
         return [_unreadable(log_path, e, MEND_LOG)]
-    findings: list[Finding] = []
+    findings: list[FileFinding] = []
     meta: LogMeta | None = None
     try:
         meta = log.meta()
         if meta.generation == 0 and (durable := last_durable(data_dir, claims)):
-            return [Finding(str(log_path), EMPTY_LOG.format(durable), MEND_LOG)]
+            return [FileFinding(str(log_path), EMPTY_LOG.format(durable), MEND_LOG)]
         path = tree_path(data_dir, meta.generation)
         tree_zxid = _tree_zxid(path, meta)
         if tree_zxid is not None:
             findings += _check_agreement(log, meta, path, tree_zxid, claims)
         findings += _check_log_beside(log, meta, tree_zxid, progress)
     except OperatorError as e:
-        findings.append(Finding(str(log_path), e.what, MEND_LOG))
+        findings.append(FileFinding(str(log_path), e.what, MEND_LOG))
     except (apsw.Error, UnicodeDecodeError) as e:
         findings.append(_unreadable(log_path, e, MEND_LOG))
     finally:
@@ -116,7 +116,7 @@ def check(
     return findings
 
 
-def last_durable(data_dir: Path, claims: Claims | None, vfs: str = "") -> int:
+def last_durable(data_dir: Path, claims: MarkClaims | None, vfs: str = "") -> int:
     """The last zxid that the mark or a tree has, for a log that names no tree; 0 before the first
     start has ended. Raises apsw.Error for a damaged tree."""
     durable = claims.zxid if claims is not None else 0
@@ -136,14 +136,14 @@ def _has_tables(path: Path, vfs: str) -> bool:
         return db.table_exists(None, "meta")
 
 
-def _unreadable(path: Path, error: Exception, mend: str = "") -> Finding:
+def _unreadable(path: Path, error: Exception, mend: str = "") -> FileFinding:
     """The finding for a file that cannot be read. Raises OperatorError if its content is not the
     cause: a repair would then discard intact data."""
     if isinstance(error, OperatorError):
-        return Finding(str(path), error.what, error.mend or mend)
+        return FileFinding(str(path), error.what, error.mend or mend)
     if path.exists() and (refusal := inaccessible(path, error)):
         raise refusal from error
-    return Finding(str(path), f"cannot be read: {error}", mend)
+    return FileFinding(str(path), f"cannot be read: {error}", mend)
 
 
 def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
@@ -158,24 +158,24 @@ def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
 
 
 def _check_agreement(
-    log: LogReader, meta: LogMeta, path: Path, tree_zxid: int, claims: Claims | None
-) -> list[Finding]:
+    log: LogReader, meta: LogMeta, path: Path, tree_zxid: int, claims: MarkClaims | None
+) -> list[FileFinding]:
     """What a start would refuse. The values were taken in the order that agreement.py wants."""
     fault = tree_fault(meta, tree_zxid, meta.generation, claims)
     if fault:
         return [
-            Finding(str(path), fault, MEND_OLD_TREE if tree_zxid < meta.purged_to else REPLAYED)
+            FileFinding(str(path), fault, MEND_OLD_TREE if tree_zxid < meta.purged_to else REPLAYED)
         ]
     reason, _ = missing(meta, log.last(), tree_zxid, claims)
-    return [Finding(str(log.path), reason, GO_ON)] if reason else []
+    return [FileFinding(str(log.path), reason, GO_ON)] if reason else []
 
 
 def _check_log_beside(
     log: LogReader, meta: LogMeta, tree_zxid: int | None, progress: Progress
-) -> list[Finding]:
+) -> list[FileFinding]:
     """SQLite's structure, then `check_log`, begun again when the running server has removed the
     rows being read."""
-    found = [Finding(str(log.path), text, MEND_LOG) for text in _structure(log.db)]
+    found = [FileFinding(str(log.path), text, MEND_LOG) for text in _structure(log.db)]
     meta = log.meta()  # that took a while
     while True:
         try:
@@ -190,10 +190,10 @@ def _check_log_beside(
                         "without it; `zkd check --accept-log-end` removes the log up to this "
                         "transaction"
                     )
-                return [*found, Finding(str(log.path), e.what, mend)]
+                return [*found, FileFinding(str(log.path), e.what, mend)]
 
 
-def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[Finding]:
+def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[FileFinding]:
     """Return the gaps in the log. Raises LogCorrupt at the first damaged row."""
     where = str(log.path)
     found = []
@@ -201,7 +201,7 @@ def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[Finding
     total = end - before
     for done, (zxid, _) in enumerate(log.read(before, end)):
         if not follows(zxid, before):
-            found.append(Finding(where, f"0x{zxid:x} does not follow 0x{before:x}", MEND_LOG))
+            found.append(FileFinding(where, f"0x{zxid:x} does not follow 0x{before:x}", MEND_LOG))
         before = zxid
         if done % SLICE == 0:
             progress("log", done, total)
@@ -214,7 +214,7 @@ def _structure(db: apsw.Connection) -> list[str]:
     return [str(text) for (text,) in rows if text != "ok"]
 
 
-def check_tree_readable(data_dir: Path, log_dir: Path) -> list[Finding]:
+def check_tree_readable(data_dir: Path, log_dir: Path) -> list[FileFinding]:
     """Whether SQLite can read all of the tree that the log names. Empty also for a log that cannot
     be read, which is another matter."""
     try:
@@ -234,16 +234,16 @@ def check_tree_file(
     progress: Progress = _quiet,
     *,
     contents: bool = True,
-) -> list[Finding]:
+) -> list[FileFinding]:
     """One tree-N.db or snapshot, with everything in it, or its structure alone. Whether it is sound
     does not depend on `settings`: a command may be given the directory alone."""
     where = str(path)
     if not path.exists():
-        return [Finding(where, "is missing")]
+        return [FileFinding(where, "is missing")]
     try:
         reader = TreeReader(path, tree_id=tree_id)
     except OperatorError as e:
-        return [Finding(where, e.what)]
+        return [FileFinding(where, e.what)]
     except (apsw.Error, UnicodeDecodeError) as e:
         return [_unreadable(path, e)]
 
@@ -261,7 +261,7 @@ def check_tree_file(
         texts = [_unreadable(path, e).what]
     finally:
         reader.close()
-    return [Finding(where, text) for text in texts]
+    return [FileFinding(where, text) for text in texts]
 
 
 def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:

@@ -16,7 +16,7 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file
-from zkd.storage.files import LOG_NAME, MARK_NAME, SAVED, TREE_FILE, TREES, with_beside
+from zkd.storage.files import LOG_NAME, MARK_NAME, SAVED, TREE_FILE, TREES, database_files
 from zkd.storage.repair.aside import REPLACED, Folders, Move, folders_of, move, moves_aside
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.generation import remove_tree
@@ -53,7 +53,7 @@ def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -
         log.succeed(tree_id, generation, zxid, losses=int(time.time()))
     sync_file(draft)
     databases = (log_dir / LOG_NAME, *trees.values())
-    old = [*(file for one in databases for file in with_beside(one)), log_dir / MARK_NAME]
+    old = [*(file for one in databases for file in database_files(one)), log_dir / MARK_NAME]
     folders = Folders(data_dir, log_dir)
     moves = moves_aside(filter(Path.exists, old), folders.new_set(REPLACED))
     move(folders, [*moves, Move(draft, log_dir / LOG_NAME, aside=False)])

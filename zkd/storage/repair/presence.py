@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from zkd.storage.files import LIVE
+from zkd.storage.files import LIVE_FILES
 
 OPEN_FILES: Final = Path("/proc/self/fd")
 YOUNG_S: Final = 3600.0
@@ -72,12 +72,12 @@ def _links() -> Iterable[tuple[Path, str]]:
                 yield descriptor, str(descriptor.readlink())
 
 
-def keep_young(folders: Iterable[Path]) -> None:
+def touch_live_files(folders: Iterable[Path]) -> None:
     """Give old files of a running server the present time. Others' files and snapshots keep
     theirs."""
     before = time.time() - YOUNG_S
     for folder in folders:
-        for pattern in LIVE:
+        for pattern in LIVE_FILES:
             for path in folder.glob(pattern):
                 with suppress(OSError):  # another user's, or gone
                     if path.stat().st_mtime < before:

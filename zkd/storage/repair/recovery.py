@@ -36,6 +36,7 @@ from zkd.storage.files import (
     SAVED,
     TREE_FILE,
     UNPACKED,
+    tree_path,
 )
 from zkd.storage.repair.agreement import (
     GO_ON,
@@ -50,20 +51,19 @@ from zkd.storage.repair.agreement import (
 )
 from zkd.storage.repair.check import EMPTY_LOG, check_tree_file, last_durable, tree_digest
 from zkd.storage.repair.lost_log import replace_lost_log
-from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.repair.renaming import rename_old_files
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.renewal import end_sessions_as_ordered, end_sessions_of
 from zkd.storage.treefile import schema, stored_settings
 from zkd.storage.treefile.migration import Migration, migrated
-from zkd.storage.treefile.reader import TreeReader, main_zxid, tree_path
-from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.treefile.reader import TreeReader, main_zxid
+from zkd.storage.treefile.writer import TreeWriter
+from zkd.storage.txnlog.keeper import WAL_START_BYTES
 from zkd.storage.txnlog.log import MAX_ZXID, LogWriter
-from zkd.storage.txnlog.logkeeper import WAL_START_BYTES
 from zkd.storage.txnlog.mark import Mark
+from zkd.storage.txnlog.replay import EffectsOf
 from zkd.tree.effects import Effect
 
-EffectsOf = Callable[[TreeReader], Callable[[bytes], list[Effect]]]
-"""Given the tree at T, returns what computes the effects of each transaction above T, in order."""
 Progress = Callable[[int, int], None]
 """Called with (transactions replayed, transactions to replay), at most every PROGRESS_ROWS."""
 
@@ -137,7 +137,7 @@ def open_files(
     """Open (or make) the files of a server whose directories are locked by the caller. `migrating`
     receives the progress of copying a tree of an older storage format. `progress` is called while a
     doubtful tree is checked."""
-    take_new_names(log_dir)
+    rename_old_files(log_dir)
     try:
         return _open_files(data_dir, log_dir, settings, migrating, progress)
     except (LogMissing, LogBehind, TreeDamaged) as refusal:
@@ -225,7 +225,7 @@ def refuse_without_log(data_dir: Path, log_dir: Path, settings: StorageSettings)
             "restore a snapshot (docs/repair.md)",
         )
     if any((folder / "version-2").is_dir() for folder in (data_dir, log_dir)):
-        from zkd.storage.apache.apache_log import (
+        from zkd.storage.apache.log_file import (
             refuse_folders,  # a throwaway server has no time for it
         )
 

@@ -20,15 +20,15 @@ from pathlib import Path
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file, sync_folder
-from zkd.storage.files import BESIDE, LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME
+from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME, WAL_SUFFIXES
 
 COMPANIONS = (
-    *((OLD_LOG_NAME + suffix, LOG_NAME + suffix) for suffix in BESIDE),
+    *((OLD_LOG_NAME + suffix, LOG_NAME + suffix) for suffix in WAL_SUFFIXES),
     (OLD_MARK_NAME, MARK_NAME),
 )
 
 
-def take_new_names(folder: Path) -> None:
+def rename_old_files(folder: Path) -> None:
     """Rename the log in dataLogDir, if it has its old name. OperatorError if there are two logs."""
     old, new = folder / OLD_LOG_NAME, folder / LOG_NAME
     if not old.exists():

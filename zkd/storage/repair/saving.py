@@ -10,6 +10,7 @@ longer has that name. So the old connections can be closed when the copy is ther
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
@@ -19,9 +20,11 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file, sync_folder
-from zkd.storage import database
-from zkd.storage.files import BESIDE, SAVED
+from zkd.storage import database, identity
+from zkd.storage.files import SAVED, WAL_SUFFIXES, database_files
+from zkd.storage.repair.aside import RESCUED, Folders, remove_empty
 from zkd.storage.treefile.generation import remove_tree
+from zkd.storage.treefile.schema import put_meta
 
 PAGES: Final = 2048
 """Copied between two signs of life."""
@@ -49,7 +52,7 @@ def save(db: apsw.Connection, path: Path, alive: Callable[[], None]) -> None:
         _copy(db, fresh, alive)
         sync_file(fresh)
         fresh.rename(path)
-        for suffix in BESIDE:  # of the lost database: all that they hold is in the copy
+        for suffix in WAL_SUFFIXES:  # of the lost database: all that they hold is in the copy
             path.with_name(path.name + suffix).unlink(missing_ok=True)
         sync_folder(path.parent)
     except (apsw.Error, OSError) as e:
@@ -72,3 +75,35 @@ def _copy(db: apsw.Connection, target: Path, alive: Callable[[], None]) -> None:
             while not backup.done:
                 backup.step(PAGES)
                 alive()
+
+
+def require_room(tree: Path) -> None:
+    """Raises OperatorError if the disk has no room for a copy of this tree."""
+    needed = sum(path.stat().st_size for path in database_files(tree) if path.exists())
+    if shutil.disk_usage(tree.parent).free < needed:
+        what = (
+            "this server's data cannot be moved aside, so it is not replaced with the leader's data"
+        )
+        raise OperatorError(what, str(tree.parent), f"free {needed // 1_000_000 + 1} MB there")
+
+
+def rescue(tree: apsw.Connection, zxid: int, data_dir: Path, alive: Callable[[], None]) -> Path:
+    """Copy the open tree, which is at `zxid`, durably; the copy. Raises OperatorError."""
+    folder = data_dir / Folders(data_dir, data_dir).new_set(RESCUED)
+    path = folder / f"snapshot.{zxid:x}.zkd"
+    try:
+        save(tree, path, alive)
+    except OperatorError as error:
+        remove_empty(folder)
+        what = f"this server's data is not replaced with the leader's data because {error.what}"
+        raise OperatorError(what, error.where, error.mend) from error
+    with closing(apsw.Connection(str(path))) as copy:
+        copy.pragma("journal_mode", "DELETE")
+        put_meta(copy, {identity.META_KEY: identity.read(data_dir).text()})
+    sync_folder(data_dir)
+    return path
+
+
+def count_rescued(data_dir: Path) -> int:
+    """The number of copies that no operator has removed yet."""
+    return sum(1 for _ in data_dir.glob(f"{RESCUED}-*/snapshot.*.zkd"))

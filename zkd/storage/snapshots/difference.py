@@ -28,7 +28,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import wrap_int
 from zkd.base.omitted import is_omitted
-from zkd.storage.treefile.rows import Row, Rows, subtree
+from zkd.storage.treefile.reader import Row, RowSource, subtree
 from zkd.storage.treefile.schema import join, split
 from zkd.tree import acl as acls
 from zkd.tree import rewrite
@@ -77,8 +77,8 @@ class Difference:
 
     def __init__(
         self,
-        live: Rows,
-        wanted: Rows,
+        live: RowSource,
+        wanted: RowSource,
         settings: TreeSettings,
         scratch: Path,
         below: str = ROOT,

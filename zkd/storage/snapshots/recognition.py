@@ -1,7 +1,7 @@
 """Recognition of a snapshot file's type by its first bytes.
 
 zkd reads three kinds: an SQLite file of its own, an Apache ZooKeeper snapshot, and either of them
-compressed with gzip or snappy. For everything else `recognise` says what it resembles, so that the
+compressed with gzip or snappy. For everything else `recognize` says what it resembles, so that the
 error can name the mistake (a saved error page, a log file, an upload in text mode).
 """
 
@@ -21,7 +21,7 @@ from zkd.storage.apache.snappy import MAGIC as SNAPPY_MAGIC
 from zkd.storage.apache.snappy import SnappyError, decode_block
 
 HEAD_BYTES: Final = 64 << 10
-"""How many bytes `recognise` needs: a whole block of snappy-java is among them."""
+"""How many bytes `recognize` needs: a whole block of snappy-java is among them."""
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
 SNAPSHOT_MAGIC: Final = b"ZKSN"
 SNAPSHOT_VERSION: Final = 2
@@ -54,7 +54,7 @@ class NoSnapshot(OperatorError):
 
 
 @dataclass(frozen=True, slots=True)
-class Recognised:
+class SnapshotKind:
     """`apache`: whether the content is Apache ZooKeeper's, otherwise it is an SQLite file.
     `packed`: compressed with gzip or snappy."""
 
@@ -62,16 +62,16 @@ class Recognised:
     packed: bool
 
 
-def recognise(head: bytes, where: str) -> Recognised:
+def recognize(head: bytes, where: str) -> SnapshotKind:
     """The kind of the snapshot that begins with `head`, which is the whole file or HEAD_BYTES of
     it. Raises NoSnapshot, with `where` as its place."""
     content, packing = _unpacked(head, where)
     if content.startswith(SQLITE_MAGIC):
-        return Recognised(apache=False, packed=bool(packing))
+        return SnapshotKind(apache=False, packed=bool(packing))
     if content.startswith(SNAPSHOT_MAGIC) and len(content) >= 8:
         version = _VERSION(content, 4)[0]
         if version == SNAPSHOT_VERSION:
-            return Recognised(apache=True, packed=bool(packing))
+            return SnapshotKind(apache=True, packed=bool(packing))
         if SNAPSHOT_VERSION < version < 1000:
             raise NoSnapshot(
                 f"this snapshot has a newer Apache ZooKeeper format ({version})",
@@ -86,11 +86,11 @@ def recognise(head: bytes, where: str) -> Recognised:
     raise NoSnapshot(f"this is not a snapshot; it looks like {resembles}{packing}", where, mend)
 
 
-def look_at(path: Path) -> Recognised:
-    """`recognise` at a file; NoSnapshot also if an SQLite file is shorter than it says."""
+def recognize_file(path: Path) -> SnapshotKind:
+    """`recognize` at a file; NoSnapshot also if an SQLite file is shorter than it says."""
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
-    found = recognise(head, str(path))
+    found = recognize(head, str(path))
     if not found.apache and not found.packed and not path.with_name(path.name + "-wal").exists():
         refuse_cut_off(head, path.stat().st_size, str(path))
     return found

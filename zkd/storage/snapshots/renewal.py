@@ -26,14 +26,14 @@ from zkd.base.jute.protocol import Op
 from zkd.base.jute.txn import HEADER, HEADER_BYTES
 from zkd.base.system.files import sync_file, sync_folder
 from zkd.storage import identity
-from zkd.storage.apache.apache_format import zxid_of
+from zkd.storage.apache.snapshot_file import zxid_of
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import END_SESSIONS_NAME, IDENTITY_NAME, TREES, find_log, find_mark
 from zkd.storage.repair.aside import REPLACED, UNDONE, Folders, Move
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import PUT_SESSION, session_row
-from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.mark import read_mark
 from zkd.tree.ephemeral import ENDED_SESSION_MS
@@ -70,9 +70,9 @@ class Renewal:
         takes data of its original stays a fork. Raises OperatorError."""
         source = self.source_of(source)
         highest = max(zxid, self.highest_zxid, highest_zxid(folders))
-        line = line_of(source)
-        kin = [one for one in self.archived if not line or line & line_of(one)]
-        present = identity.if_sound(folders.data)
+        line = lineage_of(source)
+        kin = [one for one in self.archived if not line or line & lineage_of(one)]
+        present = identity.read_or_empty(folders.data)
         if line.isdisjoint(present.copy_of):
             renewed = source.renewed(highest, (*self.given_up, *kin, present))
         else:
@@ -95,14 +95,14 @@ class Renewal:
         return None
 
 
-def line_of(ensemble: EnsembleIdentity) -> set[str]:
+def lineage_of(ensemble: EnsembleIdentity) -> set[str]:
     """The IDs that data has had over their restores and recoveries."""
     return {ensemble.known, *ensemble.former} - {""}
 
 
 def related(one: EnsembleIdentity, other: EnsembleIdentity) -> bool | None:
     """Whether restores and recoveries connect two identities; None if they do not say."""
-    lines = line_of(one), line_of(other)
+    lines = lineage_of(one), lineage_of(other)
     if not lines[0].isdisjoint(lines[1]):
         return True
     if not (lines[0].isdisjoint(other.copy_of) and lines[1].isdisjoint(one.copy_of)):

@@ -4,7 +4,7 @@ Two ways. `KEEP_LOG`: the tree is written anew from the snapshot and this server
 it; nothing that the log holds is lost. That the two belong together is shown by the digests in the
 log's transactions. `REPLACE`: the server begins anew with the snapshot and an empty log of another
 id; all else is given up. To a snapshot in a directory of Apache ZooKeeper's belongs what that
-server has logged above it (apache_log.py), and to a tree-N.db what its own log has: it becomes the
+server has logged above it (log_file.py), and to a tree-N.db what its own log has: it becomes the
 beginning of the new log. `REPLACE` also renews the identity and ends the sessions (renewal.py).
 
 Everything is written and checked beside what is there. Then one transaction, or moves that are all
@@ -35,9 +35,9 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.system.files import sync_file, sync_folder
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.storage import identity
-from zkd.storage.apache import apache_log
-from zkd.storage.apache.apache_format import is_snapshot, zxid_of
-from zkd.storage.apache.apache_tree import write_tree_file
+from zkd.storage.apache import log_file
+from zkd.storage.apache.conversion import write_tree_file
+from zkd.storage.apache.snapshot_file import is_snapshot, zxid_of
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.engine import Engine
 from zkd.storage.errors import LogCorrupt
@@ -47,9 +47,10 @@ from zkd.storage.files import (
     MARK_NAME,
     SNAPSHOTS_NAME,
     TREE_FILE,
-    Lock,
+    DirectoryLock,
+    database_files,
     find_log,
-    with_beside,
+    tree_path,
 )
 from zkd.storage.repair.agreement import MEND_LOG
 from zkd.storage.repair.aside import (
@@ -59,11 +60,11 @@ from zkd.storage.repair.aside import (
     folders_of,
     move,
     moves_aside,
-    take_back,
+    roll_back,
 )
 from zkd.storage.repair.check import Progress, check_tree_file
-from zkd.storage.repair.recovery import EffectsOf, Opened, explained, replay
-from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.repair.recovery import Opened, explained, replay
+from zkd.storage.repair.renaming import rename_old_files
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.renewal import (
     NEW_IDENTITY,
@@ -76,12 +77,12 @@ from zkd.storage.snapshots.renewal import (
 from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.snapshots.snapshot import ensemble_of, opened, require_related, restore_into
 from zkd.storage.treefile.generation import GenerationWriter, remove_tree
-from zkd.storage.treefile.reader import TreeReader, tree_path
+from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.stored_settings import is_member
-from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.storage.txnlog.mark import Mark, read_mark
-from zkd.storage.txnlog.replay import REPLAY_CACHE_BYTES
+from zkd.storage.txnlog.replay import REPLAY_CACHE_BYTES, EffectsOf
 from zkd.tree.state import TreeState
 
 NEW_LOG = f"restore-{LOG_NAME}"
@@ -145,7 +146,7 @@ def restore(
                 f"if a restore created it, `zkd restore --undo {snapshot}` moves the files back; "
                 "otherwise specify the tree-N.db in it",
             )
-        newest = apache_log.newest_snapshot(snapshot) or apache_log.newest_snapshot(snapshot.parent)
+        newest = log_file.newest_snapshot(snapshot) or log_file.newest_snapshot(snapshot.parent)
         mend = "specify a file in it"
         if newest:
             mend = f"run `zkd import {shlex.quote(str(snapshot))}`, or specify the file: {newest}"
@@ -155,8 +156,8 @@ def restore(
     for folder in (data_dir, log_dir):
         make_folder(folder)
     with locked(data_dir, log_dir), ExitStack() as stack:
-        take_back(Folders(data_dir, log_dir))
-        take_new_names(log_dir)
+        roll_back(Folders(data_dir, log_dir))
+        rename_old_files(log_dir)
         _refuse(data_dir, log_dir, existing)
         with explained(snapshot, "use another snapshot, in zkd or apache format"):
             reader = stack.enter_context(_opened(snapshot, data_dir, settings))
@@ -166,13 +167,13 @@ def restore(
         if existing is ExistingData.REPLACE and not other_ensemble:
             require_related(source, str(snapshot), data_dir, log_dir, "--other-ensemble")
         before_replacing()
-        job = Restore(reader, data_dir, log_dir, settings, effects_of, progress)
+        job = RestoreJob(reader, data_dir, log_dir, settings, effects_of, progress)
         if existing is ExistingData.KEEP_LOG:
             replayed = job.onto_log()
         else:
             foreign = is_snapshot(snapshot)
             if foreign:
-                rows = apache_log.rows_above(snapshot, reader.zxid)
+                rows = log_file.rows_above(snapshot, reader.zxid)
             else:
                 rows = _rows_above(snapshot, reader, log_dir)
             if is_in_apache_folder(snapshot):
@@ -180,19 +181,19 @@ def restore(
                 imported = partial(renewal.of_import, job.folders, standalone=standalone)
                 replayed = job.anew(rows, fuzzy=True, identity_at=imported)
             else:
-                if related(renewal.source_of(source), identity.if_sound(data_dir)) is False:
+                if related(renewal.source_of(source), identity.read_or_empty(data_dir)) is False:
                     job.unrelated = snapshot
                 renewed = partial(renewal.of_restore, source, job.folders)
                 ends = not renewal.keep_sessions
                 replayed = job.anew(rows, fuzzy=foreign, identity_at=renewed, ends_sessions=ends)
-    zxid, nodes, refusal = opened_once(data_dir, log_dir, job.settings, effects_of)
+    zxid, nodes, refusal = recover_once(data_dir, log_dir, job.settings, effects_of)
     if refusal is not None:
         zxid = reader.zxid
     nodes = job.node_count if nodes is None else nodes
     return Restored(reader.zxid, zxid, nodes, replayed, job.moved, refusal, job.ensemble, source)
 
 
-def require_restorable(job: Restore, name: str, existing: ExistingData) -> None:
+def require_restorable(job: RestoreJob, name: str, existing: ExistingData) -> None:
     """Make the checks that precede the writes of `restore`, and write nothing. `name` is the
     snapshot's. Raises OperatorError."""
     _refuse(job.data_dir, job.log_dir, existing)
@@ -205,7 +206,7 @@ def require_restorable(job: Restore, name: str, existing: ExistingData) -> None:
 def is_in_apache_folder(snapshot: Path) -> bool:
     """Whether a snapshot comes with the log of Apache ZooKeeper. Its restore is a migration, as by
     `zkd import`."""
-    in_folder = snapshot.parent.name == apache_log.FOLDER and zxid_of(snapshot.name) >= 0
+    in_folder = snapshot.parent.name == log_file.FOLDER and zxid_of(snapshot.name) >= 0
     return in_folder and is_snapshot(snapshot)
 
 
@@ -233,7 +234,7 @@ def scratch_folder(data_dir: Path) -> Iterator[Path]:
         yield Path(folder)
 
 
-def opened_once(
+def recover_once(
     data_dir: Path, log_dir: Path, settings: StorageSettings, effects_of: EffectsOf
 ) -> tuple[int, int | None, OperatorError | None]:
     """Bring what is only in the log into the tree, as a start would. The zxid and the number of
@@ -276,20 +277,20 @@ def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[t
             log.close()
 
 
-def take_back_interrupted(data_dir: Path, log_dir: Path) -> None:
+def roll_back_interrupted(data_dir: Path, log_dir: Path) -> None:
     """Undo what a restore that was killed has moved. OperatorError if another process is using the
     directories."""
     with locked(data_dir, log_dir):
-        take_back(Folders(data_dir, log_dir))
+        roll_back(Folders(data_dir, log_dir))
 
 
 @contextmanager
 def locked(data_dir: Path, log_dir: Path) -> Iterator[None]:
     """Keep servers away from both directories."""
     with ExitStack() as locks:
-        locks.callback(Lock(data_dir).release)
+        locks.callback(DirectoryLock(data_dir).release)
         if log_dir.resolve() != data_dir.resolve():
-            locks.callback(Lock(log_dir).release)
+            locks.callback(DirectoryLock(log_dir).release)
         yield
 
 
@@ -326,7 +327,7 @@ def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
 
 def files_of(folder: Path) -> list[Path]:
     """A server's data in a directory, the log's main file first, then what must go with it."""
-    log = with_beside(folder / LOG_NAME)
+    log = database_files(folder / LOG_NAME)
     found = [
         path for path in [*log, folder / MARK_NAME, folder / END_SESSIONS_NAME] if path.exists()
     ]
@@ -342,7 +343,7 @@ def _check(
         raise OperatorError(f"{text}: {findings}", str(path), "use another snapshot")
 
 
-class Restore:
+class RestoreJob:
     """Writes the files of one restore. The directories are locked, and the snapshot is sound."""
 
     def __init__(

@@ -18,7 +18,7 @@ from zkd.storage.files import MEMBERS_NAME, find_log
 from zkd.storage.repair.aside import Folders
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.renewal import Renewal, end_sessions
-from zkd.storage.snapshots.restore import locked, opened_once, writing
+from zkd.storage.snapshots.restore import locked, recover_once, writing
 from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.replay import replayer
 
@@ -55,7 +55,7 @@ def recovered(
     sessions end, and its identity is renewed. The directories stay locked within the block. Raises
     OperatorError."""
     alone = replace(settings, commit_on_append=True)
-    zxid, _, refusal = opened_once(data_dir, log_dir, alone, replayer(alone))
+    zxid, _, refusal = recover_once(data_dir, log_dir, alone, replayer(alone))
     if refusal is not None:
         raise refusal
     with locked(data_dir, log_dir):

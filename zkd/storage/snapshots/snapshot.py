@@ -22,7 +22,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.storage import database, formats, identity
-from zkd.storage.apache import apache_format
+from zkd.storage.apache import snapshot_file
 from zkd.storage.apache.snappy import SnappyError
 from zkd.storage.files import TREE_FILE, find_log
 from zkd.storage.repair.check import Progress
@@ -77,7 +77,7 @@ def list_snapshots(folder: Path) -> list[SnapshotInfo]:
 def opened(path: Path, scratch: Path, settings: TreeSettings | None = None) -> Iterator[TreeReader]:
     """A snapshot to read from. One that is compressed, or Apache ZooKeeper's, becomes a tree file
     in the directory `scratch` meanwhile. Raises NoSnapshot for an invalid file."""
-    found = recognition.look_at(path)
+    found = recognition.recognize_file(path)
     if found.apache:
         with _translated(path, scratch, settings) as reader:
             yield reader
@@ -99,7 +99,7 @@ def ensemble_of(path: Path, reader: TreeReader) -> EnsembleIdentity:
     """The identity of the snapshot `path`, which `reader` reads. A server's tree-N.db has it in the
     file beside it. Raises OperatorError."""
     if TREE_FILE.match(path.name):
-        return identity.if_sound(path.parent)
+        return identity.read_or_empty(path.parent)
     return identity.of_snapshot(read_meta(reader.db), str(path))
 
 
@@ -108,7 +108,7 @@ def require_related(
 ) -> None:
     """Raises OperatorError if a snapshot with this identity would replace the znodes of another
     ensemble. `option` names what allows that."""
-    present = identity.if_sound(data_dir)
+    present = identity.read_or_empty(data_dir)
     if related(present, ensemble) is False and not _is_empty(data_dir, log_dir):
         raise OperatorError(
             f"this is a snapshot of another ensemble: its ID is {ensemble}, and the server's is "
@@ -177,13 +177,13 @@ def _translated(path: Path, scratch: Path, settings: TreeSettings | None) -> Ite
     try:
         writer = GenerationWriter(folder, 0, os.urandom(16), settings or TreeSettings())
         try:
-            with apache_format.open_snapshot(path) as file:
-                snapshot = apache_format.SnapshotReader(file, str(path))
+            with snapshot_file.open_snapshot(path) as file:
+                snapshot = snapshot_file.SnapshotReader(file, str(path))
                 writer.nodes(snapshot.nodes())
                 writer.sessions(snapshot.sessions.items())
             zxid = snapshot.last_zxid
             if zxid is None:
-                zxid = apache_format.zxid_of(path.name)
+                zxid = snapshot_file.zxid_of(path.name)
             if zxid < 0:
                 raise OperatorError(
                     "its zxid is neither in the file nor in its name",
@@ -193,7 +193,7 @@ def _translated(path: Path, scratch: Path, settings: TreeSettings | None) -> Ite
             writer.finish(zxid)
         except BaseException as error:
             writer.abandon()
-            if isinstance(error, apache_format.EndsTooEarly):
+            if isinstance(error, snapshot_file.EndsTooEarly):
                 raise NoSnapshot(
                     "this snapshot is incomplete", error.where, "copy or download it again"
                 ) from error
@@ -206,7 +206,7 @@ def _translated(path: Path, scratch: Path, settings: TreeSettings | None) -> Ite
 
 def _unpack(path: Path, plain: Path) -> None:
     try:
-        with apache_format.open_snapshot(path) as packed, plain.open("wb") as out:
+        with snapshot_file.open_snapshot(path) as packed, plain.open("wb") as out:
             shutil.copyfileobj(packed, out, COPY_BYTES)
     except EOFError as e:
         raise NoSnapshot(

@@ -32,10 +32,9 @@ from zkd.storage.repair.aside import (
     move,
     moves_aside,
     remove_empty,
-    take_back,
+    roll_back,
 )
-from zkd.storage.repair.recovery import EffectsOf
-from zkd.storage.repair.renaming import take_new_names
+from zkd.storage.repair.renaming import rename_old_files
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.renewal import (
     NEW_IDENTITY,
@@ -43,9 +42,10 @@ from zkd.storage.snapshots.renewal import (
     identity_moves,
     order_end_of_sessions,
 )
-from zkd.storage.snapshots.restore import files_of, later_snapshots, locked, opened_once, writing
+from zkd.storage.snapshots.restore import files_of, later_snapshots, locked, recover_once, writing
 from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.storage.txnlog.mark import read_mark
+from zkd.storage.txnlog.replay import EffectsOf
 
 
 @dataclass(frozen=True)
@@ -84,24 +84,24 @@ def undo(
     folders = Folders(data_dir, log_dir)
     renewal = renewal or Renewal()
     with locked(data_dir, log_dir):
-        take_back(folders)
-        take_new_names(log_dir)
+        roll_back(folders)
+        rename_old_files(log_dir)
         name = _wanted(folders, folder)
         before_replacing()
         renewed = None
         if _may_have_served(folders, name):
-            renewed = renewal.of_restore(identity.if_sound(data_dir / name), folders, 0)
+            renewed = renewal.of_restore(identity.read_or_empty(data_dir / name), folders, 0)
         ends = renewed is not None and not renewal.keep_sessions
         with writing(data_dir):
             exchange = partial(_exchange, folders, name, settings, renewed, ends_sessions=ends)
             moved = _with_reserve(log_dir, exchange)
-    zxid, nodes, refusal = opened_once(data_dir, log_dir, settings, effects_of)
+    zxid, nodes, refusal = recover_once(data_dir, log_dir, settings, effects_of)
     return Undone(log_dir / name, zxid, nodes, moved, refusal, renewed)
 
 
 def _may_have_served(folders: Folders, name: str) -> bool:
     """Whether a client may have seen other data than the data in `name` since it was put aside."""
-    if identity.if_sound(folders.data).id or name != folders.sets(REPLACED, UNDONE)[0]:
+    if identity.read_or_empty(folders.data).id or name != folders.sets(REPLACED, UNDONE)[0]:
         return True
     if not find_log(folders.log).exists():
         return False

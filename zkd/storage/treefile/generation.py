@@ -18,8 +18,8 @@ import apsw
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file, sync_folder
+from zkd.storage.files import tree_path
 from zkd.storage.treefile import schema, sums
-from zkd.storage.treefile.reader import tree_path
 from zkd.storage.treefile.schema import (
     PUT_NODE,
     PUT_SESSION,

@@ -34,7 +34,7 @@ from zkd.storage.repair.agreement import MEND_TREE
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile import schema
 from zkd.storage.treefile.generation import remove_tree
-from zkd.storage.treefile.treewriter import TreeWriter
+from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogWriter
 
 Progress = Callable[[int, int], None]

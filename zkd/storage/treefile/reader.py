@@ -2,7 +2,7 @@
 
 A `TreeReader` holds a read transaction all the time: whatever it answers belongs to the same T,
 `zxid`, until `refresh`. A held transaction keeps the writer's WAL from being reused, so its owner
-refreshes whenever storage says so, also when T is the same (see treewriter.py).
+refreshes whenever storage says so, also when T is the same (see writer.py).
 What does not agree with its checksum (sums.py) is never handed out: RowDamaged.
 Every answer is bounded: what may be large comes row by row, or in slices with a place to continue.
 """
@@ -12,16 +12,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, Final, Protocol
 
 import apsw
 
 from zkd.storage import database
 from zkd.storage.errors import MEND_READ, MEND_ROW, RowDamaged, TreeDamaged
-from zkd.storage.files import find_log
-from zkd.storage.files import tree_path as tree_path
-from zkd.storage.treefile.schema import TreeMeta, join
+from zkd.storage.files import find_log, tree_path
+from zkd.storage.treefile.schema import TreeMeta, join, split
 from zkd.storage.treefile.sums import intact, session_sum, sum_of
+from zkd.tree.paths import ROOT
 
 Node = tuple[bytes | None, bytes, bytes | None]
 """data, raw stat, acl."""
@@ -49,6 +49,8 @@ USAGE = (
 ROWS = f"SELECT parent, name, {COLUMNS} FROM node WHERE "
 ROWS_WITHOUT_DATA = "SELECT parent, name, NULL, stat, acl, NULL, stat_sum, acl_sum FROM node WHERE "
 ABOVE = "(parent, name) > (?, ?) ORDER BY parent, name LIMIT ?"
+
+SLICE: Final = 256
 
 
 class TreeReader:
@@ -370,3 +372,27 @@ def open_tree(
                 named, meta = meta.generation, log.meta()
                 if meta.generation == named:
                     raise
+
+
+class RowSource(Protocol):
+    """A tree at one zxid, as `TreeReader` reads it."""
+
+    def node(self, path: str) -> Node | None:
+        """Data, raw stat and ACL of a znode; None if there is none."""
+
+    def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
+        """About `limit` rows above a parent and a name; none only at the end."""
+
+
+def subtree(tree: RowSource, path: str) -> Iterator[Row]:
+    """The znode at a path and all below it; nothing if it does not exist."""
+    node = tree.node(path)
+    if node is None:
+        return
+    yield (*split(path), *node)
+    top = "" if path == ROOT else path
+    for start, end in ((top, top + "\0"), (top + "/", top + "0")):  # children, then deeper ones
+        place = (start, "")
+        while place[0] < end and (rows := tree.scan(place, SLICE)):
+            yield from (row for row in rows if row[0] < end)
+            place = rows[-1][:2]

@@ -28,8 +28,7 @@ from zkd.base.checksums import crc32
 from zkd.base.errors import OperatorError
 from zkd.storage import database, formats
 from zkd.storage.errors import LogCorrupt
-from zkd.storage.files import LOG_NAME as LOG_NAME
-from zkd.storage.treefile.paced_sync import PIECE_BYTES, Patience, write_back
+from zkd.storage.paced_sync import PIECE_BYTES, Patience, write_back
 from zkd.storage.treefile.schema import PUT_META, put_meta, read_meta, require
 from zkd.storage.treefile.sums import chained
 

@@ -27,7 +27,7 @@ _CRC: Final = struct.Struct(">I")
 
 
 @dataclass
-class Claims:
+class MarkClaims:
     """What a mark says. `tree_synced` is the zxid that tree-`generation`.db had on disk."""
 
     log_id: bytes = bytes(16)
@@ -55,7 +55,7 @@ class Mark:
             os.fsync(fd)
         return fd
 
-    def renew(self, claims: Claims) -> None:
+    def renew(self, claims: MarkClaims) -> None:
         """Make the file again, which was removed, durably."""
         fd = self._open()
         os.close(self._fd)
@@ -63,7 +63,7 @@ class Mark:
         self.write(claims)
         self.sync()
 
-    def write(self, claims: Claims) -> None:
+    def write(self, claims: MarkClaims) -> None:
         """Put a claim into the older slot. No fsync: see above."""
         self._seq = seq = self._seq + 1
         body = _MARK.pack(
@@ -95,13 +95,13 @@ class Mark:
             self._fd = -1
 
 
-def read_mark(path: Path) -> tuple[Claims | None, int]:
+def read_mark(path: Path) -> tuple[MarkClaims | None, int]:
     """The newer valid slot of a mark file and its sequence number; (None, 0) without one."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:
         return None, 0
-    best: Claims | None = None
+    best: MarkClaims | None = None
     best_seq = 0
     for at in (0, SLOT):
         slot = content[at : at + _MARK.size + _CRC.size]
@@ -112,5 +112,5 @@ def read_mark(path: Path) -> tuple[Claims | None, int]:
             continue
         _, seq, *fields = _MARK.unpack(body)
         if seq > best_seq:
-            best, best_seq = Claims(*fields), seq
+            best, best_seq = MarkClaims(*fields), seq
     return best, best_seq

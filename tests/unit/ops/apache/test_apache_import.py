@@ -23,8 +23,9 @@ from zkd.base.jute.protocol import Op
 from zkd.ops.apache import importing as apache_import
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import opened_tree
-from zkd.storage.apache.apache_format import read_txn_log, write_snapshot, write_txn_log
-from zkd.storage.files import Lock
+from zkd.storage.apache.log_file import read_txn_log, write_txn_log
+from zkd.storage.apache.snapshot_file import write_snapshot
+from zkd.storage.files import DirectoryLock
 from zkd.storage.treefile.schema import FRESH_NODES
 from zkd.tree import acl, stat
 from zkd.tree.ephemeral import CONTAINER_OWNER
@@ -271,7 +272,7 @@ def test_what_an_import_refuses(zkd: RunZkd) -> None:
     assert [*names("old"), *names("log")] == ["version-2", "version-2"]
     report(zkd, "import", "old", "log")
     assert "--replace" in refused(zkd, "import", "old", "log")
-    lock = Lock(Path("zkd-data"))
+    lock = DirectoryLock(Path("zkd-data"))
     refused(zkd, "import", "old", "log", "--replace")
     lock.release()
     assert len(report(zkd, "import", "old", "log", "--replace")["moved"]) == 1

@@ -21,7 +21,7 @@ from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
 from zkd.ops.archive import replay
-from zkd.ops.archive.history import History, Moment, Point
+from zkd.ops.archive.history import ArchiveHistory, Moment, Point
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import timelines
 from zkd.ops.backup.destination import destination_of
@@ -29,8 +29,7 @@ from zkd.ops.backup.sending import Round, Sender
 from zkd.storage import identity
 from zkd.storage.files import LOG_NAME, tree_path
 from zkd.storage.treefile import schema
-from zkd.storage.treefile.reader import TreeReader
-from zkd.storage.treefile.rows import subtree
+from zkd.storage.treefile.reader import TreeReader, subtree
 from zkd.storage.txnlog.log import LogWriter
 from zkd.tree.settings import TreeSettings
 
@@ -162,8 +161,8 @@ class Machine:
         return closing(LogWriter(self.data / LOG_NAME, cache_bytes=0, force_sync=False))
 
 
-def history_of(directory: Path) -> History:
-    return History(timelines(FolderStore(directory)), str(directory))
+def history_of(directory: Path) -> ArchiveHistory:
+    return ArchiveHistory(timelines(FolderStore(directory)), str(directory))
 
 
 def names_at(point: Point) -> frozenset[str]:

@@ -10,7 +10,7 @@ from archives import NAME, body
 from zkd.config.omission import Omission
 from zkd.ops.archive import filed_callers
 from zkd.ops.archive.callers import JOURNAL, OPEN, Caller, Callers, read_journal, read_reached
-from zkd.ops.archive.history import History
+from zkd.ops.archive.history import ArchiveHistory
 from zkd.ops.archive.omitting import without_values
 from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.store import FolderStore
@@ -32,7 +32,7 @@ def segment(after: int, last: int, *known: Caller) -> Segment:
 
 
 def servers(store: FolderStore) -> list[int | None]:
-    changes = History(timelines(store), "").changes("/a")
+    changes = ArchiveHistory(timelines(store), "").changes("/a")
     return [one.caller and one.caller.server for one in changes]
 
 
@@ -55,7 +55,7 @@ def test_a_late_caller_goes_only_into_segments_in_which_its_session_has_written(
 def test_an_amended_segment_still_omits_its_values(store):
     file = put_segment(store, NAME, without_values(segment(0, 1), Omission(["/a"])))
     filed_callers.amend(store, file, Callers([caller(1, 1)]))
-    (change,) = History(timelines(store), "").changes("/a")
+    (change,) = ArchiveHistory(timelines(store), "").changes("/a")
     assert (change.omitted, change.caller) == (True, caller(1, 1))
 
 
@@ -73,7 +73,7 @@ def test_a_shorter_copy_in_another_timeline_hides_nothing(store, names):
     put_segment(store, names[0], segment(0, 3, caller(1, OPEN)))
     put_segment(store, names[1], segment(0, 3, caller(1, 1)))
     assert servers(store) == [2, 2, 2]
-    assert list(History(timelines(store), "").callers([1, 3])) == [caller(1, 3)]
+    assert list(ArchiveHistory(timelines(store), "").callers([1, 3])) == [caller(1, 3)]
 
 
 def test_the_journal_keeps_how_far_it_has_collected(store, monkeypatch):

@@ -8,10 +8,10 @@ from zkd.base.errors import OperatorError
 from zkd.config import load
 from zkd.config.kinds import DAY, GIB, HOUR, MIB, Retention
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
-from zkd.ops.archive.retention import Limits, snapshot_is_due, superfluous
+from zkd.ops.archive.retention import HistoryLimits, snapshot_is_due, superfluous
 
 NOW, OLD = "0000000a", "0000000b"
-WEEK = Limits(7 * DAY, 1000)
+WEEK = HistoryLimits(7 * DAY, 1000)
 
 
 def days(first: int, last: int, timeline: str = NOW) -> list[SegmentFile]:
@@ -64,7 +64,7 @@ def test_an_ended_timeline_goes_as_a_whole_with_its_manifest() -> None:
 
 
 def test_a_tenth_of_the_disk_is_the_most() -> None:
-    assert Limits.on_disk(DAY, GIB, 900 * MIB, 100 * MIB).room == 100 * MIB
+    assert HistoryLimits.on_disk(DAY, GIB, 900 * MIB, 100 * MIB).room == 100 * MIB
 
 
 @pytest.mark.parametrize(

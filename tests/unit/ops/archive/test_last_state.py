@@ -16,10 +16,10 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.config.kinds import DAY, HOUR
 from zkd.ops.archive import recording
-from zkd.ops.archive.history import History, Moment
+from zkd.ops.archive.history import ArchiveHistory, Moment
 from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.recording import origin_of
 from zkd.ops.archive.server import ServerTimeline
-from zkd.ops.snapshots.origin import origin_of
 from zkd.storage import identity
 
 NAMELESS = EnsembleIdentity()
@@ -161,7 +161,7 @@ def test_a_time_that_the_clock_has_skipped_and_then_shown_is_refused(
     after = machine.write(site.clock)
     machine.backup()
     with closing(ServerTimeline(machine.data, machine.data)) as server:
-        history = history_of(site.to) if source == "backup" else History([server], "")
+        history = history_of(site.to) if source == "backup" else ArchiveHistory([server], "")
         for time_ms in asked:
             with pytest.raises(OperatorError, match=r"clock was set back.* 0x3 .* 0x6 "):
                 history.find(Moment(time_ms=time_ms))
@@ -181,7 +181,7 @@ def test_the_log_fills_in_what_the_history_has_dropped(site: Site) -> None:
         if path.name != files[0].name:
             path.unlink()
     with closing(ServerTimeline(machine.data, machine.data)) as server:
-        changes = History([server], "").changes("/", recursive=True)
+        changes = ArchiveHistory([server], "").changes("/", recursive=True)
         assert [one.zxid for one in changes] == [1, 2, 3, 4, 5, 6]
         assert sum(map(len, server.unbroken(0, 6))) == 6
 

@@ -10,7 +10,7 @@ from zkd.base.jute.changes import changes
 from zkd.base.jute.protocol import Op
 from zkd.base.omitted import MARK
 from zkd.config.omission import Omission, read_paths
-from zkd.ops.archive.history import History
+from zkd.ops.archive.history import ArchiveHistory
 from zkd.ops.archive.omitting import is_same_transaction, without_values
 from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.store import FolderStore
@@ -79,7 +79,7 @@ def test_a_change_is_listed_once_if_only_one_timeline_omits_it(tmp_path):
     store, whole = FolderStore(tmp_path), Segment.of(0, [set_data(1, "/s", b"secret")])
     put_segment(store, "aaaaaaaa", whole)
     put_segment(store, "bbbbbbbb", without_values(whole, OMISSION))
-    assert len(list(History(timelines(store), "here").changes("/s"))) == 1
+    assert len(list(ArchiveHistory(timelines(store), "here").changes("/s"))) == 1
 
 
 def test_the_root_covers_all_but_the_values_of_the_server():

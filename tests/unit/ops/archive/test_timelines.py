@@ -14,7 +14,7 @@ from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
 from zkd.ops.archive.callers import JOURNAL, OPEN, Caller, Callers, journal_lines, read_journal
 from zkd.ops.archive.changes import ChangeFinder
-from zkd.ops.archive.history import History, Moment
+from zkd.ops.archive.history import ArchiveHistory, Moment
 from zkd.ops.archive.manifest import Manifest, Origin
 from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import Segment, zxid_of
@@ -62,7 +62,7 @@ def test_overlapping_segments_give_each_transaction_once(tmp_path: Path) -> None
 def test_times_are_known_where_a_tree_and_all_later_transactions_are(
     tmp_path: Path, time_ms: int, zxid: int | None
 ) -> None:
-    history = History(timelines(archive(tmp_path, (0, 3), (3, 5), (8, 12), 10)), "")
+    history = ArchiveHistory(timelines(archive(tmp_path, (0, 3), (3, 5), (8, 12), 10)), "")
     if zxid is None:
         with pytest.raises(OperatorError, match=r"(?s)is not available.*\(0xa to 0xc\)"):
             history.find(Moment(time_ms=time_ms))
@@ -73,16 +73,16 @@ def test_times_are_known_where_a_tree_and_all_later_transactions_are(
 def test_the_manifest_says_how_long_nothing_followed_and_what_is_missing(tmp_path: Path) -> None:
     store = archive(tmp_path, (0, 3))
     put_manifest(store, NAME, Manifest(Origin("zk1", "/d"), 3, 9000))
-    assert History(timelines(store), "").find(Moment(time_ms=9000)).zxid == 3
+    assert ArchiveHistory(timelines(store), "").find(Moment(time_ms=9000)).zxid == 3
     put_manifest(store, NAME, Manifest(Origin("zk1", "/d"), 4, 9000))
     with pytest.raises(OperatorError, match="is not available"):
-        History(timelines(store), "").find(Moment())
+        ArchiveHistory(timelines(store), "").find(Moment())
 
 
 def test_the_moment_before_an_epoch_is_the_end_of_the_last_one(tmp_path: Path) -> None:
     store = archive(tmp_path, (0, 3))
     put_segment(store, NAME, Segment.of(3, [body(1 << 32 | 1, time_ms=4000)]))
-    history = History(timelines(store), "")
+    history = ArchiveHistory(timelines(store), "")
     assert history.find(Moment(1 << 32)).zxid == 3
     with pytest.raises(OperatorError, match="is not available"):
         history.find(Moment(4))
@@ -93,7 +93,7 @@ def test_two_members_give_each_change_once_with_all_callers(tmp_path: Path) -> N
     other = segment(2, 6)
     other.callers = [ANN._replace(first=3)]
     put_segment(store, "0000000b", other)
-    found = History(timelines(store), "").changes("/a")
+    found = ArchiveHistory(timelines(store), "").changes("/a")
     assert [(one.zxid, one.caller is not None) for one in found] == [
         (zxid, zxid >= 3) for zxid in range(1, 7)
     ]

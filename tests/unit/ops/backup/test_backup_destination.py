@@ -12,8 +12,7 @@ from zkd.base.errors import OperatorError
 from zkd.cli.backup.verify import verify
 from zkd.config import Config, load
 from zkd.ops.backup import status
-from zkd.ops.backup.command_store import CommandStore
-from zkd.ops.backup.destination import configured_store, destination_of
+from zkd.ops.backup.destination import CommandStore, configured_store, destination_of
 
 
 def config(folder: Path, **keys: str) -> Config:

@@ -14,12 +14,11 @@ from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import Timeline, put_manifest, timelines
-from zkd.ops.backup.catalog import Catalog
+from zkd.ops.backup.catalog import Catalog, purge
 from zkd.ops.backup.destination import Destination
 from zkd.ops.backup.merging import FAN_IN, Merger
-from zkd.ops.backup.purging import purge
 from zkd.ops.backup.retention import Rule, covered, expired
-from zkd.ops.backup.state import State
+from zkd.ops.backup.state import BackupState
 
 A, B, C = "aaaaaaaa", "bbbbbbbb", "cccccccc"
 
@@ -60,7 +59,7 @@ def test_no_kept_moment_loses_a_file_wherever_the_removal_stops(seed: int) -> No
 def test_ended_timelines_are_thinned_and_a_living_members_is_left(
     tmp_path: Path, silent_days: int, removed: bool
 ) -> None:
-    store, state = FolderStore(tmp_path), State(tmp_path, "")
+    store, state = FolderStore(tmp_path), BackupState(tmp_path, "")
     me, member = (Origin(f"zk{n}", "/data", n, ("zk1:2888", "zk2:2888")) for n in (1, 2))
     lives = {A: life(A, range(1, 30), [0, 24]), B: life(B, range(1, 60), [0, 48])}
     lives[C] = life(C, range(73, 99), [72])

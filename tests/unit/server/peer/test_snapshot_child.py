@@ -17,8 +17,8 @@ from peer_support import configured
 
 from zkd.base.errors import OperatorError
 from zkd.server.peer.wire.snapshot_child import Control, Descriptor, Job, receive, send
-from zkd.storage.apache.apache_format import FormatError
-from zkd.storage.treefile.reader import tree_path
+from zkd.storage.apache.snapshot_file import FormatError
+from zkd.storage.files import tree_path
 
 LIMIT = 1 << 20
 

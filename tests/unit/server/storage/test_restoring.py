@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness.data_files import take
 from zkd import config as configuration
-from zkd.server.storage import restore
+from zkd.server.storage import maintenance
 from zkd.storage.engine import Engine
 from zkd.storage.files import LOG_NAME, MARK_NAME, pending_restore
 from zkd.storage.repair import aside
@@ -28,9 +28,9 @@ def test_it_is_done_once_whatever_happens_to_the_machine(
     pending = pending_restore(data, "7")
     snapshot.rename(pending)
     synced: list[bool] = []
-    monkeypatch.setattr(restore, "sync_folder", lambda _: synced.append(pending.exists()))
+    monkeypatch.setattr(maintenance, "sync_folder", lambda _: synced.append(pending.exists()))
     config = configuration.load(None, {"dataDir": str(data)})
-    done = restore.take_up(config, settings, logs.get("storage"), lambda: None)
+    done = maintenance.run_pending_restores(config, settings, logs.get("storage"), lambda: None)
     (before,) = data.glob("replaced-*")
     assert done == {"ident": "7", "zxid": 0, "before": str(before)}
     assert synced == [False]
@@ -46,11 +46,13 @@ def test_a_start_takes_back_what_an_interrupted_restore_has_moved(
     moves = aside.moves_aside([data / LOG_NAME, data / MARK_NAME], folders.new_set(aside.REPLACED))
     with monkeypatch.context() as killed:
         killed.setattr(aside, "_sync", lambda _: sys.exit())
-        killed.setattr(aside, "take_back", lambda _: None)
+        killed.setattr(aside, "roll_back", lambda _: None)
         with pytest.raises(SystemExit):
             aside.move(folders, moves)
     assert not (data / LOG_NAME).exists()
     config = configuration.load(None, {"dataDir": str(data)})
-    assert restore.take_up(config, settings, logs.get("storage"), lambda: None) == {}
+    assert (
+        maintenance.run_pending_restores(config, settings, logs.get("storage"), lambda: None) == {}
+    )
     assert "restore.taken_back" in capfd.readouterr().err
     assert {path.name: path.read_bytes() for path in data.iterdir()} == before

@@ -18,7 +18,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.omitted import is_omitted
 from zkd.base.units import size
 from zkd.ops.archive.changes import ChangeFinder
-from zkd.ops.archive.history import History, Moment, time_text
+from zkd.ops.archive.history import ArchiveHistory, Moment, time_text
 from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore import live
@@ -29,8 +29,7 @@ from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.restore_warnings import Warnings
 from zkd.server.admin.console.visibility import above
-from zkd.storage.treefile.reader import Node
-from zkd.storage.treefile.rows import Row, Rows, subtree
+from zkd.storage.treefile.reader import Node, Row, RowSource, subtree
 from zkd.storage.treefile.schema import join
 from zkd.tree import ephemeral
 from zkd.tree.stat import owner
@@ -109,7 +108,7 @@ class _Limits:
         if tree_bytes > TREE_BYTES_MAX:
             raise self.wish.beyond(f"the console's limit of {size(TREE_BYTES_MAX)} for the tree")
 
-    def rows(self, tree: Rows) -> Iterator[Row]:
+    def rows(self, tree: RowSource) -> Iterator[Row]:
         """The rows of the requested subtree."""
         for count, row in enumerate(subtree(tree, self.wish.path)):
             if count == self._znodes:
@@ -121,7 +120,7 @@ class _Limits:
 class _Limited:
     """A tree that is read only until the deadline. For the scope ZNODE it lists no children."""
 
-    tree: Rows
+    tree: RowSource
     limits: _Limits
 
     def node(self, path: str) -> Node | None:
@@ -143,7 +142,7 @@ def make(call: Call, wish: Wish) -> Planned:
     shows_deleted = history_routes.sees_deleted(call, wish.path, or_below=True)
     with past.opened(call.config, committed, limits.check_tree) as timeline:
         try:
-            point = History([timeline], "").find(Moment(wish.zxid))
+            point = ArchiveHistory([timeline], "").find(Moment(wish.zxid))
         except OperatorError:
             spans = timeline.restorable()
             reach = f" It can restore since {time_text(spans[-1].first_ms)}." if spans else ""

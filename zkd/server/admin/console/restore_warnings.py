@@ -18,7 +18,7 @@ from zkd.plugins.trees import CACHE_BYTES, CurrentTree
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
 from zkd.storage.errors import RowDamaged
-from zkd.storage.treefile.rows import Rows
+from zkd.storage.treefile.reader import RowSource
 from zkd.tree import quota
 from zkd.tree.default_acls import DefaultAcls
 from zkd.tree.state import TreeState
@@ -35,7 +35,7 @@ class Warnings:
     refusals: list[str]
 
 
-def of(call: Call, plan: UserPlan, present: CurrentTree, past: Rows) -> Warnings:
+def of(call: Call, plan: UserPlan, present: CurrentTree, past: RowSource) -> Warnings:
     """The warnings of a plan."""
 
     def changes(prefix: str) -> Iterator[Change]:
@@ -55,7 +55,7 @@ def of(call: Call, plan: UserPlan, present: CurrentTree, past: Rows) -> Warnings
     return Warnings(list(_widened(call, plan, past)), _admitted(call, plan), limits, refusals)
 
 
-def _widened(call: Call, plan: UserPlan, past: Rows) -> Iterator[WidenedAcl]:
+def _widened(call: Call, plan: UserPlan, past: RowSource) -> Iterator[WidenedAcl]:
     """A value that returns without its ACL is exposed to the readers that the znode has now."""
     defaults = DefaultAcls(call.config.default_acls)
     for path, before, after in plan.changes:

@@ -26,7 +26,7 @@ from zkd.config.gate import Denied
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.actions import Action, Limiter
 from zkd.storage.files import pending_restore
-from zkd.storage.snapshots.recognition import HEAD_BYTES, NoSnapshot, recognise
+from zkd.storage.snapshots.recognition import HEAD_BYTES, NoSnapshot, recognize
 from zkd.storage.treefile.generation import remove_tree
 
 FORMAT: Final = "apache"
@@ -149,7 +149,7 @@ class Restore(Action):
         comes is not kept."""
         self.looked = True
         try:
-            recognise(self.beginning[:HEAD_BYTES], BODY)
+            recognize(self.beginning[:HEAD_BYTES], BODY)
         except NoSnapshot as refusal:
             self._clear()
             self._refuse_body(refusal)

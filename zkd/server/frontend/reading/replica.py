@@ -15,8 +15,9 @@ from zkd.server.frontend.connections.client import Client
 from zkd.server.frontend.connections.states import CLOSED
 from zkd.server.frontend.reading.cache import CHILDREN, CHILDREN2, EXISTS, GET_DATA, Cache
 from zkd.server.frontend.reading.tree_view import TreeView
-from zkd.storage.treefile.tree import TreeReader, open_tree
-from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.storage.files import LOG_NAME
+from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.storage.txnlog.log import LogReader
 from zkd.tree import acl as acls
 from zkd.tree import effects as fx
 from zkd.tree.errors import ClientRefusal, Undecided

@@ -31,7 +31,7 @@ from zkd.server.frontend.reading.cache import (
 )
 from zkd.server.frontend.reading.packed import REPLY_MAX
 from zkd.storage.errors import RowDamaged
-from zkd.storage.treefile.treewriter import configuration_stat
+from zkd.storage.treefile.writer import configuration_stat
 from zkd.tree.effects import ACL, CHANGED, CREATED, QUOTA, SESSION, STAT
 from zkd.tree.paths import CONFIG
 from zkd.tree.settings import TreeSettings
@@ -65,7 +65,7 @@ SETTLED_SHARE: Final = 16
 
 
 class Reader(Protocol):
-    """What the view needs of zkd.storage.treefile.tree.TreeReader."""
+    """What the view needs of zkd.storage.treefile.reader.TreeReader."""
 
     zxid: int
     generation: int

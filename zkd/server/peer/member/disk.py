@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any
 from zkd.base.bus.messages import EPOCHS, IMPOSSIBLE, INSTALL, TRUNCATE
 from zkd.server.peer.validator import DIGEST_EVERY
 from zkd.storage.errors import LogCorrupt
-from zkd.storage.treefile.reader import tree_path
-from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.storage.files import LOG_NAME, tree_path
+from zkd.storage.txnlog.log import LogReader
 from zkd.zab.inputs import Appended, EpochsSaved, SnapshotInstalled, Truncated
 from zkd.zab.outputs import Append, InstallSnapshot, SaveEpochs, Truncate
 

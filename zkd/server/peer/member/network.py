@@ -40,8 +40,8 @@ from zkd.server.peer.wire.reachability import Connection, Watch
 from zkd.server.peer.wire.remote import GREETINGS, Remote
 from zkd.server.peer.wire.snapshots import STALL_S, receive_snapshot, send_snapshot
 from zkd.server.peer.wire.sockets import Address
+from zkd.storage.files import tree_path
 from zkd.storage.treefile.generation import remove_tree
-from zkd.storage.treefile.reader import tree_path
 from zkd.telemetry import logs
 from zkd.zab import identities
 from zkd.zab import inputs as i

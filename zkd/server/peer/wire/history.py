@@ -14,14 +14,15 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import encode_history
 from zkd.server.peer.wire.link import Producer, Sink
 from zkd.storage.errors import LogCorrupt
-from zkd.storage.txnlog.log import LOG_NAME, MAX_ZXID, LogReader
+from zkd.storage.files import LOG_NAME
+from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 
 BATCH_BYTES = 128 << 10
 
 
 class PurgeHolds:
     """The rows of the log that transfers to learners still need. Storage limits how long the purge
-    waits for them (zkd/storage/txnlog/logkeeper.py)."""
+    waits for them (zkd/storage/txnlog/keeper.py)."""
 
     def __init__(self, tell: Callable[[int], None]) -> None:
         """`tell` gets the lowest held zxid whenever it changes; MAX_ZXID if there is no hold."""

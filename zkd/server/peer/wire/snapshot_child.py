@@ -39,12 +39,13 @@ from zkd.base.errors import OperatorError
 from zkd.base.system.parent import SupervisorGone, die_with_parent
 from zkd.base.units import WAIT_MAX_S
 from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
-from zkd.storage.apache.apache_format import FormatError
-from zkd.storage.apache.snap_stream import read_stream, write_stream
+from zkd.storage.apache.conversion import read_stream, write_stream
+from zkd.storage.apache.snapshot_file import FormatError
 from zkd.storage.errors import MEND_READ, TreeDamaged
+from zkd.storage.files import LOG_NAME
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import open_tree
-from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.storage.txnlog.log import LogReader
 from zkd.tree.settings import TreeSettings
 
 CACHE_BYTES = 8 << 20

@@ -12,7 +12,7 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.server.peer.wire.compression import Deflater, Inflater, stored
-from zkd.storage.apache.apache_format import CHUNK, Readable, Writable
+from zkd.storage.apache.snapshot_file import CHUNK, Readable, Writable
 
 SEAL_BYTES: Final = 32
 _WHERE: Final = "the snapshot from another region"

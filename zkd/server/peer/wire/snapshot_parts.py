@@ -20,8 +20,8 @@ from zkd.base.errors import OperatorError
 from zkd.server.peer.wire.remote_packets import Position
 from zkd.server.peer.wire.snapshots import Child, Received, generation_of
 from zkd.server.peer.wire.sockets import log
+from zkd.storage.files import tree_path
 from zkd.storage.treefile.generation import remove_tree
-from zkd.storage.treefile.reader import tree_path
 from zkd.tree.settings import TreeSettings
 
 

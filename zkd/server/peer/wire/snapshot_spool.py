@@ -25,9 +25,8 @@ from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link, Sink
 from zkd.server.peer.wire.remote_packets import ID_BYTES, Position
 from zkd.server.peer.wire.snapshots import Child
 from zkd.server.peer.wire.sockets import log
-from zkd.storage.files import with_beside
-from zkd.storage.treefile.reader import tree_path
-from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.storage.files import LOG_NAME, database_files, tree_path
+from zkd.storage.txnlog.log import LogReader
 from zkd.zab.leading.synchronize import count_rows
 
 KEEP_S: Final = 600.0
@@ -183,7 +182,7 @@ class Spools:
     def _has_room(self, generation: int) -> bool:
         """Whether the tree's size stays free if no unfinished snapshot can be compressed at all."""
         size = 0
-        for path in with_beside(tree_path(self._data_dir, generation)):
+        for path in database_files(tree_path(self._data_dir, generation)):
             with contextlib.suppress(FileNotFoundError):
                 size += path.stat().st_size
         unfinished = sum(not spool.written.done() for spool in self._spools.values())

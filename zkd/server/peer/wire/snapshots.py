@@ -26,9 +26,9 @@ from zkd.server.peer.wire.link import Link, Sink
 from zkd.server.peer.wire.snapshot_child import Job
 from zkd.server.peer.wire.sockets import log
 from zkd.storage.errors import RowDamaged
+from zkd.storage.files import LOG_NAME, tree_path
 from zkd.storage.treefile.generation import remove_tree
-from zkd.storage.treefile.reader import tree_path
-from zkd.storage.txnlog.log import LOG_NAME, LogReader
+from zkd.storage.txnlog.log import LogReader
 from zkd.tree.settings import TreeSettings
 
 MODULE = "zkd.server.peer.wire.snapshot_child"

@@ -22,7 +22,7 @@ from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.link import Sink
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.snapshots import MODULE, receive_snapshot, send_snapshot
-from zkd.storage.apache.snap_stream import write_stream
+from zkd.storage.apache.conversion import write_stream
 from zkd.storage.engine import Engine
 from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings

@@ -4,7 +4,7 @@ Both are streams: neither the nodes nor the records are held in memory. Snapshot
 ACLs, nodes (parents first, the root as ""), then up to three sections, each closed by a seal, the
 Adler-32 of all bytes before it. Older servers write fewer sections: a file may end after a seal.
 Sessions, ACLs and nodes by themselves (`read_sessions` and so on, `write_tree`) are what a leader
-sends too: see snap_stream.py.
+sends too: see conversion.py.
 Sources: `FileSnap.java`, `FileTxnLog.java`, `DataTree.java`, `SnapStream.java` of Apache ZooKeeper;
 docs/development/storage-formats.md 10 and 11.
 """
@@ -30,7 +30,6 @@ from zkd.tree import acl as acls
 from zkd.tree.digest import DIGEST_VERSION
 
 SNAPSHOT_MAGIC = b"ZKSN"
-LOG_MAGIC = b"ZKLG"
 GZIP_MAGIC = b"\x1f\x8b"
 FILE_VERSION = 2
 NO_ACL = -1
@@ -39,15 +38,12 @@ FIELD_MAX = 1 << 30
 ACLS_MAX = 256 << 20
 """Bytes of all lists of ACLs: they are held in memory while the nodes are read."""
 CHUNK = 1 << 18
-END_OF_RECORD = b"B"
-LOG_HEADER_BYTES = 16
 
 _INT = Struct(">i")
 _LONG = Struct(">q")
 _SESSION = Struct(">qi")
 _DIGEST = Struct(">qiQ")
 _HEADER = Struct(">4siq")
-_RECORD = Struct(">qi")
 _END_OF_NODES = b"\0\0\0\1/"
 
 
@@ -303,7 +299,7 @@ def zxid_of(name: str) -> int:
     return int(found[1], 16) if found else -1
 
 
-class Sink:
+class SummingWriter:
     """Writes to a file in large pieces, keeping the Adler-32 of everything."""
 
     def __init__(self, file: Writable) -> None:
@@ -331,7 +327,7 @@ class Sink:
 
 
 def write_tree(
-    sink: Sink,
+    sink: SummingWriter,
     nodes: Iterable[NodeRow],
     *,
     sessions: Mapping[int, int],
@@ -385,7 +381,7 @@ def write_snapshot(
     stand before the nodes; KeyError for one that is missing). `digest`: the tree's at `zxid`.
     `last_zxid`: whether the last section is written (`serializeLastProcessedZxid.enabled`).
     """
-    sink = Sink(file)
+    sink = SummingWriter(file)
     sink.put(_HEADER.pack(SNAPSHOT_MAGIC, FILE_VERSION, -1))
     count = write_tree(sink, nodes, sessions=sessions, acl_lists=acl_lists)
     sink.seal()
@@ -397,64 +393,3 @@ def write_snapshot(
         sink.seal()
     sink.flush()
     return count
-
-
-@dataclass(frozen=True)
-class LogRecord:
-    """One transaction of a log file: header, record, digest as on the wire; its place."""
-
-    offset: int
-    zxid: int
-    body: bytes
-
-    @property
-    def end(self) -> int:
-        """The offset of the next record."""
-        return self.offset + _RECORD.size + len(self.body) + len(END_OF_RECORD)
-
-
-def read_txn_log(file: BinaryIO, name: str = "log") -> Iterator[LogRecord]:
-    """The records of a transaction log.
-
-    Ends silently where Apache ZooKeeper does: at the end, at padding, or at a partial record (the
-    next file goes on). FormatError for a wrong header or checksum.
-    """
-    source = SummingReader(file, name)
-    if not source.has(1):
-        return
-    magic, _, _ = _HEADER.unpack(source.take(_HEADER.size))
-    if magic != LOG_MAGIC:
-        raise FormatError("not an Apache ZooKeeper transaction log", name)
-    while source.has(_RECORD.size):
-        offset = source.offset
-        checksum, size = _RECORD.unpack(source.take(_RECORD.size))
-        if size == 0 or not source.has(size + 1 if size > 0 else 0):
-            return
-        if not 32 <= size <= FIELD_MAX:
-            raise source.error(f"invalid length ({size})")
-        body = source.take(size)
-        if source.take(1) != END_OF_RECORD:
-            return
-        if adler32(body) != checksum:
-            raise FormatError("the checksum of a transaction is wrong", f"{name}, {offset}")
-        yield LogRecord(offset, int(_LONG.unpack_from(body, 12)[0]), body)
-
-
-def has_record(content: bytes, zxid: int) -> bool:
-    """Whether a whole record of this transaction is anywhere in some bytes of a log file."""
-    wanted = _LONG.pack(zxid)
-    at = content.find(wanted, _RECORD.size + 12)
-    while at >= 0:
-        body = at - 12  # session and cxid stand before the zxid
-        checksum, size = _RECORD.unpack_from(content, body - _RECORD.size)
-        if 32 <= size <= len(content) - body and adler32(content[body : body + size]) == checksum:
-            return True
-        at = content.find(wanted, at + 1)
-    return False
-
-
-def write_txn_log(file: Writable, bodies: Iterable[bytes]) -> None:
-    """Write a log file with these transactions, without padding."""
-    file.write(_HEADER.pack(LOG_MAGIC, FILE_VERSION, 0))
-    for body in bodies:
-        file.write(_RECORD.pack(adler32(body), len(body)) + body + END_OF_RECORD)

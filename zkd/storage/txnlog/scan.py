@@ -1,6 +1,6 @@
 """Reading a transaction log for inspection, with all intact transactions and all damage.
 
-What a server may go on from is another matter: it stops at the first fault (log.py, apache_log.py).
+What a server may go on from is another matter: it stops at the first fault (log.py, log_file.py).
 Here a damaged transaction is reported and left out, and what follows it is read. No more than a
 slice of the log is in memory.
 """
@@ -17,7 +17,8 @@ from typing import Any, Final, Protocol
 
 import apsw
 
-from zkd.storage.apache.apache_format import END_OF_RECORD, FIELD_MAX, LOG_MAGIC
+from zkd.storage.apache.log_file import END_OF_RECORD, LOG_MAGIC
+from zkd.storage.apache.snapshot_file import FIELD_MAX
 from zkd.storage.txnlog.log import (
     CRC_UP_TO,
     READ_SLICE,

@@ -9,19 +9,30 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
+from struct import Struct
+from typing import BinaryIO
+from zlib import adler32
 
 from zkd.base.errors import OperatorError
-from zkd.storage.apache.apache_format import (
-    LOG_HEADER_BYTES,
+from zkd.storage.apache.snapshot_file import (
+    FIELD_MAX,
+    FILE_VERSION,
     EndsTooEarly,
     FormatError,
-    has_record,
-    read_txn_log,
+    SummingReader,
+    Writable,
     zxid_of,
 )
 
+LOG_MAGIC = b"ZKLG"
+END_OF_RECORD = b"B"
+LOG_HEADER_BYTES = 16
+_LONG = Struct(">q")
+_HEADER = Struct(">4siq")
+_RECORD = Struct(">qi")
 FOLDER = "version-2"
 _OTHER_MEMBER = "use the directories of another member, or a copy of this file"
 TAIL_BYTES = 16 << 20
@@ -30,6 +41,67 @@ TAIL_BYTES = 16 << 20
 
 class LogDamaged(OperatorError):
     """The log has a gap or a damaged record; the transactions before it are good."""
+
+
+@dataclass(frozen=True)
+class LogRecord:
+    """One transaction of a log file: header, record, digest as on the wire; its place."""
+
+    offset: int
+    zxid: int
+    body: bytes
+
+    @property
+    def end(self) -> int:
+        """The offset of the next record."""
+        return self.offset + _RECORD.size + len(self.body) + len(END_OF_RECORD)
+
+
+def read_txn_log(file: BinaryIO, name: str = "log") -> Iterator[LogRecord]:
+    """The records of a transaction log.
+
+    Ends silently where Apache ZooKeeper does: at the end, at padding, or at a partial record (the
+    next file goes on). FormatError for a wrong header or checksum.
+    """
+    source = SummingReader(file, name)
+    if not source.has(1):
+        return
+    magic, _, _ = _HEADER.unpack(source.take(_HEADER.size))
+    if magic != LOG_MAGIC:
+        raise FormatError("not an Apache ZooKeeper transaction log", name)
+    while source.has(_RECORD.size):
+        offset = source.offset
+        checksum, size = _RECORD.unpack(source.take(_RECORD.size))
+        if size == 0 or not source.has(size + 1 if size > 0 else 0):
+            return
+        if not 32 <= size <= FIELD_MAX:
+            raise source.error(f"invalid length ({size})")
+        body = source.take(size)
+        if source.take(1) != END_OF_RECORD:
+            return
+        if adler32(body) != checksum:
+            raise FormatError("the checksum of a transaction is wrong", f"{name}, {offset}")
+        yield LogRecord(offset, int(_LONG.unpack_from(body, 12)[0]), body)
+
+
+def has_record(content: bytes, zxid: int) -> bool:
+    """Whether a whole record of this transaction is anywhere in some bytes of a log file."""
+    wanted = _LONG.pack(zxid)
+    at = content.find(wanted, _RECORD.size + 12)
+    while at >= 0:
+        body = at - 12  # session and cxid stand before the zxid
+        checksum, size = _RECORD.unpack_from(content, body - _RECORD.size)
+        if 32 <= size <= len(content) - body and adler32(content[body : body + size]) == checksum:
+            return True
+        at = content.find(wanted, at + 1)
+    return False
+
+
+def write_txn_log(file: Writable, bodies: Iterable[bytes]) -> None:
+    """Write a log file with these transactions, without padding."""
+    file.write(_HEADER.pack(LOG_MAGIC, FILE_VERSION, 0))
+    for body in bodies:
+        file.write(_RECORD.pack(adler32(body), len(body)) + body + END_OF_RECORD)
 
 
 def newest_snapshot(folder: Path) -> Path | None:

@@ -10,11 +10,28 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from zkd.storage.apache.apache_format import SnapshotReader, open_snapshot, zxid_of
+import apsw
+
+from zkd.base.jute.codec import DEFAULT_LIMIT
+from zkd.storage.apache.snapshot_file import (
+    Readable,
+    SnapshotReader,
+    SummingReader,
+    SummingWriter,
+    Writable,
+    open_snapshot,
+    read_acls,
+    read_nodes,
+    read_sessions,
+    write_tree,
+    zxid_of,
+)
 from zkd.storage.treefile.generation import GenerationWriter, NodeRow
+from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import FRESH_NODES, split
 from zkd.tree import acl as acls
 from zkd.tree import quota
@@ -31,6 +48,9 @@ _COUNT: Final = (
     "SELECT count(*), total(length(data)) FROM node WHERE parent = ?1"
     " OR (parent > ?1 || '/' AND parent < ?1 || '0') OR (parent = ?2 AND name = ?3)"
 )
+
+SIGNATURE = "BenWasHere"
+_SIGNED = len(SIGNATURE).to_bytes(4, "big") + SIGNATURE.encode()
 
 
 def write_tree_file(
@@ -99,3 +119,47 @@ def _groups(nodes: Iterator[NodeRow]) -> Iterator[list[NodeRow]]:
             group, size = [], 0
     if group:
         yield group
+
+
+def write_stream(file: Writable, reader: TreeReader) -> int:
+    """Write the tree that `reader` holds, and return the number of nodes. The receiver computes new
+    checksums, so a damaged row ends the stream with RowDamaged."""
+    sink = SummingWriter(file)
+    count = write_tree(
+        sink, reader.nodes(), sessions=reader.sessions(), acl_lists=reader.acl_lists()
+    )
+    sink.put(_SIGNED)
+    sink.flush()
+    return count
+
+
+@dataclass(frozen=True)
+class StreamEnd:
+    """The result of reading a stream."""
+
+    nodes: int
+    size: int
+    """Bytes of the stream."""
+    rest: bytes
+    """Read beyond its end."""
+
+
+def read_stream(
+    file: Readable, writer: GenerationWriter, *, limit: int = DEFAULT_LIMIT
+) -> StreamEnd:
+    """Put a stream into the next generation, which the caller finishes at the SNAP's zxid.
+
+    `file.read` may give less than it is asked for. FormatError, with the place, for a stream that
+    ends too early, makes no sense or has a string or buffer longer than `limit`; OperatorError
+    from the writer. The caller abandons the writer then."""
+    advice = f"this server accepts {limit} bytes; set jute.maxbuffer as on the other servers"
+    source = SummingReader(file, "the snapshot from the leader", limit, advice)
+    try:
+        writer.sessions(read_sessions(source))
+    except apsw.ConstraintError as e:
+        raise source.error("a session occurs twice") from e
+    lists = read_acls(source)
+    nodes = write_nodes(writer, read_nodes(source, lists, UNKNOWN_ACL))
+    if source.text() != SIGNATURE:
+        raise source.error("the signature at the end of the snapshot is wrong")
+    return StreamEnd(nodes, source.offset, source.rest())

@@ -1,0 +1,188 @@
+"""A restore that was requested from a running server and runs when the storage process restarts.
+
+    admin: file restore-ID.pending --> supervisor: stops front-ends, peer, storage; starts them
+    storage: makes its files out of the snapshot, removes it, tells the result when asked
+
+Nothing is changed if it fails: the server goes on with what it had. A start that was interrupted
+begins again.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.system import rights
+from zkd.base.system.files import sync_folder
+from zkd.config import remembered
+from zkd.storage import identity
+from zkd.storage.files import HISTORY_NAME, MEMBERS_NAME, PENDING_RESTORES
+from zkd.storage.repair.aside import JOURNAL
+from zkd.storage.treefile.generation import remove_tree
+
+if TYPE_CHECKING:
+    from zkd.base.ensemble_identity import EnsembleIdentity
+    from zkd.config import Config
+    from zkd.server.child import Child
+    from zkd.storage.engine import Engine
+    from zkd.storage.settings import StorageSettings
+    from zkd.telemetry.logs import Log
+
+ALIVE_EVERY_S: Final = 0.5
+
+RETRY_S: Final = 1.0
+"""The pause after an attempt that failed, for instance on a full disk."""
+ASK_AGAIN_S: Final = 5.0
+"""The pause between two requests to the supervisor for a restart: one may be lost."""
+POLL_S: Final = 0.02
+"""How often the control channel is read meanwhile."""
+
+
+def run_pending_restores(
+    config: Config, settings: StorageSettings, log: Log, alive: Callable[[], None]
+) -> dict[str, Any]:
+    """Do what is pending, before the engine is opened. {"ident", "zxid"} or {"ident", "error"} of
+    the last one, {} if there is none. `alive`: is called all the time."""
+    if (config.data_dir / JOURNAL).exists():
+        from zkd.storage.snapshots.restore import roll_back_interrupted
+
+        roll_back_interrupted(config.data_dir, config.data_log_dir)
+        log.warning("restore.taken_back", reason="it was interrupted while moving files")
+    result: dict[str, Any] = {}
+    for path in sorted(config.data_dir.glob(PENDING_RESTORES)):
+        ident = path.name.removeprefix("restore-").removesuffix(".pending")
+        result = {"ident": ident, **_restore(path, config, settings, log, alive)}
+        remove_tree(path)
+        sync_folder(config.data_dir)  # back after a power loss, it would undo what is written now
+    return result
+
+
+def _restore(
+    path: Path,
+    config: Config,
+    settings: StorageSettings,
+    log: Log,
+    alive: Callable[[], None],
+) -> dict[str, Any]:
+    from zkd.ops.archive.history import with_archive
+    from zkd.ops.archive.recording import seal_history
+    from zkd.ops.archive.store import FolderStore
+    from zkd.storage.snapshots.renewal import Renewal
+    from zkd.storage.snapshots.restore import ExistingData, restore
+    from zkd.storage.txnlog.replay import replayer
+
+    alive_at = 0.0
+
+    def progress(what: str, done: int, total: int) -> None:
+        nonlocal alive_at
+        if time.monotonic() - alive_at > ALIVE_EVERY_S:
+            alive_at = time.monotonic()
+            alive()
+
+    log.warning("restore.begins", snapshot=str(path))
+    renewal = Renewal()
+    with suppress(OperatorError):  # a damaged history is no reason to refuse
+        renewal = with_archive(renewal, FolderStore(config.data_dir / HISTORY_NAME))
+    try:
+        with rights.private():
+            done = restore(
+                path,
+                config.data_dir,
+                config.data_log_dir,
+                settings,
+                effects_of=replayer(settings),
+                progress=progress,
+                existing=ExistingData.REPLACE,
+                before_replacing=lambda: seal_history(config),
+                renewal=renewal,
+                other_ensemble=True,  # the admin process has compared the identities
+            )
+    except OperatorError as error:
+        log.error("restore.failed", what=error.what, where=error.where, mend=error.mend)
+        return {"error": error.what}
+    log.warning(
+        "restore.done", zxid=hex(done.zxid), nodes=done.nodes, before=[str(m) for m in done.moved]
+    )
+    return {"zxid": done.zxid, "before": str(done.moved[0]) if done.moved else None}
+
+
+def seal_before_fork(config: Config) -> None:
+    """Complete the history of a member's data: the fork begins a new timeline. This process must
+    not have the databases open."""
+    with suppress(OperatorError):  # `settle_identity` reports it
+        if _is_of_member(config.data_dir, identity.read(config.data_dir)):
+            from zkd.ops.archive.recording import seal_history
+
+            seal_history(config)
+
+
+def _is_of_member(data_dir: Path, found: EnsembleIdentity) -> bool:
+    kept = remembered.read(data_dir)
+    return found.settled and kept is not None and len(kept.active.voters()) > 1
+
+
+def settle_identity(data_dir: Path, epoch: int, log: Log) -> None:
+    """Give the data an ID. Data of a member become a fork, because the other members continue
+    under the old ID with the same zxids. `epoch`: the highest that the data know.
+
+    The server also starts if the disk is too full for that, and tries again at its next start.
+    Raises OperatorError if the identity is damaged."""
+    before = identity.read(data_dir)
+    try:
+        if _is_of_member(data_dir, before):
+            identity.write(data_dir, before.forked(epoch))
+            (data_dir / MEMBERS_NAME).unlink()
+            log.warning("storage.forked", original=before.id)
+        identity.settle(data_dir)
+    except OperatorError as error:
+        log.warning("storage.note", note=str(error))
+
+
+def save_lost_files(engine: Engine, child: Child, log: Log) -> None:
+    """Write the open files to where they belong, then ask for a restart of the processes that still
+    read the old ones. Returns when the supervisor says stop."""
+    began = time.monotonic()
+    lost = engine.lost()
+    log.error(
+        "storage.files_lost",
+        files=[str(path) for path in lost],
+        now=sorted({str(Path(name).parent) for name in lost.values() if name}),
+        mend="the server rewrites the files; find out which program removes or moves files in "
+        "this directory",
+    )
+    refused = False
+    while engine.lost():
+        try:
+            moved = engine.save(child.alive)
+        except OperatorError as e:
+            if not refused:
+                fields = {"what": e.what, "where": e.where, "mend": e.mend}
+                log.error("storage.files_not_saved", **fields)
+            refused = True
+            if child.stopping:
+                return
+            _wait(child, RETRY_S)
+            continue
+        log.warning(
+            "storage.files_saved",
+            durable=hex(engine.durable),
+            moved=[str(folder) for folder in moved],
+            seconds=round(time.monotonic() - began, 3),
+        )
+        break
+    while not child.stopping:
+        child.say(restart="the data files were removed or moved")
+        _wait(child, ASK_AGAIN_S)
+
+
+def _wait(child: Child, seconds: float) -> None:
+    """Do nothing, unless the supervisor says stop."""
+    end = time.monotonic() + seconds
+    while not child.stopping and time.monotonic() < end:
+        child.read_control()
+        child.alive()
+        time.sleep(POLL_S)
