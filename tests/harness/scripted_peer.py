@@ -27,17 +27,18 @@ import zmq
 from tests.harness.trees import zxid_on_disk
 from zkd.base.bus.messages import (
     ACCEPT,
-    BEGIN,
-    COMMITTED,
-    DURABLE,
-    GRANT,
     NO_GRANT,
-    OPEN,
-    OPENED,
     REFUSE,
-    REQUESTS,
-    TERM,
-    TXNS,
+    BeginMessage,
+    CommittedMessage,
+    DurableMessage,
+    GrantMessage,
+    Message,
+    OpenedMessage,
+    OpenMessage,
+    RequestsMessage,
+    TermMessage,
+    TxnsMessage,
     decode,
 )
 from zkd.base.bus.places import listen
@@ -68,16 +69,16 @@ def text(value: str | bytes) -> bytes:
 
 
 class Process:
-    """One child, in one life."""
+    """One child, in one launch."""
 
-    def __init__(self, member: Member, name: str, life: int, failpoints: str) -> None:
-        self.name, self.life, self.output = name, life, member.output
+    def __init__(self, member: Member, name: str, launch: int, failpoints: str) -> None:
+        self.name, self.launch, self.output = name, launch, member.output
         self.control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.control.settimeout(LIMIT_S)
         with theirs, member.output.open("ab") as out:
             fd = theirs.fileno()
             self.popen = subprocess.Popen(
-                [sys.executable, "-m", "tests.harness.scripted_peer_child", name, str(life)]
+                [sys.executable, "-m", "tests.harness.scripted_peer_child", name, str(launch)]
                 + [str(member.config), str(member.runtime), str(fd)],
                 env={**os.environ, "ZKD_FAILPOINTS": failpoints},
                 cwd=ROOT,
@@ -114,7 +115,7 @@ class Tree:
         self.zxid = base.zxid
 
     def write(self, op: int, body: bytes, *, session: int = 0, asked: Any = (0, 0, 0)) -> Txn:
-        """`asked`: life, connection and xid of the request."""
+        """`asked`: launch, connection and xid of the request."""
         self.zxid += 1
         err, txn, effects, results = self.preparer.prepare(
             op, body, session, asked[2], (("ip", "127.0.0.1"),), self.zxid, 1_700_000_000_000
@@ -149,16 +150,16 @@ class Member:
         self.processes: dict[str, Process] = {}
         self.outs: dict[str, StreamOutbox] = {}
         self.context: zmq.Context[Any] = zmq.Context()
-        self.life = 1000
-        self.peer_life = self.next_life()
+        self.launch = 1000
+        self.peer_launch = self.next_launch()
         self.inbox = self._inbox()
         self.incarnation = self.committed = 0
         self.seq = 1
         self.heard: list[Txn] = []
 
     def _inbox(self) -> Inbox:
-        listener = listen(self.runtime, "peer", self.peer_life)
-        return Inbox(self.context, self.runtime, "peer", self.peer_life, listener)
+        listener = listen(self.runtime, "peer", self.peer_launch)
+        return Inbox(self.context, self.runtime, "peer", self.peer_launch, listener)
 
     def __enter__(self) -> Self:
         return self
@@ -179,47 +180,47 @@ class Member:
             print(self.output.read_text())  # pytest shows it
         shutil.rmtree(self.folder)
 
-    def next_life(self) -> int:
-        self.life += 1
-        return self.life
+    def next_launch(self) -> int:
+        self.launch += 1
+        return self.launch
 
     # -- processes -----------------------------------------------------------------------------
 
     def start(self, name: str, failpoints: str = "") -> Process:
-        """(Re)start a process, and tell all of the lives."""
-        process = Process(self, name, self.next_life(), failpoints)
+        """(Re)start a process, and tell all of the launches."""
+        process = Process(self, name, self.next_launch(), failpoints)
         self.processes[name] = process
         process.ready()
         if name in self.outs:
             self.outs[name].close()
-        self.outs[name] = StreamOutbox(self.inbox, self.runtime, name, process.life)
-        self.tell_lives()
+        self.outs[name] = StreamOutbox(self.inbox, self.runtime, name, process.launch)
+        self.tell_launches()
         return process
 
-    def tell_lives(self) -> None:
-        lives = {name: process.life for name, process in self.processes.items()}
+    def tell_launches(self) -> None:
+        launches = {name: process.launch for name, process in self.processes.items()}
         for process in self.processes.values():
-            process.tell(lives={**lives, "peer": self.peer_life})
+            process.tell(launches={**launches, "peer": self.peer_launch})
 
     def new_peer(self) -> None:
-        """The peer's process begins another life."""
+        """The peer's process begins another launch."""
         self.inbox.close()
-        self.peer_life = self.next_life()
+        self.peer_launch = self.next_launch()
         self.inbox = self._inbox()
         self.heard.clear()
         for name, process in self.processes.items():
             self.outs[name].close()
-            self.outs[name] = StreamOutbox(self.inbox, self.runtime, name, process.life)
-        self.tell_lives()
+            self.outs[name] = StreamOutbox(self.inbox, self.runtime, name, process.launch)
+        self.tell_launches()
 
     # -- the bus -------------------------------------------------------------------------------
 
-    def send(self, name: str, *message: Any) -> None:
+    def send(self, name: str, message: Message) -> None:
         self.outs[name].send(message)
 
-    def order(self, kind: int, *rest: Any) -> None:
+    def order(self, kind: type, *rest: Any) -> None:
         """Something for storage, in the present incarnation."""
-        self.send("storage", kind, self.incarnation, *rest)
+        self.send("storage", kind(self.incarnation, *rest))
 
     def receive(self, within_s: float = LIMIT_S) -> Txn | None:
         """The next message that has not been handed out."""
@@ -228,24 +229,31 @@ class Member:
         frame = self.inbox.recv(within_s)
         return decode(frame) if frame else None
 
-    def expect(self, *kinds: int, where: Any = lambda message: True) -> Txn:
+    def expect(self, *kinds: type, where: Any = lambda message: True) -> Any:
         """The next message of these kinds that fits; what comes before it is dropped."""
         until = time.monotonic() + LIMIT_S
         while time.monotonic() < until:
             message = self.receive(max(0.0, until - time.monotonic()))
-            if message is not None and message[0] in kinds and where(message):
+            if message is not None and type(message) in kinds and where(message):
                 return message
         raise AssertionError(f"no message of kind {kinds}")
 
     def open(self) -> Txn:
         """A new incarnation; what OPENED says from `durable` on, but for the tree's zxid: its flush
         may be seen before storage itself notices."""
-        self.send("storage", OPEN, self.peer_life)
-        opened = self.expect(OPENED)
-        self.incarnation = opened[2]
+        self.send("storage", OpenMessage(self.peer_launch))
+        opened = self.expect(OpenedMessage)
+        self.incarnation = opened.incarnation
         self.seq = 1
-        assert opened[4] <= opened[-1]
-        return (opened[3], *opened[5:])
+        assert opened.tree_zxid <= opened.committed
+        return (
+            opened.durable,
+            opened.generation,
+            opened.accepted,
+            opened.current,
+            opened.must_synchronize,
+            opened.committed,
+        )
 
     # -- a role --------------------------------------------------------------------------------
 
@@ -253,35 +261,35 @@ class Member:
         """The front-end may serve."""
         self.committed = committed
         deadline = time.monotonic() + 60
-        begin = (BEGIN, self.incarnation, self.peer_life, committed, self.seq, False, deadline)
-        self.send(FRONTEND, *begin, writes, False, list(pending))
+        begin = (self.incarnation, self.peer_launch, committed, self.seq, False, deadline)
+        self.send(FRONTEND, BeginMessage(*begin, writes, False, list(pending)))
 
     def hand_on(self, *txns: Txn) -> None:
         """To storage and to the front-end, until it is durable."""
         for name in ("storage", FRONTEND):
-            self.send(name, TXNS, self.incarnation, self.seq, list(txns))
+            self.send(name, TxnsMessage(self.incarnation, self.seq, list(txns)))
         self.seq += 1
-        self.expect(DURABLE, where=lambda message: message[3] == txns[-1][0])
+        self.expect(DurableMessage, where=lambda message: message.durable == txns[-1][0])
 
     def commit(self, zxid: int) -> None:
         for name in ("storage", FRONTEND):
-            self.send(name, COMMITTED, self.incarnation, zxid)
+            self.send(name, CommittedMessage(self.incarnation, zxid))
 
     def grant(self, for_s: float, writes: int = ACCEPT) -> None:
-        self.send(FRONTEND, GRANT, self.incarnation, time.monotonic() + for_s, writes)
+        self.send(FRONTEND, GrantMessage(self.incarnation, time.monotonic() + for_s, writes))
 
     def role_over(self, writes: int = REFUSE) -> None:
-        self.send(FRONTEND, GRANT, self.incarnation, NO_GRANT, writes)
+        self.send(FRONTEND, GrantMessage(self.incarnation, NO_GRANT, writes))
 
     def follow(self, epoch: int, committed: int = 0) -> None:
         """Begin a role whose connections can outlast it."""
-        self.send(FRONTEND, TERM, epoch, epoch, False, False, committed)
+        self.send(FRONTEND, TermMessage(epoch, epoch, False, False, committed))
         self.begin(committed)
 
     def request(self, op: int) -> tuple[int, int, int, Any]:
         """The next request of this kind: connection, xid, op, payload."""
         while True:
-            for item in self.expect(REQUESTS)[3]:
+            for item in self.expect(RequestsMessage).items:
                 if item[2] == op:
                     return tuple(item)  # type: ignore[return-value]
 

@@ -1,4 +1,4 @@
-"""One process of a server without its supervisor: `child.py NAME LIFE CONFIG RUNTIME_DIR FD`.
+"""One process of a server without its supervisor: `child.py NAME LAUNCH CONFIG RUNTIME_DIR FD`.
 
 FD is the control channel, which the test holds at its other end. What the process arms of fail
 points comes from the environment, as ever.
@@ -19,19 +19,19 @@ from zkd.telemetry import logs
 
 
 def main() -> int:
-    name, life, path, runtime_dir, fd = sys.argv[1:]
+    name, launch, path, runtime_dir, fd = sys.argv[1:]
     config = configuration.load(Path(path))
     logs.setup(config.log_config, name, server=config.name)
     control = socket.socket(fileno=int(fd))
     control.setblocking(False)
     child = Child(
         name=name,
-        life=int(life),
+        launch=int(launch),
         config=config,
         control=control,
         runtime_dir=Path(runtime_dir),
         board=Board(1),
-        direct=listen(Path(runtime_dir), name, int(life)),
+        direct=listen(Path(runtime_dir), name, int(launch)),
     )
     if name == "storage":
         from zkd.server.storage.process import main as run

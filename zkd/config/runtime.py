@@ -148,10 +148,10 @@ def _refuse_in_use(directory: Path, data_dir: Path) -> None:
 
 def _try_socket(folder: Path) -> None:
     """Some network file systems and mounted directories of other systems take files only."""
-    name, life = "probe", os.getpid()
+    name, launch = "probe", os.getpid()
     try:
-        with listen(folder, name, life):
-            path = Path(reach(folder)) / f"{name}.{life}d"
+        with listen(folder, name, launch):
+            path = Path(reach(folder)) / f"{name}.{launch}d"
             answered = is_answered(path)
             path.unlink()
         if answered:

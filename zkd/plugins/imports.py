@@ -2,7 +2,7 @@
 
 A plugin can wait in C code that holds the GIL. The process then can neither abandon the plugin nor
 log its name, and the watchdog kills the process. From these reports the supervisor knows the name,
-and the next life of the process skips the plugin. While other threads can run, the reports are
+and the next launch of the process skips the plugin. While other threads can run, the reports are
 repeated, so that the watchdog leaves a slow plugin to the loader's own time limit.
 """
 

@@ -1,4 +1,4 @@
-"""The plugins of one server process over its life: loading, reloads, metrics and closing.
+"""The plugins of one server process over its launch: loading, reloads, metrics and closing.
 
 A reload has two steps (docs/development/architecture.md). The supervisor first offers the new
 settings (`offer`), and each process answers what its plugins did with them. The supervisor then

@@ -1,7 +1,7 @@
 """`Child`, which every process of a server receives from the supervisor.
 
 The control channel is a SOCK_SEQPACKET pair with one JSON object a packet. The supervisor sends the
-lives of all processes (the numbers in the names of their inboxes), changes of the configuration,
+launches of all processes (the numbers in the names of their inboxes), changes of the configuration,
 and when to stop. The child sends that it is ready and, once a second, that it is alive. At an end
 of file the supervisor is gone, and the child ends too.
 """
@@ -78,7 +78,7 @@ class Child:
 
     name: str
     """`peer`, `storage`, `admin`, or a front-end with its number."""
-    life: int
+    launch: int
     """A number that each start of a process gets anew."""
     config: Config
     control: socket.socket
@@ -96,10 +96,10 @@ class Child:
     """The entries that the admin process writes to the event file."""
     index: int = 0
     """Which front-end this is, from 0."""
-    lives: dict[str, int] = field(default_factory=dict)
-    """The present life of every process, by name."""
-    on_lives: Callable[[dict[str, int]], None] | None = None
-    """Called with `lives` when a process has begun another life."""
+    launches: dict[str, int] = field(default_factory=dict)
+    """The present launch of every process, by name."""
+    on_launches: Callable[[dict[str, int]], None] | None = None
+    """Called with `launches` when a process was launched again."""
     on_reload: Callable[[], None] | None = None
     """Called when values of `config` have changed."""
     stopping: bool = False
@@ -107,7 +107,7 @@ class Child:
     served: bool = False
     """The server was ready before this process began, so its data exist."""
     hung_plugins: tuple[str, ...] = ()
-    """The plugins that blocked earlier lives of this process while they were loaded."""
+    """The plugins that blocked earlier launches of this process while they were loaded."""
     deaths: int = 0
     """How many processes of this server have ended unexpectedly since it was started."""
     reload_refused: bool = False
@@ -132,12 +132,12 @@ class Child:
             self.say(**message)
 
     def join_bus(self) -> Bus:
-        """Make this life's inbox. Only after the fork: ZeroMQ has threads."""
+        """Make this launch's inbox. Only after the fork: ZeroMQ has threads."""
         from zkd.base.bus.bus import Bus
 
         transport = self.config.bus_transport
-        self._bus = Bus(self.name, self.life, self.runtime_dir, self.direct, transport)
-        self._bus.lives = self.lives
+        self._bus = Bus(self.name, self.launch, self.runtime_dir, self.direct, transport)
+        self._bus.launches = self.launches
         return self._bus
 
     def stay_reachable(self) -> None:
@@ -199,15 +199,15 @@ class Child:
             if not packet:
                 raise SupervisorGone
             message = json.loads(packet)
-            if "lives" in message:
-                self.lives = message["lives"]
+            if "launches" in message:
+                self.launches = message["launches"]
                 self.deaths = message.get("deaths", self.deaths)
                 self.runtime_dir = Path(message.get("runtime_dir", self.runtime_dir))
                 if self._bus is not None:
-                    self._bus.lives = self.lives
+                    self._bus.launches = self.launches
                 self.stay_reachable()  # before the others are asked to answer there
-                if self.on_lives is not None:
-                    self.on_lives(self.lives)
+                if self.on_launches is not None:
+                    self.on_launches(self.launches)
             self.progress = message.get("progress", self.progress)
             self.reload_refused = message.get("reload_refused", self.reload_refused)
             if message.get("stop"):

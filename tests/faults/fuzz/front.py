@@ -117,7 +117,7 @@ class Checked(Connection):
 class StandIn:
     """The peer and storage: a request is a transaction at once, and committed."""
 
-    life = 1
+    launch = 1
 
     def __init__(self, front: Front) -> None:
         self.front = front
@@ -128,11 +128,11 @@ class StandIn:
         self.state = TreeState(self.base, cache_bytes=1 << 20, settings=settings)
         self.preparer = Preparer(self.state, settings, front.shared.auth)
 
-    def send(self, message: tuple[Any, ...]) -> None:
-        if message[0] != bus.REQUESTS:
+    def send(self, message: bus.Message) -> None:
+        if not isinstance(message, bus.RequestsMessage):
             return
         stream = self.front.shared.from_peer
-        for number, xid, op, payload in message[3]:
+        for number, xid, op, payload in message.items:
             answer = self._answer(number, xid, op, payload)
             if answer is not None:
                 stream.answers.append((self.zxid, (number, xid, self.zxid, *answer)))
@@ -158,8 +158,8 @@ class StandIn:
         if not body:
             return bus.UNREADABLE, None
         self.zxid += 1
-        life = self.front.shared.child.life
-        txn = (self.zxid, life, number, xid, err, body, effects, results)
+        launch = self.front.shared.child.launch
+        txn = (self.zxid, launch, number, xid, err, body, effects, results)
         self.front.shared.from_peer.txns.append(txn)
         return None
 

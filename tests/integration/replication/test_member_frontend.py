@@ -16,27 +16,27 @@ from tests.harness.scripted_peer import FRONTEND, Member, Tree
 from tests.harness.waiting import until
 from zkd.base.bus.messages import (
     ACCEPT,
-    ANSWERS,
     ATTACHED,
-    CLAIM,
     CLAIMED,
-    CLOSE_CONN,
     DENIED,
-    DURABLE,
-    EPOCHS,
     GONE,
     HOLD,
-    INSTALL,
-    INSTALLED,
-    JOIN,
     NEW_SESSION,
     READ_ONLY,
-    REQUESTS,
-    SAVED,
     SESSION_CLOSED,
-    TRUNCATE,
-    TRUNCATED,
-    TXNS,
+    AnswersMessage,
+    ClaimMessage,
+    CloseConnMessage,
+    DurableMessage,
+    EpochsMessage,
+    InstalledMessage,
+    InstallMessage,
+    JoinMessage,
+    RequestsMessage,
+    SavedMessage,
+    TruncatedMessage,
+    TruncateMessage,
+    TxnsMessage,
 )
 from zkd.base.jute.protocol import Err, Op
 
@@ -50,7 +50,7 @@ def _member() -> Iterator[Member]:
         member.start("storage")
         member.open()
         member.start(FRONTEND)
-        member.expect(JOIN)
+        member.expect(JoinMessage)
         yield member
 
 
@@ -64,7 +64,7 @@ def _tree(member: Member) -> Iterator[Tree]:
 
 def session_txn(member: Member, tree: Tree, number: int, session: int) -> tuple[object, ...]:
     """createSession for the client on a connection."""
-    asked = (member.processes[FRONTEND].life, number, 0)
+    asked = (member.processes[FRONTEND].launch, number, 0)
     timeout = (30_000).to_bytes(4, "big")
     txn = tree.write(Op.CREATE_SESSION, timeout, session=session, asked=asked)
     return (*txn[:7], (session, 30_000, PASSWORD))
@@ -127,8 +127,8 @@ def test_a_reply_waits_for_the_commit_not_for_the_disk(member: Member, tree: Tre
     client, number = attach(member, tree)
     client.send(wire.request(1, wire.CREATE, wire.create("/a", b"", wire.OPEN, 0)))
     _, xid, op, body = member.request(Op.CREATE)
-    life = member.processes[FRONTEND].life
-    member.hand_on(tree.write(op, body, session=SESSION, asked=(life, number, xid)))
+    launch = member.processes[FRONTEND].launch
+    member.hand_on(tree.write(op, body, session=SESSION, asked=(launch, number, xid)))
     assert member.nothing_comes(client.socket), "it is durable here, and that is not enough"
     member.commit(tree.zxid)
     answer = client.receive()
@@ -158,8 +158,8 @@ def test_a_role_that_ends_closes_its_clients_and_the_next_serves(
     member.role_over()
     assert closed(client)
     assert refused(member)
-    member.order(TRUNCATE, lost[0] - 1)
-    assert member.expect(TRUNCATED)[2] == lost[0] - 1
+    member.order(TruncateMessage, lost[0] - 1)
+    assert member.expect(TruncatedMessage).zxid == lost[0] - 1
     member.begin(lost[0] - 1)
     base = member.read_tree()
     fresh = Tree(base)
@@ -176,7 +176,7 @@ def local_client(member: Member, session: int, timeout_ms: int) -> tuple[wire.Wi
     client.send(wire.connect_request())
     number, *_ = member.request(NEW_SESSION)
     attached = (number, 0, 0, ATTACHED, (session, timeout_ms, PASSWORD))
-    member.send(FRONTEND, ANSWERS, member.incarnation, member.seq, [attached])
+    member.send(FRONTEND, AnswersMessage(member.incarnation, member.seq, [attached]))
     assert client.receive()
     return client, number
 
@@ -190,10 +190,13 @@ def test_a_client_that_may_have_given_up_is_not_taken_into_the_next_role(member:
         member.request(Op.DELETE)
     member.role_over(HOLD)
     member.follow(2)
-    _, _, _, tag, claims = member.expect(CLAIM)
+    claim = member.expect(ClaimMessage)
+    tag, claims = claim.tag, claim.claims
     assert [claim[0] for claim in claims] == [number]
     assert closed(silent)
-    member.send(FRONTEND, ANSWERS, member.incarnation, member.seq, [(0, tag, 0, CLAIMED, [0])])
+    member.send(
+        FRONTEND, AnswersMessage(member.incarnation, member.seq, [(0, tag, 0, CLAIMED, [0])])
+    )
     assert member.request(Op.DELETE)[:2] == (number, 1)
     present.drop()
 
@@ -225,10 +228,10 @@ def test_another_tree_is_served_after_a_snapshot(member: Member, tree: Tree) -> 
     other = Tree(base)
     other.zxid = 6
     rows = [(txn[0], txn[5]) for txn in other.creates(100, 4)]
-    member.order(INSTALL, 6, rows, 6, 3, 3)
-    member.expect(INSTALLED)
-    member.order(EPOCHS, 4, 4)
-    member.expect(SAVED)
+    member.order(InstallMessage, 6, rows, 6, 3, 3)
+    member.expect(InstalledMessage)
+    member.order(EpochsMessage, 4, 4)
+    member.expect(SavedMessage)
     member.commit(10)
     member.begin(10)
     second, _ = attach(member, other, SESSION + 1)
@@ -244,7 +247,7 @@ PATHS = ("/snapped", "/n100", "/n103", "/n3")
 
 def answer(member: Member, *answers: tuple[object, ...]) -> None:
     """What the peer answers without a transaction: (connection, xid, after, kind, payload)."""
-    member.send(FRONTEND, ANSWERS, member.incarnation, member.seq, list(answers))
+    member.send(FRONTEND, AnswersMessage(member.incarnation, member.seq, list(answers)))
 
 
 def attach_locally(member: Member, kind: bytes = b"\1") -> tuple[wire.Wire, int, bytes]:
@@ -306,15 +309,15 @@ def test_a_client_hears_of_its_write_over_a_restart_of_storage(member: Member, t
     client, number = attach(member, tree)
     client.send(wire.request(1, wire.CREATE, wire.create("/a", b"", wire.OPEN, 0)))
     _, xid, op, body = member.request(Op.CREATE)
-    asked = (member.processes[FRONTEND].life, number, xid)
+    asked = (member.processes[FRONTEND].launch, number, xid)
     member.processes["storage"].kill()
     txn = tree.write(op, body, session=SESSION, asked=asked)
-    member.send(FRONTEND, TXNS, member.incarnation, member.seq, [txn])
+    member.send(FRONTEND, TxnsMessage(member.incarnation, member.seq, [txn]))
     member.start("storage")
     assert member.open()[0] == txn[0] - 1
     member.begin(txn[0] - 1, [txn])
-    member.send("storage", TXNS, member.incarnation, 1, [txn])
-    member.expect(DURABLE, where=lambda message: message[3] == txn[0])
+    member.send("storage", TxnsMessage(member.incarnation, 1, [txn]))
+    member.expect(DurableMessage, where=lambda message: message.durable == txn[0])
     assert member.nothing_comes(client.socket)
     member.commit(txn[0])
     told = client.receive()
@@ -332,7 +335,7 @@ def test_a_restarted_front_end_goes_on_in_the_role(member: Member, tree: Tree) -
     member.processes[FRONTEND].kill()
     assert closed(client)
     member.start(FRONTEND)
-    assert member.expect(JOIN)[3] == []
+    assert member.expect(JoinMessage).connections == []
     member.begin(2, pending[1:])
     member.commit(3)
     other, _ = attach(member, tree, SESSION + 1)  # commits the rest
@@ -402,11 +405,11 @@ def test_only_the_next_write_waits_while_the_disk_lags_behind(member: Member, tr
     """HOLD: one more write is sent, reads are answered, and the order of a client stays."""
     member.begin(0)
     client, number = attach(member, tree)
-    life = member.processes[FRONTEND].life
+    launch = member.processes[FRONTEND].launch
     member.grant(60, HOLD)
     client.send(wire.request(1, wire.CREATE, wire.create("/a", b"", wire.OPEN, 0)))
     _, xid, op, body = member.request(Op.CREATE)
-    member.hand_on(tree.write(op, body, session=SESSION, asked=(life, number, xid)))
+    member.hand_on(tree.write(op, body, session=SESSION, asked=(launch, number, xid)))
     member.commit(tree.zxid)
     assert client.receive() is not None
     assert ask(client, 2, wire.EXISTS, wire.watched("/a"))[2] == 0
@@ -418,9 +421,11 @@ def test_only_the_next_write_waits_while_the_disk_lags_behind(member: Member, tr
     other, _ = attach(member, tree, SESSION + 1)  # its requests would come behind
     assert member.nothing_comes(client.socket)
     member.grant(60, ACCEPT)
-    (*_, [first, second]) = member.expect(REQUESTS, where=lambda message: message[3][0][1] == 3)
+    first, second = member.expect(
+        RequestsMessage, where=lambda message: message.items[0][1] == 3
+    ).items
     for _, xid, op, body in (first, second):
-        member.hand_on(tree.write(op, body, session=SESSION, asked=(life, number, xid)))
+        member.hand_on(tree.write(op, body, session=SESSION, asked=(launch, number, xid)))
     member.commit(tree.zxid)
     answers = [client.receive() for _ in range(3)]
     heads = [struct.unpack_from(">iqi", answer) for answer in answers if answer is not None]
@@ -440,7 +445,7 @@ def test_a_write_that_was_kept_is_not_sent_for_a_connection_that_is_closed(
         client.send(wire.request(xid, wire.CREATE, wire.create(path, b"", wire.OPEN, 0)))
     assert member.request(Op.CREATE)[1] == 0
     assert member.nothing_comes(client.socket)
-    member.send(FRONTEND, CLOSE_CONN, number, "another connection has its session")
+    member.send(FRONTEND, CloseConnMessage(number, "another connection has its session"))
     assert member.request(GONE)[0] == number
     client.drop()
     member.grant(60, ACCEPT)

@@ -14,17 +14,17 @@ import pytest
 from tests.harness.scripted_peer import LIMIT_S, Member, Tree
 from tests.harness.waiting import until
 from zkd.base.bus.messages import (
-    COMMITTED,
-    DURABLE,
-    EPOCHS,
     IMPOSSIBLE,
-    INSTALL,
-    INSTALLED,
-    JOIN,
-    SAVED,
-    TRUNCATE,
-    TRUNCATED,
-    TXNS,
+    CommittedMessage,
+    DurableMessage,
+    EpochsMessage,
+    InstalledMessage,
+    InstallMessage,
+    JoinMessage,
+    SavedMessage,
+    TruncatedMessage,
+    TruncateMessage,
+    TxnsMessage,
     decode,
 )
 from zkd.base.bus.sockets import Inbox
@@ -51,54 +51,54 @@ def _tree(member: Member) -> Iterator[Tree]:
 
 
 def append(member: Member, txns: list[Any]) -> None:
-    member.order(TXNS, member.seq, txns)
+    member.order(TxnsMessage, member.seq, txns)
     member.seq += 1
-    member.expect(DURABLE, where=lambda message: message[3] == txns[-1][0])
+    member.expect(DurableMessage, where=lambda message: message.durable == txns[-1][0])
 
 
 def test_each_batch_is_told_and_nothing_is_committed_by_it(member: Member, tree: Tree) -> None:
     for i in range(10, 13):
         append(member, [tree.create(f"/n{i}")])
-    member.order(COMMITTED, 11)
+    member.order(CommittedMessage, 11)
     until(lambda: member.tree_zxid() == 11)
     assert member.has("/n10", "/n11") == [True, False]
 
 
 def test_a_restarted_peer_finds_what_is_not_committed(member: Member, tree: Tree) -> None:
-    member.order(COMMITTED, 4)
+    member.order(CommittedMessage, 4)
     until(lambda: member.tree_zxid() == 4)
     member.new_peer()
     assert member.open() == (10, 1, 0, 0, "", 4)
-    member.order(COMMITTED, 10)
+    member.order(CommittedMessage, 10)
     until(lambda: member.tree_zxid() == 10)
 
 
 def test_restarted_storage_commits_the_rows_that_it_finds(member: Member, tree: Tree) -> None:
-    member.order(COMMITTED, 4)
+    member.order(CommittedMessage, 4)
     until(lambda: member.tree_zxid() == 4)
     member.processes["storage"].kill()
     member.start("storage")
     assert member.open() == (10, 1, 0, 0, "", 4)
     append(member, [tree.create("/later")])
-    member.order(COMMITTED, 11)
+    member.order(CommittedMessage, 11)
     until(lambda: member.tree_zxid() == 11)
     assert member.has("/n3", "/n9", "/later") == [True, True, True]
 
 
 def test_epochs_are_answered_behind_what_came_before(member: Member, tree: Tree) -> None:
-    member.order(TXNS, member.seq, [tree.create("/x")])
-    member.order(EPOCHS, 7, 6)
-    assert member.expect(DURABLE, SAVED)[3] == 11
-    assert member.expect(SAVED) == (SAVED, member.incarnation, 7, 6)
+    member.order(TxnsMessage, member.seq, [tree.create("/x")])
+    member.order(EpochsMessage, 7, 6)
+    assert member.expect(DurableMessage, SavedMessage).durable == 11
+    assert member.expect(SavedMessage) == SavedMessage(member.incarnation, 7, 6)
     assert member.open()[2:4] == (7, 6)
 
 
 def test_truncation_ends_the_log_and_never_undoes(member: Member, tree: Tree) -> None:
-    member.order(COMMITTED, 4)
+    member.order(CommittedMessage, 4)
     for zxid, answer in ((8, 8), (3, IMPOSSIBLE), (1 << 32, IMPOSSIBLE)):
-        member.order(TRUNCATE, zxid)
-        assert member.expect(TRUNCATED)[2] == answer
-    member.order(COMMITTED, 8)
+        member.order(TruncateMessage, zxid)
+        assert member.expect(TruncatedMessage).zxid == answer
+    member.order(CommittedMessage, 8)
     until(lambda: member.tree_zxid() == 8)
     assert member.open()[0] == 8
 
@@ -106,22 +106,22 @@ def test_truncation_ends_the_log_and_never_undoes(member: Member, tree: Tree) ->
 def test_orders_of_an_older_incarnation_are_refused(member: Member, tree: Tree) -> None:
     old = member.incarnation
     member.open()
-    member.send("storage", EPOCHS, old, 3, 3)
-    member.send("storage", TRUNCATE, old, 2)
-    member.send("storage", COMMITTED, old, 9)
-    member.order(EPOCHS, 5, 5)
-    assert member.expect(SAVED, TRUNCATED)[2:] == (5, 5)
+    member.send("storage", EpochsMessage(old, 3, 3))
+    member.send("storage", TruncateMessage(old, 2))
+    member.send("storage", CommittedMessage(old, 9))
+    member.order(EpochsMessage, 5, 5)
+    assert member.expect(SavedMessage, TruncatedMessage) == SavedMessage(member.incarnation, 5, 5)
     assert member.open()[0] == 10
     assert member.tree_zxid() == 0
 
 
 def test_commit_observers_hear_of_what_is_committed_alone(member: Member, tree: Tree) -> None:
-    life = member.next_life()
-    admin = Inbox(member.context, member.runtime, "admin", life)
+    launch = member.next_launch()
+    admin = Inbox(member.context, member.runtime, "admin", launch)
     try:
-        member.send("storage", JOIN, "admin", life, [])
+        member.send("storage", JoinMessage("admin", launch, []))
         heard = [durable_told(admin)]
-        member.order(COMMITTED, 4)
+        member.order(CommittedMessage, 4)
         heard.append(durable_told(admin))
         assert heard == [0, 4]
     finally:
@@ -133,9 +133,9 @@ def durable_told(inbox: Inbox) -> int:
     deadline = time.monotonic() + LIMIT_S
     while not (frame := inbox.recv(0.1)):
         assert time.monotonic() < deadline
-    kind, _, _, zxid, *_ = decode(frame)
-    assert kind == DURABLE
-    return int(zxid)
+    message = decode(frame)
+    assert isinstance(message, DurableMessage)
+    return message.durable
 
 
 def rows_behind_the_snapshot(member: Member) -> list[tuple[int, bytes]]:
@@ -151,11 +151,13 @@ def rows_behind_the_snapshot(member: Member) -> list[tuple[int, bytes]]:
 
 def test_a_snapshot_takes_the_place_of_tree_log_and_epochs(member: Member, tree: Tree) -> None:
     rows = rows_behind_the_snapshot(member)
-    member.order(INSTALL, SNAP, rows, SNAP, 8, 8)
-    assert member.expect(INSTALLED, DURABLE) == (INSTALLED, member.incarnation, SNAP, 2)
-    assert member.expect(DURABLE)[3:5] == (SNAP + 3, SNAP)
+    member.order(InstallMessage, SNAP, rows, SNAP, 8, 8)
+    installed = member.expect(InstalledMessage, DurableMessage)
+    assert installed == InstalledMessage(member.incarnation, SNAP, 2)
+    durable = member.expect(DurableMessage)
+    assert (durable.durable, durable.tree_zxid) == (SNAP + 3, SNAP)
     assert member.has("/snapped", "/n1", "/n100") == [True, False, False]
-    member.order(COMMITTED, SNAP + 2)
+    member.order(CommittedMessage, SNAP + 2)
     until(lambda: member.tree_zxid() == SNAP + 2)
     assert member.has("/snapped", "/n101", "/n102") == [True, True, False]
     assert member.open() == (SNAP + 3, 2, 8, 8, "", SNAP + 2)
@@ -172,17 +174,17 @@ def test_a_log_that_lost_its_end_says_so_until_a_snapshot_has_come(
     durable, _, _, _, why, committed = member.open()
     assert (durable, committed) == (7, 0)
     assert "0xa was durable" in why
-    member.order(INSTALL, SNAP, rows_behind_the_snapshot(member), SNAP, 8, 8)
-    member.expect(INSTALLED)
+    member.order(InstallMessage, SNAP, rows_behind_the_snapshot(member), SNAP, 8, 8)
+    member.expect(InstalledMessage)
     assert member.open() == (SNAP + 3, 2, 8, 8, "", SNAP)
 
 
 Order = Callable[[Member], tuple[Any, ...]]
 ORDERS: dict[str, Order] = {
-    "epochs": lambda member: (EPOCHS, 7, 6),
-    "truncate": lambda member: (TRUNCATE, 8),
-    "install": lambda member: (INSTALL, SNAP, rows_behind_the_snapshot(member), SNAP, 8, 8),
-    "commit": lambda member: (COMMITTED, 6),
+    "epochs": lambda member: (EpochsMessage, 7, 6),
+    "truncate": lambda member: (TruncateMessage, 8),
+    "install": lambda member: (InstallMessage, SNAP, rows_behind_the_snapshot(member), SNAP, 8, 8),
+    "commit": lambda member: (CommittedMessage, 6),
 }
 OLD = (10, 0, 0)
 """durable, accepted and current epoch before the order."""
@@ -215,8 +217,8 @@ def test_killed_in_an_order_it_is_done_or_not(
     durable, _generation, accepted, current, why, _committed = member.open()
     assert (durable, accepted, current) == after
     assert why == ""
-    member.order(EPOCHS, 9, 9)
-    assert member.expect(SAVED)[2:] == (9, 9)
-    member.order(COMMITTED, durable)
+    member.order(EpochsMessage, 9, 9)
+    assert member.expect(SavedMessage) == SavedMessage(member.incarnation, 9, 9)
+    member.order(CommittedMessage, durable)
     until(lambda: member.tree_zxid() == durable)
     assert member.has("/snapped")[0] == (durable > SNAP)

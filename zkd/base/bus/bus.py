@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import zmq
 
-from zkd.base.bus.messages import QUERY, REPLY
+from zkd.base.bus.messages import Message, QueryMessage, ReplyMessage
 from zkd.base.bus.places import UNIX, ZEROMQ
 from zkd.base.bus.queries import Query, Reply, unpack
 from zkd.base.bus.sockets import Inbox, Outbox, QueueOutbox, StreamOutbox
@@ -23,70 +23,70 @@ LINGER_MS: Final = 500
 
 
 class Bus:
-    """The inbox of one life of a process, and the lives of all processes."""
+    """The inbox of one launch of a process, and the launches of all processes."""
 
     def __init__(
         self,
         name: str,
-        life: int,
+        launch: int,
         runtime_dir: Path,
         listener: socket.socket | None = None,
         transport: str = UNIX,
     ) -> None:
         """`listener`: for streams (places.listen). Raises ZMQError if the inbox cannot be made."""
         self.name = name
-        self.life = life
+        self.launch = launch
         self.runtime_dir = runtime_dir
-        self.lives: dict[str, int] = {}
-        """The present life of every process of the server, by name."""
+        self.launches: dict[str, int] = {}
+        """The present launch of every process of the server, by name."""
         self._transport = transport
         self._context: zmq.Context[Any] = zmq.Context()
-        self.inbox = Inbox(self._context, runtime_dir, name, life, listener)
+        self.inbox = Inbox(self._context, runtime_dir, name, launch, listener)
         self._kept: dict[tuple[str, int], Outbox] = {}
         """The outboxes of `send`. A socket for each message would fragment the C library's heap."""
         self._lock = threading.Lock()
 
-    def connect(self, name: str, life: int) -> Outbox:
+    def connect(self, name: str, launch: int) -> Outbox:
         """A way for what clients wait for."""
         if self._transport == ZEROMQ:
-            return self.connect_queue(name, life)
-        return StreamOutbox(self.inbox, self.runtime_dir, name, life)
+            return self.connect_queue(name, launch)
+        return StreamOutbox(self.inbox, self.runtime_dir, name, launch)
 
-    def connect_queue(self, name: str, life: int) -> Outbox:
+    def connect_queue(self, name: str, launch: int) -> Outbox:
         """A way for what may wait a moment."""
-        return QueueOutbox(self._context, self.runtime_dir, name, life)
+        return QueueOutbox(self._context, self.runtime_dir, name, launch)
 
-    def send(self, name: str, life: int, message: tuple[Any, ...]) -> None:
+    def send(self, name: str, launch: int, message: Message) -> None:
         """Send a single message that may wait a moment. Any thread may call this method."""
         with self._lock:
-            if (name, life) not in self._kept:
-                self._kept[name, life] = self.connect_queue(name, life)
-            self._kept[name, life].send(message)
-            self._keep_only(self.lives)
+            if (name, launch) not in self._kept:
+                self._kept[name, launch] = self.connect_queue(name, launch)
+            self._kept[name, launch].send(message)
+            self._keep_only(self.launches)
 
-    def _keep_only(self, lives: dict[str, int], linger_ms: int = LINGER_MS) -> None:
+    def _keep_only(self, launches: dict[str, int], linger_ms: int = LINGER_MS) -> None:
         """Close the outboxes of `send` to commands and to ended processes. Call with the lock."""
-        for key in self._kept.keys() - lives.items():
+        for key in self._kept.keys() - launches.items():
             self._kept.pop(key).close(linger_ms)
 
-    def ask(self, name: str, life: int, ident: int, form: dict[str, Any]) -> None:
+    def ask(self, name: str, launch: int, ident: int, form: dict[str, Any]) -> None:
         """Send a QUERY; the REPLY has the same `ident`."""
-        self.send(name, life, (QUERY, ident, form, (self.name, self.life)))
+        self.send(name, launch, QueryMessage(ident, form, (self.name, self.launch)))
 
-    def answer(self, message: tuple[Any, ...], reply: Callable[[Query], Reply]) -> None:
+    def answer(self, message: QueryMessage, reply: Callable[[Query], Reply]) -> None:
         """Answer a QUERY with what `reply` returns for its query."""
-        self.reply(message, reply(unpack(message[2])))
+        self.reply(message, reply(unpack(message.form)))
 
-    def reply(self, message: tuple[Any, ...], answer: Reply) -> None:
+    def reply(self, message: QueryMessage, answer: Reply) -> None:
         """Send the REPLY to a QUERY. Any thread may call this method."""
-        _, ident, _, (name, life) = message
-        self.send(name, life, (REPLY, ident, self.name, answer))
+        name, launch = message.reply_to
+        self.send(name, launch, ReplyMessage(message.ident, self.name, answer))
 
     def stay_reachable(self, runtime_dir: Path) -> None:
         """Listen again, in this directory, if the sockets of the inbox have been removed. Stop
         connecting to ended processes, and to the earlier directory."""
         with self._lock:
-            self._keep_only(self.lives if runtime_dir == self.runtime_dir else {})
+            self._keep_only(self.launches if runtime_dir == self.runtime_dir else {})
             self.runtime_dir = runtime_dir
         with contextlib.suppress(OSError, zmq.ZMQError):  # the next call tries again
             self.inbox.listen_again(runtime_dir)

@@ -1,8 +1,9 @@
 """The messages between the processes of one server, and their encoding.
 
-A message is one frame: a marshalled tuple whose first item is the kind. marshal is used for
+A message is one frame: a marshalled tuple of its kind (`KINDS`) and its fields. marshal is used for
 its speed; both ends are forks of one supervisor, in a private directory, so they run the same
-interpreter and trust each other.
+interpreter and trust each other. Only QUERY and REPLY also pass between releases. Comments name a
+message in capitals: CLOSE_CONN is `CloseConnMessage`.
 
 Who sends what to whom:
 
@@ -23,154 +24,22 @@ Who sends what to whom:
     front-end -> front-end COUNTS, TENANTS
     anyone    -> anyone    QUERY, REPLY (questions and orders: zkd/base/bus/queries.py)
 
-Lives: every start of a process has a number from the supervisor, and its inbox is named after it,
-so nothing that was meant for an earlier life reaches a later one. Incarnations: see
-zkd/server/peer/storage_link.py.
+Each start of a process is a launch. The supervisor numbers the launches, and an inbox is named
+after that number, so a message for an earlier launch never reaches a later one. Incarnations are
+explained in zkd/server/peer/storage_link.py. All instants are of CLOCK_MONOTONIC.
 """
 
 from __future__ import annotations
 
 import marshal
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-JOIN: Final = 1
-"""(JOIN, name, life, connections): connections = [(conn, session, identities)] that live on."""
-REQUESTS: Final = 2
-"""(REQUESTS, life, sent_ms, items): items = [(conn, xid, op, payload)], see the codes below;
-sent_ms of CLOCK_MONOTONIC."""
-TOUCH: Final = 3
-"""(TOUCH, life, sent_ms, [(session, heard_ms)]): sessions heard of since the last one; ms of
-CLOCK_MONOTONIC. It is also the front-end's sign of life."""
-CONN_CLOSED: Final = 4
-"""(CONN_CLOSED, life, conn): the answer to CLOSE_CONN."""
-OPEN: Final = 5
-"""(OPEN, peer_life): begin a new incarnation."""
-TXNS: Final = 6
-"""(TXNS, incarnation, seq, [txn]): one drained batch, to storage and to front-ends. If it is large,
-front-ends get it without the bodies, and storage as (TXNS, incarnation, seq, [txn], True), without
-the data that the bodies have too (zkd/base/bus/txns.py)."""
-BEGIN: Final = 7
-"""(BEGIN, incarnation, peer_life, committed, seq, alone, deadline, writes, forget, pending): what a
-front-end holds above committed is dropped, pending = [txn] takes its place; the next TXNS has the
-number seq. forget: unanswered requests will never be answered; close their connections.
-
-alone: what storage says is durable is committed. Otherwise COMMITTED says it, and each role begins
-with a BEGIN of its own, in the same incarnation; it ends with a GRANT of NO_GRANT."""
-ANSWERS: Final = 8
-"""(ANSWERS, incarnation, seq, [(conn, xid, after_zxid, kind, payload)]): without a transaction."""
-GRANT: Final = 9
-"""(GRANT, incarnation, deadline, writes): serve until this instant of CLOCK_MONOTONIC."""
-NO_GRANT: Final = 0.0
-"""The deadline of a GRANT that ends a role: nothing that is not answered will be. With REFUSE all
-clients are closed at once; with HOLD they may wait for the next BEGIN. (A deadline that has merely
-passed may have waited in the inbox behind a better one.)"""
-REFUSE: Final = 0
-ACCEPT: Final = 1
-HOLD: Final = 2
-READ_ONLY: Final = 3
-HOLD_MULTIS: Final = 4
-"""What a GRANT says of writes. HOLD: read no more of them from clients until it ends. HOLD_MULTIS:
-send no more large multis until it ends. READ_ONLY: the server is cut off; clients that do not ask
-for this are sent away, writes are NOTREADONLY."""
-CLOSE_CONN: Final = 10
-"""(CLOSE_CONN, conn, reason): close this connection and say CONN_CLOSED."""
-REJOIN: Final = 11
-"""(REJOIN, incarnation): the peer does not know this front-end; JOIN again."""
-OPENED: Final = 12
-"""(OPENED, peer_life, incarnation, durable, tree_zxid, generation, accepted, current,
-must_synchronise, committed): what is on the disk. The last four are for an ensemble: both epochs;
-why this server may not vote before a snapshot has come ("" if it may; then durable may be below
-committed: the log has lost its end); committed is at least tree_zxid, and not kept over a restart
-of storage."""
-DURABLE: Final = 13
-"""(DURABLE, incarnation, seq, durable, tree_zxid, tree_version): readers of the tree should refresh
-when tree_version has changed.
-
-In an ensemble the peer hears it after each commit of the log, front-ends only when tree_version has
-changed: for them it commits nothing. TRUNCATED and INSTALLED come before the first DURABLE of the
-log as it is then."""
-FAILED: Final = 14
-"""(FAILED, peer_life, incarnation, durable, reason): this incarnation accepts nothing more."""
-QUERY: Final = 15
-"""(QUERY, ident, form, reply_to): form = queries.pack(query), reply_to = (name, life)."""
-REPLY: Final = 16
-"""(REPLY, ident, name, payload)."""
-
-COUNTS: Final = 17
-"""(COUNTS, name, {address: connections}): one front-end's clients, to the other front-ends."""
-TENANTS: Final = 40
-"""(TENANTS, name, {tenant: (requests a second, some have waited, watches)}): one front-end's use of
-the tenants' limits, to the other front-ends."""
-
-# In an ensemble.
-COMMITTED: Final = 18
-"""(COMMITTED, incarnation, zxid): everything up to zxid, which is durable here, is committed. The
-same frame to storage, which takes it into the tree, and to front-ends, which apply it."""
-EPOCHS: Final = 19
-"""(EPOCHS, incarnation, accepted, current): write both, not before what came before."""
-SAVED: Final = 20
-"""(SAVED, incarnation, accepted, current): EPOCHS is durable."""
-TRUNCATE: Final = 21
-"""(TRUNCATE, incarnation, zxid): drop the rows above zxid."""
-TRUNCATED: Final = 22
-"""(TRUNCATED, incarnation, zxid): the log ends at zxid, durably. IMPOSSIBLE instead of the zxid:
-nothing was changed, because the log has no such row or the tree may hold more; only a snapshot can
-bring this server back."""
-IMPOSSIBLE: Final = -1
-INSTALL: Final = 23
-"""(INSTALL, incarnation, zxid, [(zxid, body)], fuzzy_upto, accepted, current[, reason]): the tree
-of the next generation, which is finished at zxid, takes the place of the present one, these rows
-replace the whole log, and both epochs are set, in one step. The rows are pending, until COMMITTED;
-the tree may hold changes of those up to `fuzzy_upto` already. With a reason the present data is
-put aside first."""
-INSTALLED: Final = 24
-"""(INSTALLED, incarnation, zxid, generation): INSTALL is durable."""
-LEARNERS_NEED: Final = 54
-"""(LEARNERS_NEED, incarnation, zxid): the rows of the log above this zxid are yet to be sent to a
-learner. It holds until the next such message, or the end of the incarnation."""
-CONFIGURED: Final = 25
-"""(CONFIGURED, text, version, time_ms): what /zookeeper/config shows from the next BEGIN on."""
-CONFIRM: Final = 50
-"""(CONFIRM, life, asked_ms, [(session, password, timeout_ms)]): have the leader confirm every TOUCH
-before this message (zkd/zab/sessions/leases.py). The list has the clients that wait for the
-confirmation before their REATTACH: their sessions are touched."""
-CONFIRMED: Final = 51
-"""(CONFIRMED, asked_ms, late_ms): the answer, as `Confirmed` in zkd/zab/outputs.py."""
-TERM: Final = 52
-"""(TERM, serial, epoch, relayed, observes, after): the role of the next BEGIN, unless it is
-read-only. relayed: the leader is reached through another member. after: the transaction before the
-pending ones of that BEGIN, some of which may be committed."""
-CLAIM: Final = 53
-"""(CLAIM, life, serial, tag, [(conn, session, timeout_ms, identities, how)]): connections that were
-kept want their sessions in the role of this TERM. The answer is CLAIMED."""
-LOCAL: Final = 1
-REVALIDATE: Final = 2
-REVIVE: Final = 4
-UNFENCED: Final = 8
-"""The bits of `how`. LOCAL: the session was local. REVALIDATE: the leader has to be asked. REVIVE:
-create the session again if it has expired. UNFENCED: a write of the local session may still reach
-this leader."""
-FRESH: Final = 55
-"""(FRESH, at): at this instant of CLOCK_MONOTONIC an observer had everything that the leader had
-committed. It precedes each BEGIN and each GRANT of an observer's role."""
-SPARE: Final = 56
-"""(SPARE, session, until): a cut has ended the connection of a session without ephemerals. If its
-client returns before this instant, the session is created again if it has expired."""
-RECALL: Final = 57
-"""(RECALL, life, conn, session, password): a client returns to an observer that is cut off."""
-RECALLED: Final = 58
-"""(RECALLED, conn, known, local): the answer. known: the session exists, as far as this server
-knows, and the password is right."""
-
-# For the history.
-CALLERS: Final = 26
-"""(CALLERS, life, [caller]): who has sent transactions, as in zkd/ops/archive/callers.py."""
-KEEP: Final = 27
-"""(KEEP, zxid): the rows of the log above this zxid are not in the history yet."""
-
-# For traces.
-TRACES: Final = 31
-"""(TRACES, [sample]): requests that are traced, as in zkd/telemetry/traces.py."""
+RequestItem = tuple[int, int, int, Any]
+"""(conn, xid, op, payload). op is the client's opcode or one of the codes below."""
+Answer = tuple[Any, ...]
+"""(conn, xid, after_zxid, kind, payload), with one of the kinds below."""
+Txn = tuple[Any, ...]
+"""A transaction, as in zkd/base/bus/txns.py."""
 
 # Codes of items in REQUESTS beside the client's own opcodes; negative, so that none can collide.
 NEW_SESSION: Final = -10
@@ -207,17 +76,460 @@ CLAIMED: Final = 9
 """For connection 0, with the tag of a CLAIM as xid. payload = for each session its timeout in the
 tree, 0 if it is local, -1 if it is refused."""
 
+# The values of `writes` in BEGIN and GRANT.
+REFUSE: Final = 0
+ACCEPT: Final = 1
+HOLD: Final = 2
+"""Read no more writes from clients until the grant ends."""
+READ_ONLY: Final = 3
+"""The server is cut off: only read-only clients are served, and writes get NOTREADONLY."""
+HOLD_MULTIS: Final = 4
+"""Send no more large multis until the grant ends."""
+
+NO_GRANT: Final = 0.0
+"""The deadline of a GRANT that ends a role: unanswered requests stay unanswered. With REFUSE all
+clients are closed at once; with HOLD they may wait for the next BEGIN. (A deadline that has merely
+passed may have waited in the inbox behind a later one.)"""
+
+IMPOSSIBLE: Final = -1
+"""The zxid of a TRUNCATED that changed nothing, because the log has no such row or the tree may
+hold more. Only a snapshot can bring this server back."""
+
+# The bits of `how` in CLAIM.
+LOCAL: Final = 1
+"""The session was local."""
+REVALIDATE: Final = 2
+"""The leader has to be asked."""
+REVIVE: Final = 4
+"""Create the session again if it has expired."""
+UNFENCED: Final = 8
+"""A write of the local session may still reach this leader."""
+
+
+# From a front-end to the peer.
+
+
+class JoinMessage(NamedTuple):
+    """Announces a process to the peer or to storage. The peer answers with BEGIN."""
+
+    name: str
+    launch: int
+    connections: list[tuple[int, int, Any]]
+    """(conn, session, identities) of the connections that the front-end already has."""
+
+
+class RequestsMessage(NamedTuple):
+    """A batch of clients' requests and of events of their connections."""
+
+    launch: int
+    sent_ms: int
+    items: list[RequestItem]
+
+
+class TouchMessage(NamedTuple):
+    """Lists the sessions that were heard since the last TOUCH. It is also the heartbeat."""
+
+    launch: int
+    sent_ms: int
+    touches: list[tuple[int, int]]
+    """(session, heard_ms)"""
+
+
+class ConnClosedMessage(NamedTuple):
+    """The answer to CLOSE_CONN."""
+
+    launch: int
+    conn: int
+
+
+class ConfirmMessage(NamedTuple):
+    """Has the leader confirm every earlier TOUCH (zkd/zab/sessions/leases.py)."""
+
+    launch: int
+    asked_ms: int
+    returning: list[tuple[int, bytes, int]]
+    """(session, password, timeout_ms) of the clients that wait for the confirmation before their
+    REATTACH. Their sessions are touched."""
+
+
+class ClaimMessage(NamedTuple):
+    """Asks for the sessions of kept connections in a new role. The answer is CLAIMED."""
+
+    launch: int
+    serial: int
+    """The serial of the role's TERM."""
+    tag: int
+    claims: list[tuple[int, int, int, Any, int]]
+    """(conn, session, timeout_ms, identities, how)"""
+
+
+class SpareMessage(NamedTuple):
+    """Reports that a partition has ended the connection of a session without ephemerals."""
+
+    session: int
+    until: float
+    """If the client returns before this instant, an expired session is created again."""
+
+
+class RecallMessage(NamedTuple):
+    """Reports that a client returns to an observer that is cut off. The answer is RECALLED."""
+
+    launch: int
+    conn: int
+    session: int
+    password: bytes
+
+
+# From the peer to front-ends and to storage.
+
+
+class TxnsMessage(NamedTuple):
+    """One batch of transactions. If they are large, front-ends get only the headers of the
+    bodies."""
+
+    incarnation: int
+    seq: int
+    txns: list[Txn]
+    data_in_bodies: bool = False
+    """The effects point into the bodies for their data (zkd/base/bus/txns.py). Only for storage."""
+
+
+class CommittedMessage(NamedTuple):
+    """In an ensemble: everything up to `zxid` is committed, and durable on this server."""
+
+    incarnation: int
+    zxid: int
+
+
+# From the peer to a front-end.
+
+
+class BeginMessage(NamedTuple):
+    """Lets a front-end serve. In an ensemble each role begins with a BEGIN of its own, in the same
+    incarnation, and ends with a GRANT of NO_GRANT."""
+
+    incarnation: int
+    peer_launch: int
+    committed: int
+    """The front-end drops the transactions that it holds above this zxid."""
+    seq: int
+    """The number of the next TXNS."""
+    alone: bool
+    """True: DURABLE commits transactions. False: only COMMITTED does."""
+    deadline: float
+    writes: int
+    forget: bool
+    """Unanswered requests will never be answered: close their connections."""
+    pending: list[Txn]
+    """The transactions that take the place of the dropped ones."""
+
+
+class AnswersMessage(NamedTuple):
+    """The answers to requests that have no transaction."""
+
+    incarnation: int
+    seq: int
+    """The number of the next TXNS."""
+    answers: list[Answer]
+
+
+class GrantMessage(NamedTuple):
+    """Lets a front-end serve until the instant `deadline`."""
+
+    incarnation: int
+    deadline: float
+    writes: int
+
+
+class CloseConnMessage(NamedTuple):
+    """Orders a front-end to close a connection. The answer is CONN_CLOSED."""
+
+    conn: int
+    reason: str
+
+
+class RejoinMessage(NamedTuple):
+    """Orders a front-end that the peer does not know to JOIN again."""
+
+    incarnation: int
+
+
+class ConfiguredMessage(NamedTuple):
+    """The content of /zookeeper/config from the next BEGIN on."""
+
+    text: bytes
+    version: int
+    time_ms: int
+
+
+class ConfirmedMessage(NamedTuple):
+    """The answer to CONFIRM, as `Confirmed` in zkd/zab/outputs.py."""
+
+    asked_ms: int
+    late_ms: int
+
+
+class TermMessage(NamedTuple):
+    """Describes the role of the next BEGIN, unless that role is read-only."""
+
+    serial: int
+    epoch: int
+    relayed: bool
+    """The leader is reached through another member."""
+    observes: bool
+    after: int
+    """The zxid before the pending transactions of the BEGIN, some of which may be committed."""
+
+
+class FreshMessage(NamedTuple):
+    """Precedes each BEGIN and each GRANT of an observer."""
+
+    at: float
+    """The last instant at which the observer had everything that the leader had committed."""
+
+
+class RecalledMessage(NamedTuple):
+    """The answer to RECALL."""
+
+    conn: int
+    known: bool
+    """The session exists, as far as this server knows, and the password is right."""
+    local: bool
+
+
+# From the peer to storage.
+
+
+class OpenMessage(NamedTuple):
+    """Asks for a new incarnation. The answer is OPENED or FAILED."""
+
+    peer_launch: int
+
+
+class EpochsMessage(NamedTuple):
+    """Orders storage to write both epochs, after all earlier transactions. The answer is SAVED."""
+
+    incarnation: int
+    accepted: int
+    current: int
+
+
+class TruncateMessage(NamedTuple):
+    """Orders storage to drop the rows of the log above `zxid`. The answer is TRUNCATED."""
+
+    incarnation: int
+    zxid: int
+
+
+class InstallMessage(NamedTuple):
+    """Orders storage to replace the tree, the log and both epochs in one step. The new tree is the
+    next generation, which is finished at `zxid`. The answer is INSTALLED."""
+
+    incarnation: int
+    zxid: int
+    rows: list[tuple[int, bytes]]
+    """(zxid, body): the whole new log. The rows are pending until COMMITTED."""
+    fuzzy_upto: int
+    """The new tree may already hold changes of the rows up to this zxid."""
+    accepted: int
+    current: int
+    put_aside: str = ""
+    """The reason to put the present data aside first; "" to discard it."""
+
+
+class LearnersNeedMessage(NamedTuple):
+    """Keeps the rows of the log above `zxid`, which are yet to be sent to a learner. It holds until
+    the next LEARNERS_NEED or the end of the incarnation."""
+
+    incarnation: int
+    zxid: int
+
+
+# From storage.
+
+
+class OpenedMessage(NamedTuple):
+    """The answer to OPEN: the state on disk. The last four fields are for an ensemble."""
+
+    peer_launch: int
+    incarnation: int
+    durable: int
+    tree_zxid: int
+    generation: int
+    accepted: int
+    current: int
+    must_synchronize: str
+    """Why this server may not vote before a snapshot has come; "" if it may. With a reason,
+    `durable` may be below `committed`: the log has lost its end."""
+    committed: int
+    """At least `tree_zxid`. It is not kept over a restart of storage."""
+
+
+class DurableMessage(NamedTuple):
+    """Reports that the log is durable up to the zxid `durable`. In an ensemble the peer gets it
+    after each commit of the log, and front-ends only when `tree_version` has changed. TRUNCATED and
+    INSTALLED precede the first DURABLE of the changed log."""
+
+    incarnation: int
+    seq: int
+    durable: int
+    tree_zxid: int
+    tree_version: int
+    """Readers of the tree should refresh when this number has changed."""
+
+
+class FailedMessage(NamedTuple):
+    """Reports that this incarnation accepts nothing more."""
+
+    peer_launch: int
+    incarnation: int
+    durable: int
+    reason: str
+
+
+class SavedMessage(NamedTuple):
+    """Reports that EPOCHS is durable."""
+
+    incarnation: int
+    accepted: int
+    current: int
+
+
+class TruncatedMessage(NamedTuple):
+    """Reports that the log durably ends at `zxid`, unless `zxid` is IMPOSSIBLE."""
+
+    incarnation: int
+    zxid: int
+
+
+class InstalledMessage(NamedTuple):
+    """Reports that INSTALL is durable."""
+
+    incarnation: int
+    zxid: int
+    generation: int
+
+
+# Between front-ends.
+
+
+class CountsMessage(NamedTuple):
+    """The number of connections that each address has to the front-end `name`."""
+
+    name: str
+    counts: dict[str, int]
+
+
+class TenantsMessage(NamedTuple):
+    """Each tenant's use of its limits on the front-end `name`."""
+
+    name: str
+    reports: dict[str, tuple[float, bool, int]]
+    """(requests a second, whether some have waited, watches), by tenant."""
+
+
+# To and from the admin process.
+
+
+class CallersMessage(NamedTuple):
+    """Names the senders of transactions, as in zkd/ops/archive/callers.py."""
+
+    launch: int
+    callers: list[tuple[Any, ...]]
+
+
+class TracesMessage(NamedTuple):
+    """Traced requests, as in zkd/telemetry/traces.py."""
+
+    samples: list[tuple[Any, ...]]
+
+
+class KeepMessage(NamedTuple):
+    """Keeps the rows of the log above `zxid`, which are not in the history yet."""
+
+    zxid: int
+
+
+# Between any two processes, and from commands. These two keep their form in all releases.
+
+
+class QueryMessage(NamedTuple):
+    """A question or an order. The REPLY has the same `ident`."""
+
+    ident: int
+    form: dict[str, Any]
+    """The result of `pack` in zkd/base/bus/queries.py."""
+    reply_to: tuple[str, int]
+    """(name, launch)"""
+
+
+class ReplyMessage(NamedTuple):
+    """The answer of the process `name` to a QUERY."""
+
+    ident: int
+    name: str
+    answer: dict[str, Any]
+
+
+Message = tuple[Any, ...]
+"""Any of the messages above."""
+
+KINDS: Final[dict[type, int]] = {
+    JoinMessage: 1,
+    RequestsMessage: 2,
+    TouchMessage: 3,
+    ConnClosedMessage: 4,
+    OpenMessage: 5,
+    TxnsMessage: 6,
+    BeginMessage: 7,
+    AnswersMessage: 8,
+    GrantMessage: 9,
+    CloseConnMessage: 10,
+    RejoinMessage: 11,
+    OpenedMessage: 12,
+    DurableMessage: 13,
+    FailedMessage: 14,
+    QueryMessage: 15,
+    ReplyMessage: 16,
+    CountsMessage: 17,
+    CommittedMessage: 18,
+    EpochsMessage: 19,
+    SavedMessage: 20,
+    TruncateMessage: 21,
+    TruncatedMessage: 22,
+    InstallMessage: 23,
+    InstalledMessage: 24,
+    ConfiguredMessage: 25,
+    CallersMessage: 26,
+    KeepMessage: 27,
+    TracesMessage: 31,
+    TenantsMessage: 40,
+    ConfirmMessage: 50,
+    ConfirmedMessage: 51,
+    TermMessage: 52,
+    ClaimMessage: 53,
+    LearnersNeedMessage: 54,
+    FreshMessage: 55,
+    SpareMessage: 56,
+    RecallMessage: 57,
+    RecalledMessage: 58,
+}
+"""The number that stands for each type of message on the bus."""
+_TYPES: Final = {kind: message_type for message_type, kind in KINDS.items()}
+_new_tuple: Final[Any] = tuple.__new__
+"""Makes a message without the call of its interpreted constructor."""
 _dumps: Final = marshal.dumps
 _loads: Final = marshal.loads
 _VERSION: Final = 2
-"""The later ones look for objects that a message has twice, which takes longer than it saves."""
+"""Later versions of marshal look for repeated objects, which takes longer than it saves."""
 
 
-def encode(message: Any) -> bytes:
-    """A message as it is sent."""
-    return _dumps(message, _VERSION)
+def encode(message: Message) -> bytes:
+    """Return the frame of a message."""
+    return _dumps((KINDS[type(message)],) + message, _VERSION)
 
 
 def decode(frame: bytes | memoryview) -> Any:
-    """The tuple that was encoded."""
-    return _loads(frame)
+    """Return the message in a frame. The receiver dispatches on its type."""
+    items: tuple[Any, ...] = _loads(frame)
+    return _new_tuple(_TYPES[items[0]], items[1:])

@@ -56,18 +56,18 @@ def reach(directory: Path) -> str:
     return f"/proc/self/fd/{known}"
 
 
-def place(runtime_dir: Path, name: str, life: int) -> str:
-    """The path of a process's ZeroMQ inbox in one of its lives."""
-    return f"{reach(runtime_dir)}/{name.replace(' ', '-')}.{life}"
+def place(runtime_dir: Path, name: str, launch: int) -> str:
+    """The path of a process's ZeroMQ inbox in one of its launches."""
+    return f"{reach(runtime_dir)}/{name.replace(' ', '-')}.{launch}"
 
 
-def direct_place(runtime_dir: Path, name: str, life: int) -> str:
+def direct_place(runtime_dir: Path, name: str, launch: int) -> str:
     """The path of its direct inbox."""
-    return place(runtime_dir, name, life) + "d"
+    return place(runtime_dir, name, launch) + "d"
 
 
 def trusted_place(runtime_dir: Path, name: str) -> str:
-    """Where a front-end takes the admin process for a client, in all its lives."""
+    """Where a front-end takes the admin process for a client, in all its launches."""
     return f"{reach(runtime_dir)}/{name.replace(' ', '-')}.trusted"
 
 
@@ -82,12 +82,12 @@ def is_there(path: str) -> bool:
     return os.path.exists(path)  # noqa: PTH110
 
 
-def listen(runtime_dir: Path, name: str, life: int) -> socket.socket:
+def listen(runtime_dir: Path, name: str, launch: int) -> socket.socket:
     """The listener of a process's direct inbox. Bound before the process is there, so that nobody
     connects too early. Raises OSError."""
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:
-        path = direct_place(runtime_dir, name, life)
+        path = direct_place(runtime_dir, name, launch)
         Path(path).unlink(missing_ok=True)
         listener.bind(path)
         listener.listen(64)

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.bus.messages import ReplyMessage
 from zkd.base.bus.queries import Query, pack
 
 if TYPE_CHECKING:
@@ -47,18 +48,17 @@ class Questions:
         self._open[question.ident] = question
         form = pack(query)
         for name in question.missing:
-            self._bus.ask(name, self._bus.lives[name], question.ident, form)
+            self._bus.ask(name, self._bus.launches[name], question.ident, form)
         if not question.missing:
             self.end(question)
         return question
 
-    def take_reply(self, message: tuple[Any, ...]) -> None:
+    def take_reply(self, message: ReplyMessage) -> None:
         """Handle a REPLY."""
-        _, ident, name, answer = message
-        question = self._open.get(ident)
+        question = self._open.get(message.ident)
         if question is not None:
-            question.missing.discard(name)
-            question.answers[name] = answer
+            question.missing.discard(message.name)
+            question.answers[message.name] = message.answer
             if not question.missing:
                 self.end(question)
 

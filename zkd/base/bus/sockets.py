@@ -1,6 +1,6 @@
 """The sockets between the processes of one server.
 
-Each process has one inbox, named after the process and its life, which takes messages from two
+Each process has one inbox, named after the process and its launch, which takes messages from two
 kinds of outbox:
 
 - `QueueOutbox`, a ZeroMQ PUSH socket: statistics, counts, whatever may wait a moment;
@@ -17,7 +17,7 @@ requests that were admitted (credits of the front-ends). Order holds within one 
 a process's two outboxes to the same receiver.
 
 The supervisor binds the listener for streams before it forks the receiver, so that a connect never
-comes too early; a receiver that is gone takes nothing any more, which is no error: its life has
+comes too early; a receiver that is gone takes nothing any more, which is no error: its launch has
 ended and the supervisor says so.
 """
 
@@ -32,7 +32,7 @@ from typing import Any, Final
 
 import zmq
 
-from zkd.base.bus.messages import encode
+from zkd.base.bus.messages import Message, encode
 from zkd.base.bus.places import direct_place, is_there, listen, place
 
 RECONNECT_MS: Final = 5
@@ -82,15 +82,15 @@ class Inbox:
         context: zmq.Context[Any],
         runtime_dir: Path,
         name: str,
-        life: int,
+        launch: int,
         listener: socket.socket | None = None,
     ) -> None:
         self._name = name
-        self._life = life
+        self._launch = launch
         self.socket = context.socket(zmq.PULL)
         self.socket.set(zmq.RCVHWM, 0)
         self.socket.set(zmq.LINGER, 0)
-        self.socket.bind("ipc://" + place(runtime_dir, name, life))
+        self.socket.bind("ipc://" + place(runtime_dir, name, launch))
         self._zmq_fd: int = self.socket.get(zmq.FD)
         self._listener = listener
         self._epoll = select.epoll()
@@ -114,13 +114,13 @@ class Inbox:
     def listen_again(self, runtime_dir: Path) -> None:
         """Listen at the paths in this directory at which there is no socket any more. Connections
         that there are stay. Raises OSError or ZMQError."""
-        path = place(runtime_dir, self._name, self._life)
+        path = place(runtime_dir, self._name, self._launch)
         if not is_there(path):
             self.socket.bind("ipc://" + path)
             self._receive()  # binding may have used up the signal that something has come
         before = self._listener
         if before is not None and not is_there(path + "d"):
-            self._listener = listen(runtime_dir, self._name, self._life)
+            self._listener = listen(runtime_dir, self._name, self._launch)
             self._epoll.register(self._listener.fileno(), select.EPOLLIN)
             while self._accept(before):
                 pass
@@ -272,13 +272,13 @@ class Inbox:
 
 
 class Outbox:
-    """One way to one life of another process. No method blocks."""
+    """One way to one launch of another process. No method blocks."""
 
-    def __init__(self, name: str, life: int) -> None:
+    def __init__(self, name: str, launch: int) -> None:
         self.name = name
-        self.life = life
+        self.launch = launch
 
-    def send(self, message: tuple[Any, ...]) -> None:
+    def send(self, message: Message) -> None:
         """Queue a message."""
         self.send_frame(encode(message))
 
@@ -302,13 +302,15 @@ class Outbox:
 class QueueOutbox(Outbox):
     """A way through ZeroMQ."""
 
-    def __init__(self, context: zmq.Context[Any], runtime_dir: Path, name: str, life: int) -> None:
-        super().__init__(name, life)
+    def __init__(
+        self, context: zmq.Context[Any], runtime_dir: Path, name: str, launch: int
+    ) -> None:
+        super().__init__(name, launch)
         self.socket = context.socket(zmq.PUSH)
         self.socket.set(zmq.SNDHWM, 0)
         self.socket.set(zmq.LINGER, 0)
         self.socket.set(zmq.RECONNECT_IVL, RECONNECT_MS)
-        self.socket.connect("ipc://" + place(runtime_dir, name, life))
+        self.socket.connect("ipc://" + place(runtime_dir, name, launch))
 
     def send_frame(self, frame: bytes) -> None:
         self.socket.send(frame, zmq.DONTWAIT)
@@ -324,11 +326,11 @@ class QueueOutbox(Outbox):
 class StreamOutbox(Outbox):
     """A way through a Unix stream socket, without threads."""
 
-    def __init__(self, inbox: Inbox, runtime_dir: Path, name: str, life: int) -> None:
-        super().__init__(name, life)
+    def __init__(self, inbox: Inbox, runtime_dir: Path, name: str, launch: int) -> None:
+        super().__init__(name, launch)
         self._inbox = inbox
         self._waiting: deque[memoryview] = deque()
-        self._place = direct_place(runtime_dir, name, life)
+        self._place = direct_place(runtime_dir, name, launch)
         self._bell: socket.socket | None = None
         self._may_have_bell = True
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -336,7 +338,7 @@ class StreamOutbox(Outbox):
         self._open = True
         try:
             self.sock.connect(self._place)
-        except OSError:  # this life has ended already
+        except OSError:  # this launch has ended already
             self._open = False
         self.sock.setblocking(False)
 

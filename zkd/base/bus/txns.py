@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from zkd.base.bus.messages import TXNS, encode
+from zkd.base.bus.messages import TxnsMessage, encode
 
 ZXID: Final = 0
-LIFE: Final = 1
+LAUNCH: Final = 1
 """Of the front-end that sent the request, 0 for a request of no client of this server."""
 CONN: Final = 2
 """The number of the client's connection there."""
@@ -50,14 +50,13 @@ def are_large(batch: list[tuple[Any, ...]]) -> bool:
 def for_storage(incarnation: int, seq: int, batch: list[tuple[Any, ...]]) -> bytes:
     """The encoded TXNS for storage. Unless the batch is large, front-ends get the same."""
     if are_large(batch):
-        return encode((TXNS, incarnation, seq, without_data(batch), True))
-    return encode((TXNS, incarnation, seq, batch))
+        return encode(TxnsMessage(incarnation, seq, without_data(batch), data_in_bodies=True))
+    return encode(TxnsMessage(incarnation, seq, batch))
 
 
-def of_message(message: tuple[Any, ...]) -> list[tuple[Any, ...]]:
+def of_message(message: TxnsMessage) -> list[tuple[Any, ...]]:
     """The batch that `for_storage` was given."""
-    batch: list[tuple[Any, ...]] = message[3]
-    return batch if len(message) == 4 else with_data(batch)
+    return with_data(message.txns) if message.data_in_bodies else message.txns
 
 
 def without_bodies(batch: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:

@@ -84,13 +84,15 @@ def ask(
         raise OperatorError(f"the question to the members is too large: {error}") from None
     timeout_s = min(timeout_s, TIMEOUT_S_MAX)
     query = AskMembers(body, timeout_s, None if only is None else sorted(only))
-    lives = {name: life for name, life in living(sockets).items() if name in ("admin", "peer")}
-    if not lives:
+    launches = {
+        name: launch for name, launch in living(sockets).items() if name in ("admin", "peer")
+    }
+    if not launches:
         raise not_running(sockets)
     late = set() if late is None else late
-    lives = {name: life for name, life in lives.items() if name not in late}
-    found = _wait(sockets, lives, query) if lives else {}
-    late.update(lives.keys() - found.keys())
+    launches = {name: launch for name, launch in launches.items() if name not in late}
+    found = _wait(sockets, launches, query) if launches else {}
+    late.update(launches.keys() - found.keys())
     if not found:
         mend = "see the server's log; try again if a process has just restarted"
         raise OperatorError("no response from: admin, peer", str(sockets), mend)
@@ -108,10 +110,10 @@ def checked(replies: Replies, topic: str, arguments: Any) -> Replies:
     return Replies(replies.own_id, answers, dict(sorted(silent.items())))
 
 
-def _wait(sockets: Path, lives: dict[str, int], query: AskMembers) -> dict[str, Reply]:
+def _wait(sockets: Path, launches: dict[str, int], query: AskMembers) -> dict[str, Reply]:
     """The replies of the local processes that respond in time, by their names."""
     try:
-        with asking(sockets, lives, query) as wait:
+        with asking(sockets, launches, query) as wait:
             found = wait(query.timeout_s, {"admin"})
             is_alone = found.get("admin", {}).get("members") == []
             return found if is_alone else wait(query.timeout_s + SLACK_S, {"peer"})

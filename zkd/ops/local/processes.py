@@ -30,18 +30,18 @@ from zkd.ops.archive.callers import Caller
 
 CALLERS_WITHIN_S: Final = 2.0
 _SOCKET = re.compile(r"(frontend-\d+|peer|storage|admin)\.(\d+)")
-_LIVES: Final = itertools.count()
+_LAUNCHES: Final = itertools.count()
 """Each question has an inbox of its own, so that threads can ask at the same time."""
 
 
 def living(runtime_dir: Path) -> dict[str, int]:
-    """The newest life of every process of which there is a socket."""
-    lives: dict[str, int] = {}
+    """The newest launch of every process of which there is a socket."""
+    launches: dict[str, int] = {}
     for file in glob.glob("*", root_dir=runtime_dir):  # noqa: PTH207  see `asking`
         if match := _SOCKET.fullmatch(file):
             name = match[1].replace("-", " ")
-            lives[name] = max(lives.get(name, 0), int(match[2]))
-    return lives
+            launches[name] = max(launches.get(name, 0), int(match[2]))
+    return launches
 
 
 def ask(config: Config, kinds: tuple[str, ...], query: Query) -> dict[str, Reply]:
@@ -71,8 +71,10 @@ def recent_callers(config: Config) -> list[Caller]:
     yet. Nothing of front-ends that are stopped or do not answer."""
     try:
         folder = folder_of_server(config)
-        lives = {name: life for name, life in living(folder).items() if name.startswith("frontend")}
-        answers = _ask(folder, lives, Statistics(["callers"]), CALLERS_WITHIN_S)
+        launches = {
+            name: launch for name, launch in living(folder).items() if name.startswith("frontend")
+        }
+        answers = _ask(folder, launches, Statistics(["callers"]), CALLERS_WITHIN_S)
     except (OperatorError, OSError, ZMQError):
         return []
     return [Caller.of(one) for answer in answers.values() for one in answer.get("callers", ())]
@@ -98,11 +100,13 @@ def not_running(where: Path) -> OperatorError:
 
 def ask_at(folder: Path, kinds: tuple[str, ...], query: Query) -> dict[str, Reply]:
     """Return the answers of `ask` for the server that has its sockets in this directory."""
-    lives = {name: life for name, life in living(folder).items() if name.split(" ")[0] in kinds}
-    if {name.split(" ")[0] for name in lives} != set(kinds):
+    launches = {
+        name: launch for name, launch in living(folder).items() if name.split(" ")[0] in kinds
+    }
+    if {name.split(" ")[0] for name in launches} != set(kinds):
         raise not_running(folder)
-    answers = _ask(folder, lives, query)
-    if missing := sorted(set(lives) - set(answers)):
+    answers = _ask(folder, launches, query)
+    if missing := sorted(set(launches) - set(answers)):
         raise OperatorError(
             f"no response from: {', '.join(missing)}",
             str(folder),
@@ -113,29 +117,29 @@ def ask_at(folder: Path, kinds: tuple[str, ...], query: Query) -> dict[str, Repl
 
 def answers_at(folder: Path, query: Query, within_s: float) -> tuple[dict[str, Reply], list[str]]:
     """The answers of all processes that answer in time, by name, and the names of the others."""
-    lives = living(folder)
-    if not lives:
+    launches = living(folder)
+    if not launches:
         raise not_running(folder)
-    answers = _ask(folder, lives, query, within_s)
-    return answers, sorted({*lives, "peer", "storage", "admin"} - answers.keys())
+    answers = _ask(folder, launches, query, within_s)
+    return answers, sorted({*launches, "peer", "storage", "admin"} - answers.keys())
 
 
 def _ask(
-    folder: Path, lives: dict[str, int], query: Query, within_s: float = 5.0
+    folder: Path, launches: dict[str, int], query: Query, within_s: float = 5.0
 ) -> dict[str, Reply]:
-    with asking(folder, lives, query) as wait:
-        return wait(within_s, lives)
+    with asking(folder, launches, query) as wait:
+        return wait(within_s, launches)
 
 
 @contextmanager
 def asking(
-    folder: Path, lives: dict[str, int], query: Query
+    folder: Path, launches: dict[str, int], query: Query
 ) -> Iterator[Callable[[float, Collection[str]], dict[str, Reply]]]:
     """Send a query to these processes. Yields a function that waits for the named processes, at
     most until so many seconds after the query, and returns all answers so far."""
-    name, life = f"console {os.getpid()}", next(_LIVES) % 1_000_000 + 1
-    bus = Bus(name, life, folder)
-    bus.lives = lives
+    name, launch = f"console {os.getpid()}", next(_LAUNCHES) % 1_000_000 + 1
+    bus = Bus(name, launch, folder)
+    bus.launches = launches
     questions = Questions(bus)
 
     def wait(within_s: float, names: Collection[str]) -> dict[str, Reply]:
@@ -148,12 +152,12 @@ def asking(
     try:
         if os.getuid() == 0:  # the server's user has to be able to answer
             owner = folder.stat()
-            os.chown(place(folder, name, life), owner.st_uid, owner.st_gid)
-        question = questions.ask(query, lives, lambda _: None)
+            os.chown(place(folder, name, launch), owner.st_uid, owner.st_gid)
+        question = questions.ask(query, launches, lambda _: None)
         began = time.monotonic()
         yield wait
     finally:
         bus.close(linger_ms=0)
         with suppress(FileNotFoundError):
             # pathlib would intern each new name, and Python 3.12 never frees an interned string.
-            os.unlink(place(folder, name, life))  # noqa: PTH108
+            os.unlink(place(folder, name, launch))  # noqa: PTH108

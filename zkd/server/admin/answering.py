@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 from threading import BoundedSemaphore
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
+from zkd.base.bus.messages import QueryMessage
 from zkd.base.bus.queries import AskMembers
 from zkd.base.errors import OperatorError
 from zkd.base.jute import member_questions as wire
@@ -33,7 +34,7 @@ class Answering:
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="answers")
         self._room = BoundedSemaphore(QUESTIONS_MAX)
 
-    def take(self, message: tuple[Any, ...], query: AskMembers) -> None:
+    def take(self, message: QueryMessage, query: AskMembers) -> None:
         """Handle the QUERY of a question, in the main thread."""
         is_meant = query.only is None or (self._state.config.my_id or 0) in query.only
         if query.body == wire.PING or not is_meant:
@@ -44,7 +45,7 @@ class Answering:
             text = f"it is busy with {QUESTIONS_MAX} other questions, which is the limit"
             self._reply(message, wire.pack_silence("refused", text))
 
-    def _work(self, message: tuple[Any, ...], question: bytes) -> None:
+    def _work(self, message: QueryMessage, question: bytes) -> None:
         try:
             body = self._answer(question)
         except (OperatorError, ApiError, TimeoutError, Malformed) as error:
@@ -66,7 +67,7 @@ class Answering:
         except ValueError as error:
             return wire.pack_silence("error", f"its answer is too large: {error}")
 
-    def _reply(self, message: tuple[Any, ...], body: bytes) -> None:
+    def _reply(self, message: QueryMessage, body: bytes) -> None:
         config = self._state.config
         own_id = config.my_id or 0
         members = sorted(config.membership.servers.keys() - {own_id}) if config.distributed else []

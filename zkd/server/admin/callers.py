@@ -32,7 +32,7 @@ from zkd.storage.txnlog.log import LogReader
 CALLERS_MAX: Final = 500_000
 """The oldest callers are forgotten beyond this number, which is reached only while no segment can
 be written."""
-NO_LIFE: Final = 0
+NO_LAUNCH: Final = 0
 """Stands for the front-end of a caller that was read from the journal, or that another member has
 reported."""
 SPARE_LINES: Final = 10_000
@@ -49,7 +49,7 @@ class CallerJournal:
         self._store = store
         self._lock = threading.Lock()
         self._callers: dict[tuple[int, int], tuple[Caller, int]] = {}
-        """By session and first zxid: each with the life of the front-end that has reported it."""
+        """By session and first zxid: each with the launch of the front-end that has reported it."""
         self._meanwhile: list[tuple[Caller, int]] | None = None
         """While the file is being replaced: the callers that were added since."""
         self.reached: Mapping[int, int] = {}
@@ -62,19 +62,19 @@ class CallerJournal:
             self._bytes = self._size()
             self.reached = read_reached(store.path)
             for caller in read_journal(store.path):
-                self._callers[caller[:2]] = caller, NO_LIFE
+                self._callers[caller[:2]] = caller, NO_LAUNCH
                 self._lines += 1
 
-    def add(self, life: int, callers: Iterable[Caller]) -> None:
+    def add(self, launch: int, callers: Iterable[Caller]) -> None:
         """Take what a front-end reports. It replaces what is known of the same callers."""
         with self._lock:
-            self._add([(caller, life) for caller in callers])
+            self._add([(caller, launch) for caller in callers])
 
     def learn(self, callers: Iterable[Caller], reached: Mapping[int, int]) -> None:
         """Take what other members report. It never shortens a caller."""
         with self._lock:
             longer = [
-                (caller, NO_LIFE)
+                (caller, NO_LAUNCH)
                 for caller in callers
                 if (known := self._callers.get(caller[:2])) is None or known[0].last < caller.last
             ]
@@ -89,8 +89,8 @@ class CallerJournal:
         return Callers(caller for caller, _ in known if caller.last > after)
 
     def _add(self, callers: list[tuple[Caller, int]], ending: bytes = b"") -> None:
-        for caller, life in callers:
-            self._callers[caller[:2]] = caller, life
+        for caller, launch in callers:
+            self._callers[caller[:2]] = caller, launch
         if len(self._callers) > CALLERS_MAX:
             self._callers = dict(list(self._callers.items())[-CALLERS_MAX // 2 :])
         if (meanwhile := self._meanwhile) is not None:
@@ -115,14 +115,14 @@ class CallerJournal:
             with suppress(OSError):  # as in `_append`
                 make_durable(self._store.path / JOURNAL)
 
-    def end_orphans(self, lives: Iterable[int], zxid: int) -> None:
-        """End at `zxid` the callers of all front-ends but those with these lives."""
-        living = set(lives)
+    def end_orphans(self, launches: Iterable[int], zxid: int) -> None:
+        """End at `zxid` the callers of all front-ends but those with these launches."""
+        living = set(launches)
         with self._lock:
             orphans = [
-                (caller._replace(last=max(zxid, caller.first)), life)
-                for caller, life in self._callers.values()
-                if caller.last == OPEN and life not in living
+                (caller._replace(last=max(zxid, caller.first)), launch)
+                for caller, launch in self._callers.values()
+                if caller.last == OPEN and launch not in living
             ]
             if orphans:
                 self._add(orphans)

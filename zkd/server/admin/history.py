@@ -60,7 +60,7 @@ GAP_MEND: Final = (
 
 class Recorder:
     """Records while `history.retain` is not 0. `run` is the thread; the attributes `committed`,
-    `lives` and `callers` are for the main thread to feed, `needed_above` for it to pass on."""
+    `launches` and `callers` are for the main thread to feed, `needed_above` for it to pass on."""
 
     def __init__(self, config: Config, log: Log, metrics: Metrics) -> None:
         self._config = config
@@ -74,8 +74,8 @@ class Recorder:
         """Held while segments are written or removed."""
         self.committed = -1
         """What storage has said last; -1 before that."""
-        self.lives: Iterable[int] = ()
-        """The present lives of the server's processes."""
+        self.launches: Iterable[int] = ()
+        """The present launches of the server's processes."""
         self.needed_above: int | None = None
         """The log has to keep the rows above this zxid. None until the history has been read:
         storage keeps its previous value."""
@@ -89,7 +89,7 @@ class Recorder:
         self._ending = threading.Event()
         self._log_identity: tuple[bytes, int, int] | None = None
         """Id, generation and losses of the log when the last work was done."""
-        self._lives_seen: Iterable[int] | None = None
+        self._launches_seen: Iterable[int] | None = None
         self._recorded = 0
         self._allowance = sys.maxsize
         """The bytes that may be written before the next upkeep."""
@@ -144,7 +144,7 @@ class Recorder:
         now = time.monotonic()
         if settled > self._recorded:
             self._segment_at = min(self._segment_at, now + min(SEGMENT_S, self._period_s()))
-        if self._log_identity is None or self._lives_seen is not self.lives:
+        if self._log_identity is None or self._launches_seen is not self.launches:
             return True
         if now >= min(self._segment_at, self._upkeep_at):
             return True
@@ -164,15 +164,15 @@ class Recorder:
 
     def _work(self, settled: int) -> None:
         """Record what is due. At intervals take a snapshot if needed, and remove old files."""
-        config, lives = self._config, self.lives
+        config, launches = self._config, self.launches
         with suppress(OperatorError, OSError):  # on a full disk the upkeep makes room
             self.callers.repair()
         self._store_omitted_paths()
         place = config.data_dir, config.data_log_dir
         with closing(ServerTimeline(*place, settled, config.history_omit)) as timeline:
-            if lives is not self._lives_seen:
-                self.callers.end_orphans(lives, timeline.log.last())
-            self._lives_seen = lives
+            if launches is not self._launches_seen:
+                self.callers.end_orphans(launches, timeline.log.last())
+            self._launches_seen = launches
             meta = timeline.meta
             if self._log_identity != (meta.id, meta.generation, meta.losses):
                 self._upkeep_at = 0.0

@@ -61,9 +61,10 @@ class AdminMetrics:
         self.stalls = Stalls(self.registry, config, log)
         self.memory = MemoryWatch(log, os.getppid())
 
-    def count_starts(self, lives: dict[str, int]) -> None:
-        """Count the processes that have started anew. The supervisor's pid stands for its life."""
-        self._starts.count({**lives, "supervisor": os.getppid()})
+    def count_starts(self, launches: dict[str, int]) -> None:
+        """Count the processes that have started anew. The supervisor's pid stands for its
+        launch."""
+        self._starts.count({**launches, "supervisor": os.getppid()})
 
     def count(self, name: str) -> None:
         """Add one to the counter of this name."""
@@ -80,26 +81,28 @@ class AdminMetrics:
 
 
 class Starts:
-    """How often each process has begun a life, over all starts of the server. A restart that
+    """How often each process was launched, over all starts of the server. A restart that
     nobody saw (the admin process was down itself, twice) is not counted."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self.counts: dict[str, int] = {}
-        self._lives: dict[str, int] = {}
+        self._launches: dict[str, int] = {}
         with contextlib.suppress(OSError, ValueError, TypeError, AttributeError):
-            for name, (count, life) in json.loads(path.read_text()).items():
-                self.counts[str(name)], self._lives[str(name)] = int(count), int(life)
+            for name, (count, launch) in json.loads(path.read_text()).items():
+                self.counts[str(name)], self._launches[str(name)] = int(count), int(launch)
 
-    def count(self, lives: dict[str, int]) -> None:
-        """Count the lives that are new, and keep the sum; a full disk only costs its memory."""
-        new = {name: life for name, life in lives.items() if life != self._lives.get(name)}
+    def count(self, launches: dict[str, int]) -> None:
+        """Count the launches that are new, and keep the sum; a full disk only costs its memory."""
+        new = {
+            name: launch for name, launch in launches.items() if launch != self._launches.get(name)
+        }
         if not new:
             return
-        self._lives.update(new)
+        self._launches.update(new)
         for name in new:
             self.counts[name] = self.counts.get(name, 0) + 1
-        text = json.dumps({name: [n, self._lives[name]] for name, n in self.counts.items()})
+        text = json.dumps({name: [n, self._launches[name]] for name, n in self.counts.items()})
         with contextlib.suppress(OSError):
             replace_bytes(self._path, f"{text}\n".encode(), sync="nothing")
 

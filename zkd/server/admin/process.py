@@ -22,7 +22,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 import zmq
 
-from zkd.base.bus.messages import CALLERS, DURABLE, JOIN, KEEP, QUERY, REPLY, TRACES, decode
+from zkd.base.bus.messages import (
+    CallersMessage,
+    DurableMessage,
+    JoinMessage,
+    KeepMessage,
+    QueryMessage,
+    ReplyMessage,
+    TracesMessage,
+    decode,
+)
 from zkd.base.bus.queries import AskMembers, Query, Reply, Statistics, unpack
 from zkd.ops.archive.callers import Caller
 from zkd.plugins import loader
@@ -88,7 +97,7 @@ class Admin:
         self._history = ""
         """The name of the history whose log the observers read."""
         self._is_known = False
-        """Whether storage has had the same log since it began its life."""
+        """Whether storage has had the same log since it was launched."""
         self.metrics = AdminMetrics(
             child.name,
             self.config,
@@ -133,11 +142,11 @@ class Admin:
             child.plugins.imports,
         )
         self._kept: int | None = None
-        """What this life of storage was last asked to keep for the history."""
+        """What this launch of storage was last asked to keep for the history."""
         self.site: Site | None = None
         self.web: WebServer | None = None
         self._loaded: SimpleQueue[loader.PluginSet | BaseException] = SimpleQueue()
-        child.on_lives = self._lives
+        child.on_launches = self._launches
 
     # -- the loop ------------------------------------------------------------------------------
 
@@ -154,7 +163,7 @@ class Admin:
         threading.Thread(target=self.recorder.run, name="history", daemon=True).start()
         if self.config.distributed:
             threading.Thread(target=self._authors.run, name="authors", daemon=True).start()
-        self._join(child.lives)
+        self._join(child.launches)
         threading.Thread(target=self._load, name="plugins", daemon=True).start()
         collected = time.monotonic()
         while not child.stopping:
@@ -212,47 +221,47 @@ class Admin:
                 message = decode(self.inbox.socket.recv(zmq.DONTWAIT))
             except zmq.Again:
                 return
-            if message[0] == DURABLE:
-                self._heard(message[3])
-            elif message[0] == CALLERS:
-                self.recorder.callers.add(message[1], map(Caller._make, message[2]))
-            elif message[0] == TRACES:
-                self.traces.take(message[1])
-            elif message[0] == REPLY:
+            if isinstance(message, DurableMessage):
+                self._heard(message.durable)
+            elif isinstance(message, CallersMessage):
+                self.recorder.callers.add(message.launch, map(Caller._make, message.callers))
+            elif isinstance(message, TracesMessage):
+                self.traces.take(message.samples)
+            elif isinstance(message, ReplyMessage):
                 self.questions.take_reply(message)
-            elif message[0] == QUERY:
+            elif isinstance(message, QueryMessage):
                 self._on_query(message)
 
-    def _on_query(self, message: tuple[Any, ...]) -> None:
-        query = unpack(message[2])
+    def _on_query(self, message: QueryMessage) -> None:
+        query = unpack(message.form)
         if isinstance(query, AskMembers):
             self._answering.take(message, query)
         else:
             self.bus.reply(message, self._reply(query))
 
-    def _lives(self, lives: dict[str, int]) -> None:
-        """Some process has begun another life."""
-        self.metrics.count_starts(lives)
-        self._join(lives)
+    def _launches(self, launches: dict[str, int]) -> None:
+        """Some process was launched again."""
+        self.metrics.count_starts(launches)
+        self._join(launches)
 
     def _ask_to_keep(self) -> None:
         """Inform storage which rows of the log the history still needs, if that has changed."""
         needed = self.recorder.needed_above
         if self.storage is not None and needed is not None and needed != self._kept:
             self._kept = needed
-            self.storage.send((KEEP, needed))
+            self.storage.send(KeepMessage(needed))
 
-    def _join(self, lives: dict[str, int]) -> None:
-        """Have the present life of storage report what is committed."""
-        self.recorder.lives = tuple(lives.values())
-        life = lives.get("storage", 0)
-        if not life:
+    def _join(self, launches: dict[str, int]) -> None:
+        """Have the present launch of storage report what is committed."""
+        self.recorder.launches = tuple(launches.values())
+        launch = launches.get("storage", 0)
+        if not launch:
             return
-        if self.storage is None or self.storage.life < life:
+        if self.storage is None or self.storage.launch < launch:
             if self.storage is not None:
                 self.storage.close()
-            self.storage = self.bus.connect_queue("storage", life)
-            self.storage.send((JOIN, self.child.name, self.child.life, []))
+            self.storage = self.bus.connect_queue("storage", launch)
+            self.storage.send(JoinMessage(self.child.name, self.child.launch, []))
             self._is_known, self._kept = False, None
 
     def _stop(self) -> None:
@@ -376,6 +385,6 @@ class Admin:
 
 
 def main(child: Child) -> None:
-    """The life of the admin process."""
+    """Run the admin process."""
     os.nice(NICENESS)
     Admin(child).run()

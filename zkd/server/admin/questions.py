@@ -78,7 +78,7 @@ class ThreadQuestions:
         self, query: Query, names: Sequence[str], then: Callable[[Question], None]
     ) -> None:
         """Ask only these processes. `then` gets what they have answered in time."""
-        self._questions.ask(query, [name for name in names if name in self._bus.lives], then)
+        self._questions.ask(query, [name for name in names if name in self._bus.launches], then)
 
     def timeout_s(self, most: float) -> float:
         """How long the main loop may sleep."""
@@ -92,7 +92,7 @@ class ThreadQuestions:
             shared = isinstance(asked.query, Statistics)  # an order is carried out for each thread
             key = repr((pack(asked.query), asked.only) if shared else id(asked))
             alike.setdefault(key, []).append(asked)
-        others = [name for name in self._bus.lives if name != self._bus.name]
+        others = [name for name in self._bus.launches if name != self._bus.name]
         for group in alike.values():
             names = [name for name in others if group[0].only is None or name in group[0].only]
             self._questions.ask(group[0].query, names, partial(self._hand_over, group))

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from zkd.base.bus.messages import COUNTS, TENANTS
+from zkd.base.bus.messages import CountsMessage, TenantsMessage
 from zkd.base.bus.sockets import Outbox
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import Client
@@ -83,14 +83,14 @@ class OtherFrontEnds:
 
     # -- limits per address --------------------------------------------------------------------
 
-    def meet(self, name: str, life: int) -> None:
-        """Connect to the present life of one of them."""
+    def meet(self, name: str, launch: int) -> None:
+        """Connect to the present launch of one of them."""
         outbox = self._outboxes.get(name)
-        if not life or (outbox is not None and outbox.life >= life):
+        if not launch or (outbox is not None and outbox.launch >= launch):
             return
         if outbox is not None:
             outbox.close()
-        self._outboxes[name] = self._bus.connect_queue(name, life)
+        self._outboxes[name] = self._bus.connect_queue(name, launch)
         self._admission.others(name, {})
         self._is_new = True
 
@@ -104,12 +104,12 @@ class OtherFrontEnds:
         if counts is not None:
             self._is_new = False
             for outbox in self._outboxes.values():
-                outbox.send((COUNTS, self._bus.name, counts))
+                outbox.send(CountsMessage(self._bus.name, counts))
 
     def send_tenants(self, reports: dict[str, Report]) -> None:
         """Send them what each tenant uses here."""
         for outbox in self._outboxes.values():
-            outbox.send((TENANTS, self._bus.name, reports))
+            outbox.send(TenantsMessage(self._bus.name, reports))
 
 
 def _resume(client: Client) -> None:

@@ -19,41 +19,41 @@ import uvloop
 
 from zkd.base import failpoints
 from zkd.base.bus.messages import (
-    ANSWERS,
     ATTACHED,
-    BEGIN,
     CLAIMED,
-    CLOSE_CONN,
-    COMMITTED,
-    CONFIGURED,
-    CONFIRMED,
-    CONN_CLOSED,
-    COUNTS,
     DENIED,
-    DURABLE,
-    FRESH,
-    GRANT,
     HOLD,
-    JOIN,
     MOVED,
     NO_GRANT,
-    QUERY,
-    RECALLED,
     REFUSED,
-    REJOIN,
-    REPLY,
     SESSION_CLOSED,
     SYNCED,
-    TENANTS,
-    TERM,
     THROTTLED,
-    TXNS,
     UNREADABLE,
+    AnswersMessage,
+    BeginMessage,
+    CloseConnMessage,
+    CommittedMessage,
+    ConfiguredMessage,
+    ConfirmedMessage,
+    ConnClosedMessage,
+    CountsMessage,
+    DurableMessage,
+    FreshMessage,
+    GrantMessage,
+    JoinMessage,
+    QueryMessage,
+    RecalledMessage,
+    RejoinMessage,
+    ReplyMessage,
+    TenantsMessage,
+    TermMessage,
+    TxnsMessage,
     decode,
 )
 from zkd.base.bus.questions import Questions
 from zkd.base.bus.sockets import Outbox
-from zkd.base.bus.txns import BODY, CONN, EFFECTS, LIFE, ZXID
+from zkd.base.bus.txns import BODY, CONN, EFFECTS, LAUNCH, ZXID
 from zkd.base.defects import DEFECTS
 from zkd.base.jute.protocol import Err
 from zkd.base.system.cgroup import ControlGroup
@@ -90,7 +90,7 @@ from zkd.server.frontend.shared import Shared
 from zkd.server.frontend.writing.from_peer import NO_LIMIT, FromPeer
 from zkd.server.frontend.writing.grant import Grant
 from zkd.server.frontend.writing.renewals import Renewals
-from zkd.server.frontend.writing.resumption import Resumption, Term
+from zkd.server.frontend.writing.resumption import Resumption
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.storage.txnlog.log import count_between
 from zkd.telemetry import logs
@@ -130,7 +130,7 @@ class FrontEnd:
         plugins = child.plugins.load("frontend")
         auth = AuthRegistry(plugins, config.raw)
         self.child = child
-        self.life = child.life
+        self.launch = child.launch
         self.config = config
         self.loop = loop
         self.log = log
@@ -150,7 +150,7 @@ class FrontEnd:
         child.plugins.metrics.register(metrics.registry.read_set)
         self.commit_metrics = CommitMetrics(metrics.registry, sampling=config.metrics_sampling)
         self.audit = audit.begin(child, log, metrics.registry, auth, plugins)
-        self.callers = CallerReports(config, child.life, loop, auth)
+        self.callers = CallerReports(config, child.launch, loop, auth)
         self._writers: dict[bytes, Client] = self.callers.writers
         self.replica = replica = Replica(
             config,
@@ -161,11 +161,17 @@ class FrontEnd:
             damaged=metrics.damaged,
         )
         self.to_peer = to_peer = ToPeer(
-            config, child.life, loop, grant, replica, metrics, keep_requests=self.audit is not None
+            config,
+            child.launch,
+            loop,
+            grant,
+            replica,
+            metrics,
+            keep_requests=self.audit is not None,
         )
         self.from_peer = from_peer = FromPeer(
             child.name,
-            child.life,
+            child.launch,
             log,
             clients,
             grant,
@@ -176,11 +182,11 @@ class FrontEnd:
             lost=self._on_lost,
         )
         self.renewals = Renewals(
-            child.life, loop, log, clients, grant, replica, to_peer, metrics, self._spare
+            child.launch, loop, log, clients, grant, replica, to_peer, metrics, self._spare
         )
         self.resumption = Resumption(
             config,
-            child.life,
+            child.launch,
             loop,
             log,
             clients,
@@ -191,7 +197,7 @@ class FrontEnd:
             metrics,
         )
         self.newcomers = Newcomers(
-            child.life,
+            child.launch,
             clients,
             replica,
             to_peer,
@@ -266,7 +272,7 @@ class FrontEnd:
         """`_unpin` will be called."""
         self._applies_more = False
         """`_apply_more` will be called."""
-        self._term: Term | None = None
+        self._term: TermMessage | None = None
         """The role of the next BEGIN."""
         self._handling = False
         """Within the handler of a message."""
@@ -278,26 +284,26 @@ class FrontEnd:
         self._collect_at = monotonic() + COLLECT_EVERY_S
         self._tick_s = max(0.05, min(0.25, config.tick_time / 8000))
         self._tick_due = monotonic()
-        self.handlers: dict[int, Callable[[tuple[Any, ...]], None]] = {
-            TXNS: from_peer.take_txns,
-            COMMITTED: from_peer.take_committed,
-            DURABLE: self._on_durable,
-            ANSWERS: from_peer.take_answers,
-            TERM: self._on_term,
-            BEGIN: self._on_begin,
-            CONFIGURED: lambda message: replica.configured(*message[1:]),
-            COUNTS: lambda message: self.admission.others(message[1], message[2]),
-            TENANTS: lambda message: self.tenants.reported(message[1], message[2]),
-            GRANT: self._on_grant,
-            CONFIRMED: self.renewals.confirmed,
-            FRESH: self._on_fresh,
-            RECALLED: self.newcomers.recalled,
-            CLOSE_CONN: self._on_close_conn,
-            REJOIN: lambda message: from_peer.join_again(),
-            QUERY: self._on_query,
-            REPLY: self.questions.take_reply,
+        self.handlers: dict[type, Callable[[Any], None]] = {
+            TxnsMessage: from_peer.take_txns,
+            CommittedMessage: from_peer.take_committed,
+            DurableMessage: self._on_durable,
+            AnswersMessage: from_peer.take_answers,
+            TermMessage: self._on_term,
+            BeginMessage: self._on_begin,
+            ConfiguredMessage: self._on_configured,
+            CountsMessage: self._on_counts,
+            TenantsMessage: self._on_tenants,
+            GrantMessage: self._on_grant,
+            ConfirmedMessage: self.renewals.confirmed,
+            FreshMessage: self._on_fresh,
+            RecalledMessage: self.newcomers.recalled,
+            CloseConnMessage: self._on_close_conn,
+            RejoinMessage: lambda message: from_peer.join_again(),
+            QueryMessage: self._on_query,
+            ReplyMessage: self.questions.take_reply,
         }
-        child.on_lives = self._on_lives
+        child.on_launches = self._on_launches
         child.on_reload = self._configure
 
     def _configure(self) -> None:
@@ -386,9 +392,9 @@ class FrontEnd:
     def _apply(self, txn: tuple[Any, ...]) -> None:
         """One committed transaction: install it, answer its client."""
         effects: list[tuple[Any, ...]] = txn[EFFECTS]
-        life: int = txn[LIFE]
+        launch: int = txn[LAUNCH]
         conn = None
-        if life == self.life:
+        if launch == self.launch:
             to_peer = self.to_peer
             if to_peer.in_flight > 0:
                 to_peer.in_flight -= 1
@@ -411,7 +417,7 @@ class FrontEnd:
             except DEFECTS as defect:  # the transaction is applied: only its reply is lost
                 conn.fail(defect)
             self.clients.unflushed.add(conn)
-        elif life == self.life:
+        elif launch == self.launch:
             self.metrics.stale_replies.value += 1
             self.callers.wrote_later(txn)
             if self.audit is not None:
@@ -491,7 +497,7 @@ class FrontEnd:
         while frame:
             message = decode(frame)
             self._handling = True
-            handlers[message[0]](message)
+            handlers[type(message)](message)
             self._handling = False
             left -= 1
             if not left:
@@ -507,10 +513,10 @@ class FrontEnd:
         if not self._handling and not self.resumption.kept:
             self.take_messages()
 
-    def _on_term(self, message: tuple[Any, ...]) -> None:
-        self._term = Term(message)
+    def _on_term(self, message: TermMessage) -> None:
+        self._term = message
 
-    def _on_begin(self, message: tuple[Any, ...]) -> None:
+    def _on_begin(self, message: BeginMessage) -> None:
         term, self._term = self._term, None
         if not self.from_peer.is_present(message):
             return
@@ -535,16 +541,15 @@ class FrontEnd:
             if self.audit is not None:
                 self.audit.started()
 
-    def _on_durable(self, message: tuple[Any, ...]) -> None:
+    def _on_durable(self, message: DurableMessage) -> None:
         if self.from_peer.take_durable(message):
             self._read_newest_tree()
 
-    def _on_grant(self, message: tuple[Any, ...]) -> None:
-        _, incarnation, deadline, writes = message
+    def _on_grant(self, message: GrantMessage) -> None:
         waits = self.resumption.waits
-        if deadline == NO_GRANT:
-            if waits or incarnation == self.from_peer.incarnation:
-                self._on_role_over(keep=writes == HOLD)
+        if message.deadline == NO_GRANT:
+            if waits or message.incarnation == self.from_peer.incarnation:
+                self._on_role_over(keep=message.writes == HOLD)
         elif not waits:
             self.from_peer.take_grant(message)
             self._note_grant()
@@ -555,8 +560,8 @@ class FrontEnd:
         """A grant ends when the data are too old, also while the observer has a role."""
         self.grant.deadline = min(self.grant.deadline, self.resumption.stale_at())
 
-    def _on_fresh(self, message: tuple[Any, ...]) -> None:
-        self.grant.fresh = message[1]
+    def _on_fresh(self, message: FreshMessage) -> None:
+        self.grant.fresh = message.at
 
     def _on_role_over(self, *, keep: bool) -> None:
         """This server neither leads nor follows now. `keep`: its clients may wait until it does."""
@@ -583,47 +588,55 @@ class FrontEnd:
             if client.state != states.WORD:
                 client.close("the server is not serving")
 
-    def _on_close_conn(self, message: tuple[Any, ...]) -> None:
-        _, number, reason = message
-        client = self.clients.connections.get(number)
+    def _on_close_conn(self, message: CloseConnMessage) -> None:
+        client = self.clients.connections.get(message.conn)
         if client is not None:
-            client.close(reason)
+            client.close(message.reason)
         if self.to_peer.peer is not None:
-            self.to_peer.peer.send((CONN_CLOSED, self.child.life, number))
+            self.to_peer.peer.send(ConnClosedMessage(self.child.launch, message.conn))
 
-    def _on_query(self, message: tuple[Any, ...]) -> None:
+    def _on_configured(self, message: ConfiguredMessage) -> None:
+        self.replica.configured(message.text, message.version, message.time_ms)
+
+    def _on_counts(self, message: CountsMessage) -> None:
+        self.admission.others(message.name, message.counts)
+
+    def _on_tenants(self, message: TenantsMessage) -> None:
+        self.tenants.reported(message.name, message.reports)
+
+    def _on_query(self, message: QueryMessage) -> None:
         self.bus.answer(message, lambda query: answering.reply(self.shared, query))
 
-    def _on_lives(self, lives: dict[str, int]) -> None:
-        """Connect to the present lives of the others."""
-        self.storage, new = self._newer(self.storage, "storage", lives)
+    def _on_launches(self, launches: dict[str, int]) -> None:
+        """Connect to the present launches of the others."""
+        self.storage, new = self._newer(self.storage, "storage", launches)
         if new and self.storage is not None:
-            self.storage.send((JOIN, self.child.name, self.child.life, []))
-        self.to_peer.peer, new = self._newer(self.to_peer.peer, "peer", lives)
+            self.storage.send(JoinMessage(self.child.name, self.child.launch, []))
+        self.to_peer.peer, new = self._newer(self.to_peer.peer, "peer", launches)
         if new and self.to_peer.peer is not None:
             if self.config.distributed and self._has_begun:
                 self.take_messages()  # what the last peer has committed
                 self._on_role_over(keep=True)
             self.from_peer.join(self.to_peer.peer)
         admin = self.callers.admin
-        if lives.get("admin", 0) > (0 if admin is None else admin.life):
+        if launches.get("admin", 0) > (0 if admin is None else admin.launch):
             if admin is not None:
                 admin.close()
-            self.callers.connect(self.bus.connect_queue("admin", lives["admin"]))
-        for name in lives:
+            self.callers.connect(self.bus.connect_queue("admin", launches["admin"]))
+        for name in launches:
             if name.startswith("frontend") and name != self.child.name:
-                self.other_frontends.meet(name, lives[name])
+                self.other_frontends.meet(name, launches[name])
 
     def _newer(
-        self, outbox: Outbox | None, name: str, lives: dict[str, int]
+        self, outbox: Outbox | None, name: str, launches: dict[str, int]
     ) -> tuple[Outbox | None, bool]:
-        """The way to the present life of a process, and whether it is another than before."""
-        life = lives.get(name, 0)
-        if not life or (outbox is not None and outbox.life >= life):
+        """The way to the present launch of a process, and whether it is another than before."""
+        launch = launches.get(name, 0)
+        if not launch or (outbox is not None and outbox.launch >= launch):
             return outbox, False
         if outbox is not None:
             outbox.close()
-        return self.bus.connect(name, life), True
+        return self.bus.connect(name, launch), True
 
     # -- time ----------------------------------------------------------------------------------
 
@@ -725,7 +738,7 @@ class FrontEnd:
 
 
 def main(child: Child) -> None:
-    """The life of a front-end process."""
+    """Run a front-end process."""
     look_up_names()
     loop = uvloop.new_event_loop()
     asyncio.set_event_loop(loop)

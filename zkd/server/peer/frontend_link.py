@@ -13,10 +13,10 @@ if TYPE_CHECKING:
 
 @dataclass
 class FrontEndLink:
-    """One life of a front-end, and the way to it."""
+    """One launch of a front-end, and the way to it."""
 
     name: str
-    life: int
+    launch: int
     outbox: Outbox
     conns: dict[int, Conn] = field(default_factory=dict)
     """Its clients' connections, by number."""

@@ -6,7 +6,18 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.base.bus.messages import ACCEPT, ANSWERS, ATTACHED, BEGIN, GRANT, REFUSED, REJOIN, encode
+from zkd.base.bus.messages import (
+    ACCEPT,
+    ATTACHED,
+    REFUSED,
+    AnswersMessage,
+    BeginMessage,
+    ConnClosedMessage,
+    GrantMessage,
+    RejoinMessage,
+    TouchMessage,
+    encode,
+)
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 
 if TYPE_CHECKING:
@@ -33,62 +44,60 @@ class FrontEnds:
         self._sessions = sessions
         self._seen_zxid = seen_zxid
         self.links: dict[int, FrontEndLink] = {}
-        """By life."""
+        """By launch."""
         self.writes = ACCEPT
         """What front-ends may do with writes, by the last grant."""
         self.grace_s = max(config.min_session_timeout, config.tick_time) / 2000
         """How long a standalone server lets its front-ends serve after a grant."""
         self.grant_every_s = min(config.tick_time / 2000, self.grace_s / 4)
 
-    # -- lives ---------------------------------------------------------------------------------
+    # -- launches ---------------------------------------------------------------------------------
 
-    def join(self, name: str, life: int) -> FrontEndLink | None:
-        """A front-end reports; None if its next life already has."""
+    def join(self, name: str, launch: int) -> FrontEndLink | None:
+        """A front-end reports; None if its next launch already has."""
         for link in list(self.links.values()):
-            if link.name == name and link.life != life:
-                if link.life > life:
+            if link.name == name and link.launch != launch:
+                if link.launch > launch:
                     return None
                 self._forget(link)
-        joined = self.links.get(life)
+        joined = self.links.get(launch)
         if joined is None:
-            joined = FrontEndLink(name, life, self._bus.connect(name, life))
-            self.links[life] = joined
+            joined = FrontEndLink(name, launch, self._bus.connect(name, launch))
+            self.links[launch] = joined
         joined.heard_ms = monotonic() * 1000
         return joined
 
-    def forget_ended(self, lives: dict[str, int]) -> None:
-        """Forget those whose life has ended. `lives`: the present ones, by name."""
+    def forget_ended(self, launches: dict[str, int]) -> None:
+        """Forget those whose launch has ended. `launches`: the present ones, by name."""
         for link in list(self.links.values()):
-            if lives.get(link.name, 0) > link.life:
+            if launches.get(link.name, 0) > link.launch:
                 self._forget(link)
 
     def _forget(self, link: FrontEndLink) -> None:
         """The sessions of its clients live on, with their full time."""
-        del self.links[link.life]
+        del self.links[link.launch]
         link.outbox.close()
         self._sessions.frontend_died(link, monotonic())
         for link_, conn, answer in self._sessions.waited_for(link):
             self.attach(link_, conn, answer)
 
-    def ask_to_join(self, life: int) -> None:
+    def ask_to_join(self, launch: int) -> None:
         """A front-end has sent a request and is not known: it has to report first."""
-        for name, present in self._bus.lives.items():
-            if present == life:
-                self._bus.send(name, life, (REJOIN, self._storage.incarnation))
+        for name, present in self._bus.launches.items():
+            if present == launch:
+                self._bus.send(name, launch, RejoinMessage(self._storage.incarnation))
 
     # -- what they report ----------------------------------------------------------------------
 
-    def on_touch(self, message: tuple[Any, ...]) -> None:
+    def on_touch(self, message: TouchMessage) -> None:
         """Which sessions one has heard of."""
-        _, life, sent_ms, touches = message
-        link = self.links.get(life)
+        link = self.links.get(message.launch)
         if link is not None:
-            self._sessions.touched(link, sent_ms, touches)
+            self._sessions.touched(link, message.sent_ms, message.touches)
 
-    def on_conn_closed(self, message: tuple[Any, ...]) -> None:
+    def on_conn_closed(self, message: ConnClosedMessage) -> None:
         """A connection that this process wanted to be closed is."""
-        _, life, number = message
-        self._admit_after(life, number)
+        self._admit_after(message.launch, message.conn)
 
     def identify(self, link: FrontEndLink, number: int, identities: Any) -> None:
         """A client has authenticated itself."""
@@ -100,7 +109,7 @@ class FrontEnds:
         conn = link.conns.pop(number, None)
         if conn is not None:
             self._sessions.gone(conn)
-        self._admit_after(link.life, number)
+        self._admit_after(link.launch, number)
 
     # -- sessions that change their connection -------------------------------------------------
 
@@ -113,9 +122,9 @@ class FrontEnds:
             payload = self._sessions.attached(answer)
             link.answers.append((conn.number, 0, self._seen_zxid(), ATTACHED, payload))
 
-    def _admit_after(self, life: int, number: int) -> None:
+    def _admit_after(self, launch: int, number: int) -> None:
         """Attach whoever has waited for the end of this connection."""
-        for link, conn, answer in self._sessions.closed(life, number):
+        for link, conn, answer in self._sessions.closed(launch, number):
             self.attach(link, conn, answer)
 
     def admit_overdue(self, now: float) -> None:
@@ -131,7 +140,7 @@ class FrontEnds:
         for link in self.links.values():
             if link.answers:
                 storage = self._storage
-                link.outbox.send((ANSWERS, storage.incarnation, storage.seq, link.answers))
+                link.outbox.send(AnswersMessage(storage.incarnation, storage.seq, link.answers))
                 link.answers = []
 
     def begin(
@@ -150,12 +159,23 @@ class FrontEnds:
         `pending`: the transactions above that it has to hold; `forget`: whatever it has asked
         before will never be answered."""
         storage = self._storage
-        state = (committed, storage.seq, alone, until, writes, forget, pending)
-        link.outbox.send((BEGIN, storage.incarnation, self._bus.life, *state))
+        link.outbox.send(
+            BeginMessage(
+                storage.incarnation,
+                self._bus.launch,
+                committed,
+                storage.seq,
+                alone,
+                until,
+                writes,
+                forget,
+                pending,
+            )
+        )
 
     def grant(self, until: float, writes: int) -> None:
         """Let all of them serve until then (CLOCK_MONOTONIC)."""
         self.writes = writes
-        frame = encode((GRANT, self._storage.incarnation, until, writes))
+        frame = encode(GrantMessage(self._storage.incarnation, until, writes))
         for link in self.links.values():
             link.outbox.send_frame(frame)

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.messages import (
     CLIENT_SESSION,
-    CLOSE_CONN,
     GONE,
     IDENTITIES,
     MOVED,
     NEW_SESSION,
     REATTACH,
     UNREADABLE,
+    CloseConnMessage,
 )
 from zkd.base.jute.protocol import Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
@@ -88,7 +88,7 @@ class Primary(Role):
         validator = self.validator
         preparer = validator.preparer
         batch = validator.batch
-        life = link.life
+        launch = link.launch
         for number, xid, op, payload in items:
             if op < 0 and op != Op.CLOSE_SESSION:
                 self.handle_connection(link, number, xid, op, payload)
@@ -117,7 +117,7 @@ class Primary(Role):
                 validator.zxid = zxid - 1
                 self.answer(link, (number, xid, validator.zxid, UNREADABLE, None))
                 continue
-            batch.append((zxid, life, number, xid, err, body, effects, results))
+            batch.append((zxid, launch, number, xid, err, body, effects, results))
             if op == Op.CLOSE_SESSION:
                 self.sessions.close(session)
                 self.metrics.session_closed(monotonic() - began)
@@ -154,7 +154,7 @@ class Primary(Role):
         self.sessions.create(session, timeout_ms, conn, monotonic())
         payload = timeout_ms.to_bytes(4, "big")
         validator = self.validator
-        txn = validator.prepare(link.life, number, 0, Op.CREATE_SESSION, payload, session, ())
+        txn = validator.prepare(link.launch, number, 0, Op.CREATE_SESSION, payload, session, ())
         validator.batch[-1] = (*txn[:7], (session, timeout_ms, password))
 
     def _client_session(self, link: FrontEndLink, number: int, xid: int, body: bytes) -> None:
@@ -168,7 +168,7 @@ class Primary(Role):
             self.answer(link, (number, xid, validator.zxid, UNREADABLE, None))
         else:
             timeout, session = body[:4], conn.session
-            validator.prepare(link.life, number, xid, Op.CREATE_SESSION, timeout, session, ())
+            validator.prepare(link.launch, number, xid, Op.CREATE_SESSION, timeout, session, ())
 
     def _reattach(
         self, link: FrontEndLink, conn: Conn, session: int, password: bytes, timeout_ms: int
@@ -179,7 +179,7 @@ class Primary(Role):
         if not isinstance(old, Conn) or old is conn:
             self.frontends.attach(link, conn, answer)
             return
-        old.link.outbox.send((CLOSE_CONN, old.number, "client_reconnect"))
+        old.link.outbox.send(CloseConnMessage(old.number, "client_reconnect"))
         if old.link is link:
             self.frontends.attach(link, conn, answer)
         else:

@@ -7,14 +7,14 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.messages import (
-    CONN_CLOSED,
-    DURABLE,
-    FAILED,
-    JOIN,
-    OPENED,
-    QUERY,
-    REQUESTS,
-    TOUCH,
+    ConnClosedMessage,
+    DurableMessage,
+    FailedMessage,
+    JoinMessage,
+    OpenedMessage,
+    QueryMessage,
+    RequestsMessage,
+    TouchMessage,
     decode,
 )
 from zkd.base.bus.queries import Orders, Reply, Reset, Statistics, reply
@@ -66,16 +66,16 @@ class PeerProcess:
         """When the requests that came last were sent here."""
         self.next_grant = 0.0
         self.next_look = 0.0
-        self.handlers: dict[int, Callable[[tuple[Any, ...]], None]] = {
-            OPENED: self.role.on_opened,
-            FAILED: self.role.on_failed,
-            DURABLE: self.role.on_durable,
-            JOIN: self.role.on_join,
-            TOUCH: self.frontends.on_touch,
-            CONN_CLOSED: self.frontends.on_conn_closed,
-            QUERY: self._on_query,
+        self.handlers: dict[type, Callable[[Any], None]] = {
+            OpenedMessage: self.role.on_opened,
+            FailedMessage: self.role.on_failed,
+            DurableMessage: self.role.on_durable,
+            JoinMessage: self.role.on_join,
+            TouchMessage: self.frontends.on_touch,
+            ConnClosedMessage: self.frontends.on_conn_closed,
+            QueryMessage: self._on_query,
         }
-        child.on_lives = self.role.on_lives
+        child.on_launches = self.role.on_launches
 
     def run(self) -> None:
         """Serve until the supervisor wants this process to stop."""
@@ -117,25 +117,25 @@ class PeerProcess:
         until = monotonic() + LOOK_S
         while frame:
             message = decode(frame)
-            if message[0] == REQUESTS:
-                self._on_requests(message[1], message[2], message[3])
+            if type(message) is RequestsMessage:
+                self._on_requests(message)
                 if len(validator.batch) >= HAND_ON_AT:
                     role.hand_on()
             else:
-                handlers[message[0]](message)
+                handlers[type(message)](message)
             frame = read() if monotonic() < until else b""
         role.hand_on()
 
-    def _on_requests(self, life: int, sent_ms: int, items: list[Any]) -> None:
-        self.asked_ms = sent_ms
-        link = self.frontends.links.get(life)
+    def _on_requests(self, message: RequestsMessage) -> None:
+        self.asked_ms = message.sent_ms
+        link = self.frontends.links.get(message.launch)
         limit_ms = self.config.throttled_op_wait_time
         if link is None:
-            self.frontends.ask_to_join(life)
-        elif limit_ms and monotonic() * 1000 - sent_ms > limit_ms:
-            self.role.throttle(link, items)
+            self.frontends.ask_to_join(message.launch)
+        elif limit_ms and monotonic() * 1000 - message.sent_ms > limit_ms:
+            self.role.throttle(link, message.items)
         else:
-            self.role.handle(link, items)
+            self.role.handle(link, message.items)
 
     def _look(self, now: float) -> None:
         """Do what the clock says is due."""
@@ -152,7 +152,7 @@ class PeerProcess:
         """The last zxid, for systemd's status line."""
         return f"standalone at zxid {self.role.seen_zxid():#x}"
 
-    def _on_query(self, message: tuple[Any, ...]) -> None:
+    def _on_query(self, message: QueryMessage) -> None:
         orders: Orders = {Reset: lambda order: statistics.reset(self.parts, order)}
         self.parts.bus.answer(message, lambda query: reply(query, self._statistics, orders))
 
@@ -168,7 +168,7 @@ class PeerProcess:
 
 
 def main(child: Child) -> None:
-    """The life of the peer process."""
+    """Run the peer process."""
     if child.config.distributed:
         from zkd.server.peer.member import process
 

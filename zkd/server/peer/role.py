@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from zkd.zab.outputs import Synced, Touched
 
 NOBODY: Final = (0, 0, 0)
-"""In place of a front-end's life, a connection and its xid: no client waits for an answer."""
+"""In place of a front-end's launch, a connection and its xid: no client waits for an answer."""
 
 
 class Role:
@@ -63,7 +63,7 @@ class Role:
         """Do what had to wait until all outputs of the core's last step were carried out."""
 
     def answered_by(self, applied: Applied) -> tuple[int, int, int, Any]:
-        """Whose request a transaction answers that another server has prepared: the life of the
+        """Whose request a transaction answers that another server has prepared: the launch of the
         front-end, connection and xid; and the results that the client is sent."""
         return (*NOBODY, applied.results)
 

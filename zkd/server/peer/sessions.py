@@ -184,12 +184,12 @@ class Sessions:
         stalled = set()
         for link in links:
             if self.is_stalled(link, now_ms):
-                stalled.add(link.life)
+                stalled.add(link.launch)
             else:
                 limit_ms = min(limit_ms, link.heard_ms)
         for session in self.tracker.expire(int(limit_ms) - self.grace_ms):
             conn = self.owners.get(session)
-            if isinstance(conn, Conn) and conn.link.life in stalled:
+            if isinstance(conn, Conn) and conn.link.launch in stalled:
                 self.tracker.create(session, self.tracker.timeout_of(session), int(now_ms))
                 continue
             if session in self.owners and self.tracker.is_closing(session):
@@ -208,9 +208,9 @@ class Sessions:
         """Answer conn when old's front-end has said that old is closed, or has died, or is late."""
         self._waiting.append((now_s + HAND_OVER_LIMIT_S, old, (link, conn, answer)))
 
-    def closed(self, life: int, number: int) -> list[Waiting]:
+    def closed(self, launch: int, number: int) -> list[Waiting]:
         """A connection has been closed: whom that lets in."""
-        return self._take(lambda _, old: old.link.life == life and old.number == number)
+        return self._take(lambda _, old: old.link.launch == launch and old.number == number)
 
     def waited_for(self, link: FrontEndLink) -> list[Waiting]:
         """A front-end has died: whom that lets in."""

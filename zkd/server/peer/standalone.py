@@ -17,14 +17,18 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base import failpoints
 from zkd.base.bus.messages import (
     ACCEPT,
-    CLOSE_CONN,
     GONE,
     IDENTITIES,
     MOVED,
     REATTACH,
     REFUSE,
     SYNCED,
-    TXNS,
+    CloseConnMessage,
+    DurableMessage,
+    FailedMessage,
+    JoinMessage,
+    OpenedMessage,
+    TxnsMessage,
     encode,
 )
 from zkd.base.bus.txns import are_large, for_storage, without_bodies
@@ -133,7 +137,7 @@ class Standalone(Primary):
             storage.outbox.send_frame(frame)
             failpoints.hit("peer.after-storage")
             if large:
-                frame = encode((TXNS, storage.incarnation, storage.seq, without_bodies(batch)))
+                frame = encode(TxnsMessage(storage.incarnation, storage.seq, without_bodies(batch)))
                 self._to_frontends(frame, wake=True)
             storage.seq += 1
             preparer = validator.preparer
@@ -205,18 +209,18 @@ class Standalone(Primary):
 
     # -- storage -------------------------------------------------------------------------------
 
-    def on_lives(self, lives: dict[str, int]) -> None:
-        """Storage has (another) life; front-ends may have ended theirs."""
-        life = lives.get("storage", 0)
-        if self.state == SERVING and self._storage.lost(life):
+    def on_launches(self, launches: dict[str, int]) -> None:
+        """Connect to a new launch of storage, and forget the front-ends that have ended."""
+        launch = launches.get("storage", 0)
+        if self.state == SERVING and self._storage.lost(launch):
             self.state = OPENING
             self._away_at = monotonic()
-        self._storage.connect(life)
-        self.frontends.forget_ended(lives)
+        self._storage.connect(launch)
+        self.frontends.forget_ended(launches)
 
-    def on_opened(self, message: tuple[Any, ...]) -> None:
+    def on_opened(self, message: OpenedMessage) -> None:
         """Storage has begun an incarnation: go on from its last durable zxid."""
-        _, _, incarnation, durable = message[:4]
+        incarnation, durable = message.incarnation, message.durable
         if not self._storage.answers(message):
             return
         storage, validator, frontends = self._storage, self.validator, self.frontends
@@ -245,7 +249,7 @@ class Standalone(Primary):
         self.close_ended_sessions()
         waiting, self._waiting = self._waiting, []
         for link, items in waiting:
-            if link.life in frontends.links:
+            if link.launch in frontends.links:
                 self.handle(link, items)
         self.hand_on()
         self.log.info(
@@ -283,9 +287,9 @@ class Standalone(Primary):
         for link in self.frontends.links.values():
             self._adopt(link)
 
-    def on_failed(self, message: tuple[Any, ...]) -> None:
+    def on_failed(self, message: FailedMessage) -> None:
         """Storage cannot append: forget what is not durable, and wait for room."""
-        _, _, _, durable, reason = message
+        durable = message.durable
         if not self._storage.answers(message):
             return
         first = self.state != FULL
@@ -293,7 +297,7 @@ class Standalone(Primary):
         self._retry_at = monotonic() + RETRY_S
         if not first:
             return
-        self.log.error("log.not_accepting", reason=reason, durable=hex(durable))
+        self.log.error("log.not_accepting", reason=message.reason, durable=hex(durable))
         self.validator.batch.clear()
         self.held.replace([])
         self._drop_waiting()
@@ -304,27 +308,25 @@ class Standalone(Primary):
             link.answers = []
             self._begin(link, [], forget=True)
 
-    def on_durable(self, message: tuple[Any, ...]) -> None:
+    def on_durable(self, message: DurableMessage) -> None:
         """Storage has gone on."""
-        _, incarnation, _seq, durable, _tree_zxid, tree_version = message
         storage, validator = self._storage, self.validator
-        if incarnation != storage.incarnation or validator.tree is None:
+        if message.incarnation != storage.incarnation or validator.tree is None:
             return
-        storage.durable = durable
-        self.held.drop(durable)
-        if tree_version != storage.tree_version:
-            storage.tree_version = tree_version
+        storage.durable = message.durable
+        self.held.drop(message.durable)
+        if message.tree_version != storage.tree_version:
+            storage.tree_version = message.tree_version
             validator.rebase()
 
     # -- front-ends ----------------------------------------------------------------------------
 
-    def on_join(self, message: tuple[Any, ...]) -> None:
+    def on_join(self, message: JoinMessage) -> None:
         """A front-end reports, with the connections that it has."""
-        _, name, life, living = message
-        link = self.frontends.join(name, life)
+        link = self.frontends.join(message.name, message.launch)
         if link is None:
             return
-        link.living = living
+        link.living = message.connections
         if self.validator.tree is not None:
             self._adopt(link)
         if self.state == SERVING:
@@ -339,7 +341,7 @@ class Standalone(Primary):
             conn = Conn(link, number, session, tuple(map(tuple, identities)))
             link.conns[number] = conn
             if not self.sessions.adopt(conn):
-                link.outbox.send((CLOSE_CONN, number, "unknown session"))
+                link.outbox.send(CloseConnMessage(number, "unknown session"))
         link.living = []
 
     def _begin(self, link: FrontEndLink, pending: list[Any], *, forget: bool) -> None:

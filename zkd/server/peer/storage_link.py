@@ -7,9 +7,9 @@ message on the bus carries it, and whoever is in another incarnation drops the m
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from zkd.base.bus.messages import OPEN
+from zkd.base.bus.messages import FailedMessage, Message, OpenedMessage, OpenMessage
 
 if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
@@ -34,32 +34,31 @@ class StorageLink:
         self.tree_version = 0
         """It changes whenever storage has taken transactions into the tree's file."""
 
-    def lost(self, life: int) -> bool:
-        """Has the process that this link leads to ended? `life`: its present one, 0 for none."""
-        return not life or self.outbox is None or self.outbox.life < life
+    def lost(self, launch: int) -> bool:
+        """Has the process that this link leads to ended? `launch`: its present one, 0 for none."""
+        return not launch or self.outbox is None or self.outbox.launch < launch
 
-    def connect(self, life: int) -> None:
+    def connect(self, launch: int) -> None:
         """Open an incarnation with a storage process that has just begun."""
-        if life and self.lost(life):
+        if launch and self.lost(launch):
             if self.outbox is not None:
                 self.outbox.close()
-            self.outbox = self._bus.connect("storage", life)
+            self.outbox = self._bus.connect("storage", launch)
             self.open()
 
     def open(self) -> None:
         """Ask for a new incarnation."""
-        assert self.outbox is not None
-        self.outbox.send((OPEN, self._bus.life))
+        self.send(OpenMessage(self._bus.launch))
 
-    def answers(self, message: tuple[Any, ...]) -> bool:
-        """Is this OPENED or FAILED meant for this process, and not for its last life?"""
-        return bool(message[1] == self._bus.life)
+    def answers(self, message: OpenedMessage | FailedMessage) -> bool:
+        """Is this OPENED or FAILED meant for this process, and not for its last launch?"""
+        return message.peer_launch == self._bus.launch
 
     def opened(self, incarnation: int) -> None:
         """A new incarnation has begun."""
         self.incarnation, self.seq = incarnation, 1
 
-    def order(self, kind: int, *rest: Any) -> None:
-        """Ask for something in this incarnation."""
+    def send(self, message: Message) -> None:
+        """Send a message to the storage process, which must be connected."""
         assert self.outbox is not None
-        self.outbox.send((kind, self.incarnation, *rest))
+        self.outbox.send(message)

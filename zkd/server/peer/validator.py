@@ -194,14 +194,21 @@ class Validator:
     # -- transactions --------------------------------------------------------------------------
 
     def prepare(
-        self, life: int, number: int, xid: int, op: int, payload: Any, session: int, identities: Any
+        self,
+        launch: int,
+        number: int,
+        xid: int,
+        op: int,
+        payload: Any,
+        session: int,
+        identities: Any,
     ) -> tuple[Any, ...]:
         """Make one transaction that no client's ordinary request asked for."""
         self.zxid += 1
         err, body, effects, results = self.preparer.prepare(
             op, payload, session, xid, identities, self.zxid, int(time() * 1000)
         )
-        txn = (self.zxid, life, number, xid, err, body, effects, results)
+        txn = (self.zxid, launch, number, xid, err, body, effects, results)
         self.batch.append(txn)
         return txn
 

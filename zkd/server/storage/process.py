@@ -24,22 +24,23 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus.messages import (
-    COMMITTED,
-    EPOCHS,
-    FAILED,
     IMPOSSIBLE,
-    INSTALL,
-    INSTALLED,
-    JOIN,
-    KEEP,
-    LEARNERS_NEED,
-    OPEN,
-    OPENED,
-    QUERY,
-    SAVED,
-    TRUNCATE,
-    TRUNCATED,
-    TXNS,
+    CommittedMessage,
+    EpochsMessage,
+    FailedMessage,
+    InstalledMessage,
+    InstallMessage,
+    JoinMessage,
+    KeepMessage,
+    LearnersNeedMessage,
+    Message,
+    OpenedMessage,
+    OpenMessage,
+    QueryMessage,
+    SavedMessage,
+    TruncatedMessage,
+    TruncateMessage,
+    TxnsMessage,
     decode,
 )
 from zkd.base.bus.queries import Query, Reply, Reset, Statistics, reply
@@ -97,7 +98,7 @@ class Storage:
         self._told_at = 0.0
         """When the log has last been told how far the start is."""
         self.restored = maintenance.run_pending_restores(config, settings, self.log, child.alive)
-        """What came of a restore that this life began with."""
+        """What came of a restore that this launch began with."""
         if not config.distributed:
             maintenance.seal_before_fork(config)
         self.engine = Engine(
@@ -134,7 +135,7 @@ class Storage:
         self.warnings = EarlyWarnings(self.log, folders, self.exposed)
         self.files_at = self.times_at = 0.0
         """When the names of the files, and their times, are looked at again."""
-        child.on_lives = self.subscribers.forget_ended
+        child.on_launches = self.subscribers.forget_ended
         child.on_reload = self._configure
 
     def _configure(self) -> None:
@@ -268,19 +269,20 @@ class Storage:
         while True:
             if frame:
                 message = decode(frame)
-                kind = message[0]
-                if kind == TXNS:
-                    if message[1] == incarnation:
+                if isinstance(message, TxnsMessage):
+                    if message.incarnation == incarnation:
                         batch += of_message(message)
                         while len(batch) >= self.batch_max:
                             full = True
                             self._append(batch[: self.batch_max])
                             batch = batch[self.batch_max :]
-                elif kind == COMMITTED:  # waits for the end of the batch, and does not part it
-                    if message[1] == incarnation:
-                        self.committed = message[2]
-                elif kind == KEEP:
-                    self.engine.needed_above = message[1]
+                elif isinstance(
+                    message, CommittedMessage
+                ):  # waits for the end of the batch, and does not part it
+                    if message.incarnation == incarnation:
+                        self.committed = message.zxid
+                elif isinstance(message, KeepMessage):
+                    self.engine.needed_above = message.zxid
                 else:
                     if batch:
                         self._append(batch)
@@ -334,23 +336,24 @@ class Storage:
         engine, peer = self.engine, self.subscribers.peer
         self.log.error("log.full", reason=reason, durable=hex(engine.durable))
         if peer is not None:
-            peer.send((FAILED, peer.life, engine.incarnation, engine.durable, reason))
+            peer.send(FailedMessage(peer.launch, engine.incarnation, engine.durable, reason))
 
     # -- other messages ------------------------------------------------------------------------
 
-    def _handle(self, message: tuple[Any, ...]) -> None:
-        kind = message[0]
-        if kind == OPEN:
-            self._open(message[1])
-        elif kind == JOIN:
-            self.subscribers.join(message[1], message[2])
-        elif kind == QUERY:
+    def _handle(self, message: Message) -> None:
+        if isinstance(message, OpenMessage):
+            self._open(message.peer_launch)
+        elif isinstance(message, JoinMessage):
+            self.subscribers.join(message.name, message.launch)
+        elif isinstance(message, QueryMessage):
             self.bus.answer(message, self._reply)
-        elif kind == LEARNERS_NEED:
-            if message[1] == self.engine.incarnation:
-                self.engine.learners_need_above = message[2]
-        elif message[1] == self.engine.incarnation:
-            if kind == INSTALL:
+        elif isinstance(message, LearnersNeedMessage):
+            if message.incarnation == self.engine.incarnation:
+                self.engine.learners_need_above = message.zxid
+        elif isinstance(message, (EpochsMessage, TruncateMessage, InstallMessage)):
+            if message.incarnation != self.engine.incarnation:
+                return
+            if isinstance(message, InstallMessage):
                 self.engine.owns_next_tree = True
             if not self.accepting:
                 return
@@ -361,27 +364,28 @@ class Storage:
             except LogFull as e:
                 self._refuse(str(e))
 
-    def _change_history(self, message: tuple[Any, ...]) -> None:
+    def _change_history(self, message: EpochsMessage | TruncateMessage | InstallMessage) -> None:
         """In an ensemble: epochs, a shorter log, or a snapshot's tree for the present one. The
         answer goes out when that is durable."""
         engine, peer = self.engine, self.subscribers.peer
-        kind, incarnation = message[:2]
         assert peer is not None
-        if kind == EPOCHS:
-            engine.set_epochs(*message[2:])
+        if isinstance(message, EpochsMessage):
+            engine.set_epochs(message.accepted, message.current)
             failpoints.hit("member.before-saved")
-            peer.send((SAVED, *message[1:]))
-        elif kind == TRUNCATE:
-            done = engine.truncate(message[2])
+            peer.send(SavedMessage(message.incarnation, message.accepted, message.current))
+        elif isinstance(message, TruncateMessage):
+            done = engine.truncate(message.zxid)
             failpoints.hit("member.before-truncated")
-            peer.send((TRUNCATED, incarnation, message[2] if done else IMPOSSIBLE))
-        elif kind == INSTALL:
-            _, _, zxid, rows, fuzzy_upto, accepted, current = message[:7]
-            if len(message) > 7:
-                self._put_aside(message[7])
-            engine.switch_generation(zxid, (accepted, current), rows, fuzzy_upto)
+            peer.send(TruncatedMessage(message.incarnation, message.zxid if done else IMPOSSIBLE))
+        else:
+            zxid, rows = message.zxid, message.rows
+            if message.put_aside:
+                self._put_aside(message.put_aside)
+            engine.switch_generation(
+                zxid, (message.accepted, message.current), rows, message.fuzzy_upto
+            )
             failpoints.hit("member.before-installed")
-            peer.send((INSTALLED, incarnation, zxid, engine.generation))
+            peer.send(InstalledMessage(message.incarnation, zxid, engine.generation))
             self.log.info("snapshot.installed", zxid=hex(zxid), rows=len(rows))
             self.subscribers.announce()
 
@@ -397,14 +401,14 @@ class Storage:
             f"and `--plan` lists them first; then remove {kept.parent}",
         )
 
-    def _open(self, peer_life: int) -> None:
+    def _open(self, peer_launch: int) -> None:
         """A peer begins (again): what came before belongs to an older incarnation."""
-        peer = self.subscribers.connect_peer(peer_life)
+        peer = self.subscribers.connect_peer(peer_launch)
         engine = self.engine
         try:
             engine.open_incarnation()
         except LogFull as e:
-            peer.send((FAILED, peer_life, engine.incarnation, engine.durable, str(e)))
+            peer.send(FailedMessage(peer_launch, engine.incarnation, engine.durable, str(e)))
             return
         self.accepting = True
         self.committed = 0
@@ -415,9 +419,8 @@ class Storage:
             tree=hex(engine.tree_zxid),
         )
         peer.send(
-            (
-                OPENED,
-                peer_life,
+            OpenedMessage(
+                peer_launch,
                 engine.incarnation,
                 engine.durable,
                 engine.tree_zxid,
@@ -470,8 +473,8 @@ class Storage:
 
 
 def main(child: Child) -> None:
-    """The life of the storage process. After a failed write or fsync it ends, without a word to the
-    peer: the next life reads what the disk holds, and the peer goes on from there."""
+    """Run the storage process. After a failed write or fsync it ends, without a word to the
+    peer: the next launch reads what the disk holds, and the peer goes on from there."""
     try:
         Storage(child).run()
     except LogFailed as e:

@@ -13,7 +13,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import DURABLE, encode
+from zkd.base.bus.messages import DurableMessage, encode
 
 if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
@@ -49,39 +49,39 @@ class Subscribers:
 
     # -- who they are --------------------------------------------------------------------------
 
-    def connect_peer(self, life: int) -> Outbox:
-        """The outbox to this life of the peer."""
-        if self.peer is None or self.peer.life != life:
+    def connect_peer(self, launch: int) -> Outbox:
+        """The outbox to this launch of the peer."""
+        if self.peer is None or self.peer.launch != launch:
             if self.peer is not None:
                 self.peer.close()
-            self.peer = self._bus.connect("peer", life)
+            self.peer = self._bus.connect("peer", launch)
         return self.peer
 
-    def join(self, name: str, life: int) -> None:
+    def join(self, name: str, launch: int) -> None:
         """A front-end or the admin process wants to hear what is durable."""
         if name == "admin":
             if self._admin is not None:
-                if self._admin.life >= life:
+                if self._admin.launch >= launch:
                     return
                 self._admin.close()
-            self._admin = self._bus.connect_queue(name, life)
+            self._admin = self._bus.connect_queue(name, launch)
             self._admin_zxid = -1
             return
         old = self._frontends.get(name)
-        if old is not None and old.life == life:
+        if old is not None and old.launch == launch:
             return
         if old is not None:
             old.close()
-        self._frontends[name] = self._bus.connect(name, life)
+        self._frontends[name] = self._bus.connect(name, launch)
         self.announce()
 
-    def forget_ended(self, lives: dict[str, int]) -> None:
-        """Close the outboxes to those that have begun another life: they join again."""
-        if self._admin is not None and lives.get("admin", 0) > self._admin.life:
+    def forget_ended(self, launches: dict[str, int]) -> None:
+        """Close the outboxes to those that have begun another launch: they join again."""
+        if self._admin is not None and launches.get("admin", 0) > self._admin.launch:
             self._admin.close()
             self._admin = None
         for name, outbox in list(self._frontends.items()):
-            if lives.get(name, 0) > outbox.life:
+            if launches.get(name, 0) > outbox.launch:
                 outbox.close()
                 del self._frontends[name]
 
@@ -133,8 +133,7 @@ class Subscribers:
     def _durable(self, zxid: int) -> bytes:
         engine = self._engine
         return encode(
-            (
-                DURABLE,
+            DurableMessage(
                 engine.incarnation,
                 self._sequence,
                 zxid,

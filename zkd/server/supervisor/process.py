@@ -105,7 +105,7 @@ class Supervisor:
         self._round: ReloadRound | None = None
         """The reload that waits for plugins."""
         self.announced = False
-        self.next_life = int(time.time() * 1000)
+        self.next_launch = int(time.time() * 1000)
         self.deaths = 0
         self.began = time.monotonic()
         self._wake_r, self._wake_w = socket.socketpair()
@@ -136,7 +136,7 @@ class Supervisor:
         try:
             for worker in self.workers:
                 self._start(worker)
-            self._tell_lives()
+            self._tell_launches()
             return self._watch()
         finally:
             for worker in self.workers:
@@ -180,13 +180,13 @@ class Supervisor:
         )
 
     def _start(self, worker: Worker) -> None:
-        """Fork one child into a new life."""
+        """Fork one child into a new launch."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)
         theirs.setblocking(False)
-        self.next_life += 1
-        worker.life = self.next_life
-        direct = self.sockets.listen(worker.name, worker.life)
+        self.next_launch += 1
+        worker.launch = self.next_launch
+        direct = self.sockets.listen(worker.name, worker.launch)
         worker.control = ours
         worker.started = worker.heard = time.monotonic()
         worker.ready = worker.reloads_plugins = False
@@ -209,10 +209,10 @@ class Supervisor:
         theirs.close()
         direct.close()
         worker.pid = pid
-        self.log.debug("process.started", name=worker.name, pid=pid, life=worker.life)
+        self.log.debug("process.started", name=worker.name, pid=pid, life=worker.launch)
 
     def _child(self, worker: Worker, control: socket.socket, direct: socket.socket) -> int:
-        """The life of a child, from the fork to its exit status."""
+        """Run a child, from the fork to its exit status."""
         signal.set_wakeup_fd(-1)
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, signal.SIG_IGN)
@@ -232,7 +232,7 @@ class Supervisor:
         self._feed_events(worker.name)
         child = Child(
             name=worker.name,
-            life=worker.life,
+            launch=worker.launch,
             config=self.config,
             control=control,
             runtime_dir=self.sockets.path,
@@ -303,7 +303,7 @@ class Supervisor:
             self._restart_due()
             self._look_for_stacks()
             if self.sockets.look(time.monotonic()):
-                self._tell_lives()
+                self._tell_launches()
             self._kill_silent()
             self._report()
             logs.tick_events()
@@ -548,14 +548,15 @@ class Supervisor:
                 again_in_s=round(delay, 3),
             )
             worker.restart_at = time.monotonic() + delay
-            worker.life = 0
+            worker.launch = 0
             self.deaths += 1
         if changed and refusal is None and not self._restart_due():
-            self._tell_lives()  # the others must not wait for one that is not there
+            self._tell_launches()  # the others must not wait for one that is not there
         return refusal
 
     def _restart_due(self) -> bool:
-        """Start the processes whose pause is over. True if there were any: then lives are new."""
+        """Start the processes whose pause is over. True if there were any: then launches are
+        new."""
         now = time.monotonic()
         due = [w for w in self.workers if not w.pid and w.restart_at and w.restart_at <= now]
         if not due or not self._can_be_reached(due, now):
@@ -565,17 +566,17 @@ class Supervisor:
                 worker.control.close()
                 worker.control = None
             self._start_again(worker)
-        self._tell_lives()
+        self._tell_launches()
         return True
 
     def _can_be_reached(self, due: list[Worker], now: float) -> bool:
         """Whether the processes that live listen where the new ones will look for them.
 
         If sockets have been removed, the new processes wait until they have been made again."""
-        living = {worker.name: worker.life for worker in self.workers if worker.pid}
+        living = {worker.name: worker.launch for worker in self.workers if worker.pid}
         if self.sockets.is_whole(living) or now - due[0].restart_at > SOCKETS_WITHIN_S:
             return True
-        self._tell_lives()
+        self._tell_launches()
         time.sleep(LOOK_AGAIN_S)
         return False
 
@@ -585,7 +586,7 @@ class Supervisor:
             self._start(worker)
         except OSError as error:
             self.log.error("process.not_started", name=worker.name, reason=str(error))
-            worker.life = 0
+            worker.launch = 0
             worker.restart_at = time.monotonic() + RESTART_DELAY_MAX_S
 
     def _patience_s(self) -> dict[str, float]:
@@ -667,9 +668,9 @@ class Supervisor:
         for worker in self.workers:
             self._tell(worker, **message)
 
-    def _tell_lives(self) -> None:
-        lives = {w.name: w.life for w in self.workers if w.life}
-        self._tell_all(lives=lives, deaths=self.deaths, runtime_dir=str(self.sockets.path))
+    def _tell_launches(self) -> None:
+        launches = {w.name: w.launch for w in self.workers if w.launch}
+        self._tell_all(launches=launches, deaths=self.deaths, runtime_dir=str(self.sockets.path))
 
     # -- stopping ------------------------------------------------------------------------------
 

@@ -34,7 +34,7 @@ class ReloadRound:
         self.offered = plugin_keys(new.raw)
         self.refusal: OperatorError | None = None
         self._before = plugin_keys(old.raw)
-        self._waiting = {worker.name: worker.life for worker in self.asked}
+        self._waiting = {worker.name: worker.launch for worker in self.asked}
         self._outcomes: dict[str, set[str]] = {}
         self._deadline = now + ANSWERS_WITHIN_S
         if self.asked and len(json.dumps([self.offered, self._before])) > KEYS_BYTES_MAX:
@@ -53,7 +53,7 @@ class ReloadRound:
 
     def is_over(self, now: float) -> bool:
         """Return whether the outcome is known. A process that has ended is not waited for."""
-        waiting = [one.name for one in self.asked if self._waiting.get(one.name) == one.life]
+        waiting = [one.name for one in self.asked if self._waiting.get(one.name) == one.launch]
         if waiting and now > self._deadline and self.refusal is None:
             what = f"the plugins of {waiting[0]} did not reload within {ANSWERS_WITHIN_S:.0f} s"
             self.refusal = OperatorError(what, mend="see the server's log, and reload again")

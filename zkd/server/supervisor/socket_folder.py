@@ -1,9 +1,9 @@
 """The directory of the sockets between the processes, which the supervisor maintains.
 
 Directories vanish while a server runs: a user logs out, a job cleans up. The supervisor makes the
-directory again, in another place if it has to, and says where it is together with the lives of the
-processes; each process then listens there again (`Child.stay_reachable`). Connections between the
-processes need no directory and are not interrupted.
+directory again, in another place if it has to, and says where it is together with the launches of
+the processes; each process then listens there again (`Child.stay_reachable`). Connections between
+the processes need no directory and are not interrupted.
 """
 
 from __future__ import annotations
@@ -67,20 +67,20 @@ class SocketFolder:
         data_dir = self._config.data_dir
         yield from other_places(data_dir, os.environ, os.getuid())
 
-    def listen(self, name: str, life: int) -> socket.socket:
+    def listen(self, name: str, launch: int) -> socket.socket:
         """The listener of a process's direct inbox. Raises OSError if no directory will do."""
         self.keep()
         try:
-            return places.listen(self.path, name, life)
+            return places.listen(self.path, name, launch)
         except OSError as error:  # a full or broken disk, or the directory is gone just now
             if not self._move(str(error)):
                 raise
-            return places.listen(self.path, name, life)
+            return places.listen(self.path, name, launch)
 
-    def is_whole(self, lives: Mapping[str, int]) -> bool:
-        """Whether a new process can connect to all others; `lives`: theirs by name."""
+    def is_whole(self, launches: Mapping[str, int]) -> bool:
+        """Whether a new process can connect to all others; `launches`: theirs by name."""
         self.keep()
-        paths = (places.direct_place(self.path, name, life) for name, life in lives.items())
+        paths = (places.direct_place(self.path, name, launch) for name, launch in launches.items())
         return all(map(os.path.exists, paths))
 
     def look(self, now: float) -> bool:

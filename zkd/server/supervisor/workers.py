@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 @dataclass
 class Worker:
-    """One child as the supervisor sees it, over all its lives."""
+    """One child as the supervisor sees it, over all its launches."""
 
     name: str
     index: int = 0
@@ -25,7 +25,7 @@ class Worker:
     secure: list[socket.socket] = field(default_factory=list)
     admin_listeners: list[socket.socket] = field(default_factory=list)
     pid: int = 0
-    life: int = 0
+    launch: int = 0
     control: socket.socket | None = None
     started: float = 0.0
     heard: float = 0.0
@@ -48,11 +48,11 @@ class Worker:
 
     @property
     def listeners(self) -> list[socket.socket]:
-        """Its sockets for connections, which all its lives share."""
+        """Its sockets for connections, which all its launches share."""
         return [*self.admin_listeners, *self.plain, *self.secure]
 
     def note_end(self) -> None:
-        """Decide which plugins the next life skips. After an end for another reason it tries all
+        """Decide which plugins the next launch skips. After an end for another reason it tries all
         again, so a process that refuses to run without a plugin recovers when the plugin does."""
         has_hung = self.loading and self.killed > self.started
         self.hung_plugins = (*self.hung_plugins, *self.loading) if has_hung else ()

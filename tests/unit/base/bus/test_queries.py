@@ -7,7 +7,7 @@ from typing import get_args
 import pytest
 
 from zkd.base.bus import queries as q
-from zkd.base.bus.messages import decode, encode
+from zkd.base.bus.messages import QueryMessage, decode, encode
 
 RELEASED = [
     (q.Statistics(), {"parts": []}),
@@ -37,7 +37,7 @@ RELEASED = [
 
 @pytest.mark.parametrize(("query", "form"), RELEASED)
 def test_a_query_keeps_its_released_form(query, form):
-    assert decode(encode(q.pack(query))) == form
+    assert decode(encode(QueryMessage(1, q.pack(query), ("admin", 1)))).form == form
     assert type(q.unpack(form)) is type(query)
     assert q.pack(q.unpack(form)) == form
 

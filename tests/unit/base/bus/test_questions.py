@@ -12,24 +12,24 @@ from pathlib import Path
 import pytest
 
 from zkd.base.bus.bus import Bus
-from zkd.base.bus.messages import QUERY, decode
+from zkd.base.bus.messages import KeepMessage, QueryMessage, decode
 from zkd.base.bus.places import TRANSPORTS, listen
 from zkd.base.bus.queries import Statistics
 from zkd.base.bus.questions import Question, Questions
 from zkd.ops.local.processes import asking, living
 
 LIMIT_S = 30.0
-LIVES = {"admin": 1, "peer": 2, "storage": 3}
+LAUNCHES = {"admin": 1, "peer": 2, "storage": 3}
 
 
 @pytest.fixture(params=TRANSPORTS)
 def buses(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[dict[str, Bus]]:
     with ExitStack() as closer:
         found = {}
-        for name, life in LIVES.items():
-            listener = listen(tmp_path, name, life)
-            bus = Bus(name, life, tmp_path, listener, request.param)
-            bus.lives = LIVES
+        for name, launch in LAUNCHES.items():
+            listener = listen(tmp_path, name, launch)
+            bus = Bus(name, launch, tmp_path, listener, request.param)
+            bus.launches = LAUNCHES
             found[name] = closer.enter_context(closing(bus))
         yield found
 
@@ -46,7 +46,7 @@ def take(bus: Bus) -> bytes:
 def answer(bus: Bus) -> None:
     """Take one QUERY and answer it with the name of the process."""
     message = decode(take(bus))
-    assert message[0] == QUERY
+    assert isinstance(message, QueryMessage)
     bus.answer(message, lambda query: {"name": bus.name, "parts": query.parts})
 
 
@@ -86,11 +86,11 @@ def test_a_question_to_nobody_ends_at_once(buses: dict[str, Bus]) -> None:
 
 
 def test_frames_arrive_in_their_order(buses: dict[str, Bus]) -> None:
-    outbox = buses["peer"].connect("storage", LIVES["storage"])
-    outbox.send((0,))
+    outbox = buses["peer"].connect("storage", LAUNCHES["storage"])
+    outbox.send(KeepMessage(0))
     outbox.send_frames([b"1", b"2"])
     outbox.send_frame(b"3")
-    assert decode(take(buses["storage"])) == (0,)
+    assert decode(take(buses["storage"])) == KeepMessage(0)
     assert [take(buses["storage"]) for _ in range(3)] == [b"1", b"2", b"3"]
     outbox.close()
 
@@ -106,8 +106,8 @@ def test_single_messages_share_a_socket_and_keep_their_order(
     connect = sender.connect_queue
     monkeypatch.setattr(sender, "connect_queue", lambda *to: opened.append(to) or connect(*to))
     for number in range(300):
-        sender.send("peer", 2, (QUERY, number))
-    assert [decode(take(buses["peer"]))[1] for _ in range(300)] == list(range(300))
+        sender.send("peer", 2, KeepMessage(number))
+    assert [decode(take(buses["peer"])).zxid for _ in range(300)] == list(range(300))
     assert opened == [("peer", 2)]
 
 
@@ -116,11 +116,11 @@ def test_no_socket_stays_for_a_command_or_an_ended_process(
 ) -> None:
     sender, before = buses["admin"], descriptors()
     with closing(Bus("console 9", 1, tmp_path)) as command:
-        sender.send("console 9", 1, (QUERY, 0))
+        sender.send("console 9", 1, KeepMessage(0))
         assert take(command)
-    sender.send("peer", 2, (QUERY, 0))
+    sender.send("peer", 2, KeepMessage(0))
     assert take(buses["peer"])
-    sender.lives = LIVES | {"peer": 4}
+    sender.launches = LAUNCHES | {"peer": 4}
     sender.stay_reachable(tmp_path)
     end = time.monotonic() + LIMIT_S
     while descriptors() > before:
@@ -132,13 +132,13 @@ def test_single_messages_follow_a_change_of_the_socket_directory(
     buses: dict[str, Bus], tmp_path: Path
 ) -> None:
     sender, moved = buses["admin"], tmp_path / "b"
-    sender.send("peer", 2, (QUERY, 0))
+    sender.send("peer", 2, KeepMessage(0))
     assert take(buses["peer"])
     moved.mkdir()
     with closing(Bus("peer", 2, moved)) as receiver:
         sender.stay_reachable(moved)
-        sender.send("peer", 2, (QUERY, 1))
-        assert decode(take(receiver))[1] == 1
+        sender.send("peer", 2, KeepMessage(1))
+        assert decode(take(receiver)).zxid == 1
 
 
 def test_periodic_work_interns_no_name_of_a_socket(
@@ -148,6 +148,6 @@ def test_periodic_work_interns_no_name_of_a_socket(
     interned: list[str] = []
     monkeypatch.setattr(sys, "intern", lambda text: interned.append(text) or text)
     buses["peer"].stay_reachable(tmp_path)
-    with asking(tmp_path, LIVES, Statistics([])):
-        assert living(tmp_path) == LIVES
+    with asking(tmp_path, LAUNCHES, Statistics([])):
+        assert living(tmp_path) == LAUNCHES
     assert not [text for text in interned if text.startswith(("console", "peer"))]

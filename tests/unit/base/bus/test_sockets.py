@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import marshal
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,11 +12,10 @@ from typing import Any
 import pytest
 import zmq
 
-from zkd.base.bus.messages import decode, encode
 from zkd.base.bus.places import listen
 from zkd.base.bus.sockets import Inbox, QueueOutbox, StreamOutbox
 
-LIFE = 7
+LAUNCH = 7
 WAIT_S = 30.0
 
 
@@ -27,8 +27,8 @@ class Bus:
         self.context: zmq.Context[Any] = zmq.Context()
         self.inboxes: list[Inbox] = []
 
-    def inbox(self, name: str, life: int = LIFE) -> Inbox:
-        inbox = Inbox(self.context, self.folder, name, life, listen(self.folder, name, life))
+    def inbox(self, name: str, launch: int = LAUNCH) -> Inbox:
+        inbox = Inbox(self.context, self.folder, name, launch, listen(self.folder, name, launch))
         self.inboxes.append(inbox)
         return inbox
 
@@ -50,22 +50,22 @@ def take(inbox: Inbox, count: int) -> list[Any]:
     end = time.monotonic() + WAIT_S
     while len(found) < count:
         if frame := inbox.recv(WAIT_S):
-            found.append(decode(frame))
+            found.append(marshal.loads(frame))
         assert time.monotonic() < end, f"only {len(found)} of {count} messages came"
     return found
 
 
 def test_messages_come_in_order_whatever_their_size(bus: Bus) -> None:
     receiver, sender = bus.inbox("peer"), bus.inbox("frontend 1")
-    out = StreamOutbox(sender, bus.folder, "peer", LIFE)
+    out = StreamOutbox(sender, bus.folder, "peer", LAUNCH)
     sizes = [0, 1, 10, 100_000, 3, 700_000, 5, 1 << 20, 2, 20 << 20, 1]
     for number, size in enumerate(sizes):
-        out.send((number, bytes(size)))
+        out.send_frame(marshal.dumps((number, bytes(size))))
     found = []
     while len(found) < len(sizes):
         frame = receiver.recv(0.05)
         if frame:
-            found.append(decode(frame))
+            found.append(marshal.loads(frame))
         else:
             sender.recv()  # flushes what the receiver takes now
     assert [(number, len(data)) for number, data in found] == list(enumerate(sizes))
@@ -74,14 +74,14 @@ def test_messages_come_in_order_whatever_their_size(bus: Bus) -> None:
 
 def test_a_receiver_that_takes_nothing_blocks_nobody(bus: Bus) -> None:
     receiver, sender = bus.inbox("peer"), bus.inbox("frontend 1")
-    out = StreamOutbox(sender, bus.folder, "peer", LIFE)
+    out = StreamOutbox(sender, bus.folder, "peer", LAUNCH)
     for number in range(500):
-        out.send((number, bytes(10_000)))
+        out.send_frame(marshal.dumps((number, bytes(10_000))))
     found = 0
     while found < 500:
         frame = receiver.recv(0.05)
         if frame:
-            assert decode(frame)[0] == found
+            assert marshal.loads(frame)[0] == found
             found += 1
         else:
             sender.recv()
@@ -90,17 +90,17 @@ def test_a_receiver_that_takes_nothing_blocks_nobody(bus: Bus) -> None:
 
 def test_an_unheard_message_wakes_nobody_and_comes_before_what_follows(bus: Bus) -> None:
     receiver, sender = bus.inbox("frontend 1"), bus.inbox("peer")
-    out = StreamOutbox(sender, bus.folder, "frontend 1", LIFE)
-    out.send(("watched",))
-    out.send_unheard(encode(("first", bytes(100_000))))
+    out = StreamOutbox(sender, bus.folder, "frontend 1", LAUNCH)
+    out.send_frame(marshal.dumps(("watched",)))
+    out.send_unheard(marshal.dumps(("first", bytes(100_000))))
     assert take(receiver, 2)[1][0] == "first"
-    out.send_unheard(encode(("second",)))
+    out.send_unheard(marshal.dumps(("second",)))
     assert not receiver.recv(0.01)
-    out.send(("third",))
+    out.send_frame(marshal.dumps(("third",)))
     assert take(receiver, 2) == [("second",), ("third",)]
-    out.send_unheard(encode(("fourth",)))
-    other = StreamOutbox(sender, bus.folder, "frontend 1", LIFE)
-    other.send(("of another",))
+    out.send_unheard(marshal.dumps(("fourth",)))
+    other = StreamOutbox(sender, bus.folder, "frontend 1", LAUNCH)
+    other.send_frame(marshal.dumps(("of another",)))
     assert {message[0] for message in take(receiver, 2)} == {"fourth", "of another"}
     out.close()
     assert not receiver.recv(0.01)
@@ -109,14 +109,14 @@ def test_an_unheard_message_wakes_nobody_and_comes_before_what_follows(bus: Bus)
 
 def test_unheard_messages_that_fill_the_stream_are_read(bus: Bus) -> None:
     receiver, sender = bus.inbox("frontend 1"), bus.inbox("peer")
-    out = StreamOutbox(sender, bus.folder, "frontend 1", LIFE)
+    out = StreamOutbox(sender, bus.folder, "frontend 1", LAUNCH)
     for number in range(500):
-        out.send_unheard(encode((number, bytes(10_000))))
+        out.send_unheard(marshal.dumps((number, bytes(10_000))))
     found = 0
     while found < 500:
         frame = receiver.recv(0.05)
         if frame:
-            assert decode(frame)[0] == found
+            assert marshal.loads(frame)[0] == found
             found += 1
         else:
             sender.recv()
@@ -127,10 +127,10 @@ def test_two_senders_at_once_keep_their_own_order(bus: Bus) -> None:
     receiver = bus.inbox("peer")
     outs = []
     for name in ("frontend 1", "frontend 2"):
-        outs.append(StreamOutbox(bus.inbox(name), bus.folder, "peer", LIFE))
+        outs.append(StreamOutbox(bus.inbox(name), bus.folder, "peer", LAUNCH))
     for number in range(200):
         for who, out in enumerate(outs):
-            out.send((who, number))
+            out.send_frame(marshal.dumps((who, number)))
     found = take(receiver, 400)
     for who in range(2):
         assert [number for one, number in found if one == who] == list(range(200))
@@ -140,27 +140,27 @@ def test_two_senders_at_once_keep_their_own_order(bus: Bus) -> None:
 
 def test_both_ways_reach_the_same_inbox(bus: Bus) -> None:
     receiver, sender = bus.inbox("storage"), bus.inbox("peer")
-    direct = StreamOutbox(sender, bus.folder, "storage", LIFE)
-    through = QueueOutbox(bus.context, bus.folder, "storage", LIFE)
-    direct.send(("direct",))
-    through.send(("through zmq",))
+    direct = StreamOutbox(sender, bus.folder, "storage", LAUNCH)
+    through = QueueOutbox(bus.context, bus.folder, "storage", LAUNCH)
+    direct.send_frame(marshal.dumps(("direct",)))
+    through.send_frame(marshal.dumps(("through zmq",)))
     assert {message[0] for message in take(receiver, 2)} == {"direct", "through zmq"}
     direct.close()
     through.close()
 
 
-def test_what_is_meant_for_a_life_that_has_ended_is_dropped(bus: Bus) -> None:
+def test_what_is_meant_for_a_launch_that_has_ended_is_dropped(bus: Bus) -> None:
     sender = bus.inbox("frontend 1")
-    out = StreamOutbox(sender, bus.folder, "peer", LIFE)
-    out.send(("to nobody",))
-    receiver = bus.inbox("peer", LIFE + 1)
-    later = StreamOutbox(sender, bus.folder, "peer", LIFE + 1)
-    later.send(("one",))
+    out = StreamOutbox(sender, bus.folder, "peer", LAUNCH)
+    out.send_frame(marshal.dumps(("to nobody",)))
+    receiver = bus.inbox("peer", LAUNCH + 1)
+    later = StreamOutbox(sender, bus.folder, "peer", LAUNCH + 1)
+    later.send_frame(marshal.dumps(("one",)))
     assert take(receiver, 1) == [("one",)]
     receiver.close()
     bus.inboxes.remove(receiver)
     for _ in range(100):
-        later.send(("two", bytes(10_000)))
+        later.send_frame(marshal.dumps(("two", bytes(10_000))))
     assert not sender.recv()
     later.close()
     out.close()

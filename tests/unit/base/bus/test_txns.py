@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import marshal
 from typing import Any
 
-from zkd.base.bus.messages import encode
 from zkd.base.bus.txns import BODY, are_large, with_data, without_bodies, without_data
 from zkd.tree.effects import ACL, CHANGED, CREATED, DELETED, SESSION, STAT
 
@@ -26,7 +26,7 @@ def test_storage_gets_a_large_value_once() -> None:
     body = HEAD + record("/a/ü", VALUE) + bytes(16)
     batch = [txn(body, (CHANGED, "/a/ü", STATS, VALUE)), txn(body, (STAT, "/a", STATS))]
     sent = without_data(batch)
-    assert len(encode(sent)) < len(encode(batch)) - 0.9 * len(VALUE)
+    assert len(marshal.dumps(sent, 2)) < len(marshal.dumps(batch, 2)) - 0.9 * len(VALUE)
     assert with_data(sent) == batch
 
 

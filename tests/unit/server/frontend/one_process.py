@@ -26,8 +26,8 @@ from zkd.storage.txnlog.replay import replayer
 from zkd.tree.prepare import Preparer
 from zkd.tree.state import TreeState
 
-PEER_LIFE: Final = 2
-LIFE: Final = 1
+PEER_LAUNCH: Final = 2
+LAUNCH: Final = 1
 INCARNATION: Final = 1
 SESSION: Final = 0x100000000000001
 PASSWORD: Final = bytes(range(16))
@@ -86,7 +86,7 @@ class Peer:
     """Gives out sessions and does writes, but only when the test says so."""
 
     def __init__(self, folder: Path) -> None:
-        self.bus = Bus("peer", PEER_LIFE, folder, listen(folder, "peer", PEER_LIFE))
+        self.bus = Bus("peer", PEER_LAUNCH, folder, listen(folder, "peer", PEER_LAUNCH))
         self.zxid = 0
         self.seq = 1
         self.sessions = 0
@@ -99,15 +99,23 @@ class Peer:
         state = TreeState(self.tree, cache_bytes=1 << 20, settings=replica.settings)
         self.preparer = Preparer(state, replica.settings, frontend.shared.auth)
         self.tell(
-            bus.BEGIN, PEER_LIFE, 0, self.seq, True, time.monotonic() + 1000, bus.ACCEPT, True, []
+            bus.BeginMessage,
+            PEER_LAUNCH,
+            0,
+            self.seq,
+            True,
+            time.monotonic() + 1000,
+            bus.ACCEPT,
+            True,
+            [],
         )
 
-    def tell(self, kind: int, *fields: Any) -> None:
+    def tell(self, kind: type, *fields: Any) -> None:
         """Send the front-end a message of the present incarnation."""
-        self.frontend.handlers[kind]((kind, INCARNATION, *fields))
+        self.frontend.handlers[kind](kind(INCARNATION, *fields))
         self.frontend.apply_ready(float("inf"))
 
-    def received(self) -> list[tuple[Any, ...]]:
+    def received(self) -> list[Any]:
         """The messages that have come since the last call."""
         found = []
         while frame := self.bus.inbox.recv(0.0):
@@ -116,7 +124,12 @@ class Peer:
 
     def requests(self) -> list[Item]:
         """The requests among them."""
-        return [item for one in self.received() if one[0] == bus.REQUESTS for item in one[3]]
+        return [
+            item
+            for one in self.received()
+            if type(one) is bus.RequestsMessage
+            for item in one.items
+        ]
 
     def work(self, requests: list[Item] | None = None, *, durable: bool = True) -> None:
         """Do what has been asked, in one batch; not `durable`: storage has not written it yet."""
@@ -128,12 +141,12 @@ class Peer:
             elif op >= 0 or op in (bus.CLIENT_SESSION, Op.CLOSE_SESSION):
                 txns.append(self._txn(number, xid, op, payload))
         if answers:
-            self.tell(bus.ANSWERS, self.seq, answers)
+            self.tell(bus.AnswersMessage, self.seq, answers)
         if txns:
             self.seq += 1
-            self.tell(bus.TXNS, self.seq - 1, txns)
+            self.tell(bus.TxnsMessage, self.seq - 1, txns)
             if durable:
-                self.tell(bus.DURABLE, 0, self.zxid, 0, -1)
+                self.tell(bus.DurableMessage, 0, self.zxid, 0, -1)
 
     def _answer(self, op: int, payload: Any) -> tuple[int, Any] | None:
         if op == bus.NEW_SESSION:
@@ -148,7 +161,7 @@ class Peer:
         self.zxid += 1
         who, now_ms = (("ip", "127.0.0.1"),), int(time.time() * 1000)
         done = self.preparer.prepare(op, payload, SESSION + 1, xid, who, self.zxid, now_ms)
-        return (self.zxid, LIFE, number, xid, *done)
+        return (self.zxid, LAUNCH, number, xid, *done)
 
     def close(self) -> None:
         self.tree.close()
@@ -216,13 +229,13 @@ class InOneProcess:
         self.peer = Peer(folder)
         self.control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.control.setblocking(False)
-        child = Child("frontend 1", LIFE, config, theirs, folder, Board(config.frontends))
-        child.lives = {"peer": PEER_LIFE, "frontend 1": LIFE}
+        child = Child("frontend 1", LAUNCH, config, theirs, folder, Board(config.frontends))
+        child.launches = {"peer": PEER_LAUNCH, "frontend 1": LAUNCH}
         self.loop = asyncio.new_event_loop()
         self.frontend = FrontEnd(child, child.join_bus(), self.loop)
         self.shared = self.frontend.shared
-        assert child.on_lives is not None
-        child.on_lives(child.lives)
+        assert child.on_launches is not None
+        child.on_launches(child.launches)
         self.peer.begin(self.frontend)
         self.iterate()
 

@@ -59,7 +59,7 @@ def test_an_answer_without_a_transaction(front: InOneProcess) -> None:
     client, other = front.client(), front.client()
     client.request(wire.SYNC, wire.text("/"))
     ((number, xid, _, _),) = front.peer.requests()
-    front.peer.tell(bus.ANSWERS, front.peer.seq, [(number, xid + 1, 0, bus.SYNCED, None)])
+    front.peer.tell(bus.AnswersMessage, front.peer.seq, [(number, xid + 1, 0, bus.SYNCED, None)])
     only_it_pays(front, client, other)
 
 

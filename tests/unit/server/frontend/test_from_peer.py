@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from one_process import INCARNATION, LIFE, PEER_LIFE, InOneProcess
+from one_process import INCARNATION, LAUNCH, PEER_LAUNCH, InOneProcess
 
 from tests.harness import wire
 from tests.harness.waiting import until
@@ -19,9 +19,9 @@ def test_a_transaction_is_applied_when_it_is_durable(front: InOneProcess) -> Non
     client.request(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
     ((number, xid, op, payload),) = front.peer.requests()
     txn = front.peer._txn(number, xid, op, payload)
-    front.peer.tell(bus.TXNS, 1, [txn])
+    front.peer.tell(bus.TxnsMessage, 1, [txn])
     assert client.replies() == []
-    front.peer.tell(bus.DURABLE, 0, txn[0], 0, -1)
+    front.peer.tell(bus.DurableMessage, 0, txn[0], 0, -1)
     assert [reply[:3] for reply in client.replies()] == [(1, txn[0], 0)]
     assert front.shared.board[0] == txn[0]
 
@@ -31,7 +31,7 @@ def test_an_answer_comes_behind_the_transactions_that_it_has_to_see(front: InOne
     order: list[tuple[Any, ...]] = []
     stream = FromPeer(
         "frontend 1",
-        LIFE,
+        LAUNCH,
         shared.log,
         shared.clients,
         shared.grant,
@@ -62,8 +62,8 @@ def test_a_late_answer_to_a_sync_comes_before_the_write_behind_it(front: InOnePr
     peer.work([create], durable=False)
     other.request(wire.SYNC, wire.text("/"))
     peer.work()
-    peer.tell(bus.ANSWERS, peer.seq, [(sync[0], sync[1], before, bus.SYNCED, None)])
-    peer.tell(bus.DURABLE, 0, peer.zxid, 0, -1)
+    peer.tell(bus.AnswersMessage, peer.seq, [(sync[0], sync[1], before, bus.SYNCED, None)])
+    peer.tell(bus.DurableMessage, 0, peer.zxid, 0, -1)
     assert [reply[:3] for reply in client.replies()] == [(1, before, 0), (2, peer.zxid, 0)]
     assert [reply[:3] for reply in other.replies()] == [(1, peer.zxid, 0)]
 
@@ -71,16 +71,16 @@ def test_a_late_answer_to_a_sync_comes_before_the_write_behind_it(front: InOnePr
 def test_the_answers_of_one_connection_keep_their_order(front: InOneProcess) -> None:
     stream = front.shared.from_peer
     answers = [(1, 1, 7), (2, 1, 9), (1, 2, 0), (3, 1, 5)]
-    stream.take_answers((bus.ANSWERS, stream.incarnation, stream.next_seq, answers))
+    stream.take_answers(bus.AnswersMessage(stream.incarnation, stream.next_seq, answers))
     assert list(stream.answers) == [(5, (3, 1, 5)), (7, (1, 1, 7)), (7, (1, 2, 0)), (9, (2, 1, 9))]
 
 
 def test_a_missing_batch_means_to_join_again(front: InOneProcess) -> None:
     front.peer.received()
-    front.peer.tell(bus.TXNS, 5, [])
+    front.peer.tell(bus.TxnsMessage, 5, [])
     (joined,) = front.peer.received()
-    assert joined[0] == bus.JOIN
-    front.peer.tell(bus.TXNS, 1, [("of", "no", "incarnation")])
+    assert isinstance(joined, bus.JoinMessage)
+    front.peer.tell(bus.TxnsMessage, 1, [("of", "no", "incarnation")])
     assert not front.shared.from_peer.txns
 
 
@@ -88,9 +88,9 @@ def test_who_joins_names_the_sessions_that_live_here(front: InOneProcess) -> Non
     client = front.client()
     front.peer.received()
     front.shared.from_peer.join_again()
-    ((kind, name, _, living),) = front.peer.received()
-    assert (kind, name) == (bus.JOIN, "frontend 1")
-    assert [(number, session) for number, session, _ in living] == [
+    (joined,) = front.peer.received()
+    assert (type(joined), joined.name) == (bus.JoinMessage, "frontend 1")
+    assert [(number, session) for number, session, _ in joined.connections] == [
         (client.connection.number, client.connection.session)
     ]
 
@@ -99,13 +99,13 @@ def test_a_peer_that_has_forgotten_its_requests_costs_those_who_wait(front: InOn
     waiting, idle = front.client(), front.client()
     waiting.request(wire.SYNC, wire.text("/"))
     deadline = time.monotonic() + 1000
-    front.peer.tell(bus.BEGIN, PEER_LIFE, 0, 1, True, deadline, bus.ACCEPT, True, [])
+    front.peer.tell(bus.BeginMessage, PEER_LAUNCH, 0, 1, True, deadline, bus.ACCEPT, True, [])
     assert (waiting.state, idle.state) == (states.CLOSED, states.OPEN)
 
 
 def test_another_incarnation_renews_no_grant(front: InOneProcess) -> None:
     deadline = front.shared.grant.deadline
-    front.frontend.handlers[bus.GRANT]((bus.GRANT, INCARNATION + 1, 5.0, bus.HOLD))
+    front.frontend.handlers[bus.GrantMessage](bus.GrantMessage(INCARNATION + 1, 5.0, bus.HOLD))
     assert (front.shared.grant.deadline, front.shared.grant.writes) == (deadline, bus.ACCEPT)
 
 
@@ -123,16 +123,16 @@ def test_no_message_overtakes_the_one_that_is_being_handled(front: InOneProcess)
     frontend, order = front.peer.frontend, []
 
     def first(message: tuple[Any, ...]) -> None:
-        front.peer.bus.send(frontend.child.name, LIFE, (bus.TENANTS,))
+        front.peer.bus.send(frontend.child.name, LAUNCH, bus.TenantsMessage("frontend 2", {}))
         for _ in range(100):
             frontend.other_frontends.ahead()
             time.sleep(0.001)  # lets the second message arrive; the order holds either way
         order.append("first")
 
-    frontend.handlers[bus.COUNTS] = first
-    frontend.handlers[bus.TENANTS] = lambda message: order.append("second")
+    frontend.handlers[bus.CountsMessage] = first
+    frontend.handlers[bus.TenantsMessage] = lambda message: order.append("second")
     frontend.board[0] = 1 << 40
-    front.peer.bus.send(frontend.child.name, LIFE, (bus.COUNTS,))
+    front.peer.bus.send(frontend.child.name, LAUNCH, bus.CountsMessage("frontend 2", {}))
     frontend.take_messages(30.0)
     until(lambda: frontend.take_messages() or len(order) == 2)
     assert order == ["first", "second"]

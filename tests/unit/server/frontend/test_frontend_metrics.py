@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from one_process import LIFE, InOneProcess
+from one_process import LAUNCH, InOneProcess
 
 from tests.harness import wire
 from zkd.base.bus.queries import Reset, Statistics
@@ -83,7 +83,7 @@ def test_the_addresses_of_the_last_clients_are_kept(front: InOneProcess) -> None
 
 def test_all_processes_are_asked_and_their_answers_come_together(front: InOneProcess) -> None:
     found: list[Gathered] = []
-    front.shared.child.lives = {"frontend 1": LIFE}
+    front.shared.child.launches = {"frontend 1": LAUNCH}
     answering.gather(front.shared, Statistics(), found.append)
     (gathered,) = found
     assert [one and one["name"] for one in gathered.frontends] == ["frontend 1"]

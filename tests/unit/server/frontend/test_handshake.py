@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from one_process import LIFE, InOneProcess
+from one_process import LAUNCH, InOneProcess
 
 from tests.harness import wire
 from zkd.base.bus import messages as bus
@@ -49,7 +49,7 @@ def test_a_word_is_answered_byte_by_byte_and_ends_the_connection(front: InOnePro
 @pytest.mark.parametrize("word", sorted(handshake.WORDS - {b"stmk"}))
 def test_every_word_is_answered_by_a_front_end_alone(begin: Begin, word: bytes) -> None:
     front = begin(**{"4lw.commands.whitelist": "*"})
-    front.shared.child.lives = {"frontend 1": LIFE}
+    front.shared.child.launches = {"frontend 1": LAUNCH}
     client = front.connect()
     client.send(word)
     assert client.transport.written

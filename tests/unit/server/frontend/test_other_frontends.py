@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 from one_process import InOneProcess
@@ -82,14 +81,14 @@ def test_a_new_front_end_gets_the_counts_of_this_one(front: InOneProcess, tmp_pa
     others.send_counts()
     found = [_next(second) for _ in range(2)]
     second.close()
-    assert [message[2] for message in found] == [
+    assert [message.counts for message in found] == [
         {"127.0.0.1": 1},
         {"127.0.0.1": 1, "10.0.0.1": 1},
     ]
 
 
-def _next(receiver: Bus) -> tuple[Any, ...]:
+def _next(receiver: Bus) -> bus.CountsMessage:
     while not (frame := receiver.inbox.recv(5.0)):
         pass
-    message: tuple[Any, ...] = bus.decode(frame)
+    message: bus.CountsMessage = bus.decode(frame)
     return message

@@ -23,8 +23,8 @@ def test_requests_of_one_iteration_go_out_together(front: InOneProcess) -> None:
     client = front.client()
     frames = [wire.frame(wire.request(xid, wire.SYNC, SYNC)) for xid in (1, 2, 3)]
     client.send(b"".join(frames))
-    (message,) = [one for one in front.peer.received() if one[0] == bus.REQUESTS]
-    assert [xid for _, xid, _, _ in message[3]] == [1, 2, 3]
+    (message,) = [one for one in front.peer.received() if type(one) is bus.RequestsMessage]
+    assert [xid for _, xid, _, _ in message.items] == [1, 2, 3]
     assert front.shared.to_peer.in_flight == 3
 
 
@@ -105,7 +105,7 @@ def test_the_peer_gets_the_next_large_multi_when_it_has_handed_out_the_last(
         front.peer.work(requests, durable=False)
         front.iterate()
     assert front.peer.requests() == []
-    front.peer.tell(bus.DURABLE, 0, front.peer.zxid, 0, -1)
+    front.peer.tell(bus.DurableMessage, 0, front.peer.zxid, 0, -1)
     front.iterate()
     while requests := front.peer.requests():
         front.peer.work(requests)

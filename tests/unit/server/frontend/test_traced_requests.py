@@ -47,7 +47,7 @@ def samples(front: InOneProcess, admin: Bus, count: int) -> list[Sample]:
 
     def have_arrived() -> bool:
         while frame := admin.inbox.recv(0.0):
-            found.extend(map(Sample._make, decode(frame)[1]))
+            found.extend(map(Sample._make, decode(frame).samples))
         return len(found) >= count
 
     front.until(have_arrived)

@@ -220,8 +220,8 @@ class Member:
     def stores(self) -> list[tuple[Any, ...]]:
         """Storage writes what it was handed, and says so; the transactions."""
         txns = [
-            txn for message in self.bus.take("storage") if message[0] == bus.TXNS
-            for txn in message[3]
+            txn for message in self.bus.take("storage") if type(message) is bus.TxnsMessage
+            for txn in message.txns
         ]  # fmt: skip
         if txns:
             self.hand.log.zxids += [txn[0] for txn in txns]
@@ -232,5 +232,5 @@ class Member:
     def saves(self) -> None:
         """Storage writes the epochs that it was given."""
         for message in self.bus.take("storage"):
-            if message[0] == bus.EPOCHS:
-                self.disk.saved(*message[2:])
+            if isinstance(message, bus.EpochsMessage):
+                self.disk.saved(message.accepted, message.current)

@@ -16,10 +16,10 @@ from zkd.plugins.running import RunningPlugins
 from zkd.storage.engine import Engine
 from zkd.storage.txnlog.replay import replayer
 
-LIFE = 7
+LAUNCH = 7
 """Of the peer."""
 FRONT_END = 11
-"""The life of "frontend 1"."""
+"""The launch of "frontend 1"."""
 
 
 def configured(folder: Path, **keys: str) -> Config:
@@ -67,21 +67,21 @@ class Bus:
     """Keeps what is sent, by the receiver's name."""
 
     def __init__(self) -> None:
-        self.life = LIFE
-        self.lives: dict[str, int] = {}
+        self.launch = LAUNCH
+        self.launches: dict[str, int] = {}
         self.sent: dict[str, list[tuple[Any, ...]]] = {}
         context: Any = _Context([])
-        self.inbox = Inbox(context, Path("/nowhere"), "peer", LIFE)
+        self.inbox = Inbox(context, Path("/nowhere"), "peer", LAUNCH)
 
-    def connect(self, name: str, life: int) -> Outbox:
+    def connect(self, name: str, launch: int) -> Outbox:
         context: Any = _Context(self.sent.setdefault(name, []))
-        return QueueOutbox(context, Path("/nowhere"), name, life)
+        return QueueOutbox(context, Path("/nowhere"), name, launch)
 
-    def send(self, name: str, life: int, message: tuple[Any, ...]) -> None:
+    def send(self, name: str, launch: int, message: tuple[Any, ...]) -> None:
         self.sent.setdefault(name, []).append(message)
 
-    def answer(self, message: tuple[Any, ...], reply: Any) -> None:
-        self.reply(message, reply(unpack(message[2])))
+    def answer(self, message: bus.QueryMessage, reply: Any) -> None:
+        self.reply(message, reply(unpack(message.form)))
 
     def reply(self, message: tuple[Any, ...], answer: Any) -> None:
         self.sent.setdefault("answers", []).append((answer,))
@@ -99,11 +99,11 @@ class Child:
 
     def __init__(self, config: Config) -> None:
         self.name = "peer"
-        self.life = LIFE
+        self.launch = LAUNCH
         self.config = config
         self.deaths = 0
         self.progress = ""
-        self.on_lives: Callable[[dict[str, int]], None] | None = None
+        self.on_launches: Callable[[dict[str, int]], None] | None = None
         self.bus = Bus()
         self.plugins = RunningPlugins(config, lambda **_: None)
 
@@ -111,11 +111,32 @@ class Child:
         return self.bus
 
 
+class Exactly:
+    """Equal only to a message with the same type and fields. (Tuples ignore their types.)"""
+
+    def __init__(self, message: bus.Message) -> None:
+        self.message = message
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is type(self.message) and other == self.message
+
+    def __hash__(self) -> int:
+        return hash(self.message)
+
+    def __repr__(self) -> str:
+        return repr(self.message)
+
+
+def only(kind: type, messages: list[bus.Message]) -> list[Any]:
+    """The messages of one type."""
+    return [message for message in messages if type(message) is kind]
+
+
 def answers(messages: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
     """All answers in these messages to a front-end: connection, xid, zxid, kind, payload."""
-    return [one for message in messages if message[0] == bus.ANSWERS for one in message[3]]
+    return [answer for message in only(bus.AnswersMessage, messages) for answer in message.answers]
 
 
 def transactions(messages: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
     """All transactions in these messages."""
-    return [one for message in messages if message[0] == bus.TXNS for one in message[3]]
+    return [txn for message in only(bus.TxnsMessage, messages) for txn in message.txns]

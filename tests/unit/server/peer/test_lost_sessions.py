@@ -34,8 +34,8 @@ def restart(server: Server, living: list[Any]) -> None:
         engine.append(txns)
     server.peer.validator.drop()
     server.peer = PeerProcess(server.child)  # type: ignore[arg-type]
-    server.lives(storage=3)
-    server.hears((bus.JOIN, "frontend 1", FRONT_END, living))
+    server.launches(storage=3)
+    server.hears(bus.JoinMessage("frontend 1", FRONT_END, living))
     server.opened(incarnation, txns[-1][ZXID])
 
 

@@ -11,8 +11,9 @@ from unittest.mock import Mock
 
 import pytest
 from member_support import LIMITS, SERVERS, Loop
-from peer_support import FRONT_END, LIFE, Child, configured
+from peer_support import FRONT_END, LAUNCH, Child, configured
 
+from tests.unit.server.peer.peer_support import Exactly, only
 from zkd.base.bus import messages as bus
 from zkd.server.peer.member.process import MemberProcess
 from zkd.server.peer.wire.link import Link
@@ -33,15 +34,15 @@ class Server:
         self.peer = MemberProcess(child, loop)
 
     def hears(self, message: tuple[Any, ...]) -> None:
-        self.peer.handlers[message[0]](message)
+        self.peer.handlers[type(message)](message)
 
-    def lives(self, **lives: int) -> None:
-        assert self.child.on_lives is not None
-        self.child.on_lives(lives)
+    def launches(self, **launches: int) -> None:
+        assert self.child.on_launches is not None
+        self.child.on_launches(launches)
 
     def asked(self, **what: Any) -> dict[str, Any]:
         """The answer to a QUERY."""
-        self.hears((bus.QUERY, 1, what, ("admin", 1)))
+        self.hears(bus.QueryMessage(1, what, ("admin", 1)))
         ((answer,),) = self.bus.take("answers")
         found: dict[str, Any] = answer
         return found
@@ -50,14 +51,14 @@ class Server:
 @pytest.fixture(name="server")
 def _server(tmp_path: Path) -> Iterator[Server]:
     server = Server(tmp_path)
-    server.lives(storage=3)
-    assert server.bus.take("storage") == [(bus.OPEN, LIFE)]
+    server.launches(storage=3)
+    assert server.bus.take("storage") == [Exactly(bus.OpenMessage(LAUNCH))]
     yield server
     assert server.peer.failure is None
 
 
 def opened(incarnation: int) -> tuple[Any, ...]:
-    return (bus.OPENED, LIFE, incarnation, 0, 0, 1, 0, 0, "", 0)
+    return bus.OpenedMessage(LAUNCH, incarnation, 0, 0, 1, 0, 0, "", 0)
 
 
 def test_before_storage_is_there_nobody_is_served(server: Server) -> None:
@@ -75,14 +76,14 @@ def test_a_server_looks_for_a_leader_when_storage_has_told_what_it_has(server: S
     assert (found["mode"], found["state"], found["accepting"]) == ("looking", "looking", False)
     assert found["node_count"] > 0, "the tree is loaded meanwhile"
     assert found["metrics"]["quorum_size"] == 3
-    server.hears((bus.JOIN, "frontend 1", FRONT_END, [(1, 77, [])]))
+    server.hears(bus.JoinMessage("frontend 1", FRONT_END, [(1, 77, [])]))
     assert server.bus.take("frontend 1") == [], "no BEGIN"
 
 
 def test_a_server_whose_disk_is_full_takes_no_part(server: Server) -> None:
     server.hears(opened(1))
     server.loop.run()
-    server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
+    server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
     assert server.asked()["hindrance"] == "the disk is full"
     assert server.peer.driver.core is None
     server.hears(opened(2))
@@ -92,10 +93,10 @@ def test_a_server_whose_disk_is_full_takes_no_part(server: Server) -> None:
 
 def test_the_core_ends_with_the_storage_process(server: Server) -> None:
     server.hears(opened(1))
-    server.lives(storage=4)
+    server.launches(storage=4)
     assert server.peer.driver.core is None
-    assert server.bus.take("storage")[-1] == (bus.OPEN, LIFE)
-    server.hears((bus.DURABLE, 1, 1, 5, 0, 1))
+    assert server.bus.take("storage")[-1] == Exactly(bus.OpenMessage(LAUNCH))
+    server.hears(bus.DurableMessage(1, 1, 5, 0, 1))
     assert server.peer.storage.durable == 0, "of an incarnation that is over"
 
 
@@ -125,8 +126,8 @@ def test_storage_hears_what_transfers_need_until_the_role_ends(server: Server) -
     server.hears(opened(1))
     server.bus.take("storage")
     server.peer.network.holds.hold("a transfer", 7)
-    server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
-    told = [one[1:] for one in server.bus.take("storage") if one[0] == bus.LEARNERS_NEED]
+    server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
+    told = only(bus.LearnersNeedMessage, server.bus.take("storage"))
     assert told == [(1, 7), (1, MAX_ZXID)]
 
 
@@ -156,7 +157,7 @@ def test_a_tree_that_may_be_wrong_is_not_served_in_read_only_mode(
     tmp_path: Path, doubt: str
 ) -> None:
     server = Server(tmp_path, **{"readonlymode.enabled": "true"})
-    server.lives(storage=3)
+    server.launches(storage=3)
     if doubt == "differs":
         server.peer.divergence.doubts = 3
     elif doubt:

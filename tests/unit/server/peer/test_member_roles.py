@@ -11,6 +11,7 @@ from peer_support import FRONT_END, answers, transactions
 
 from tests.faults.zab.hand import ack_epoch
 from tests.harness import wire
+from tests.unit.server.peer.peer_support import Exactly
 from zkd.base.bus import messages as bus
 from zkd.base.bus.txns import CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.base.jute import codec, quorum
@@ -49,7 +50,7 @@ def test_a_leaders_clients_hear_of_a_transaction_when_a_quorum_has_it(member: Me
     seen = member.bus.take("frontend 1")
     made = transactions(seen)
     assert [(txn[CONN], txn[XID], txn[ERR]) for txn in made] == [(5, 0, 0), (5, 1, 0)]
-    assert seen[-1] == (bus.COMMITTED, 1, EPOCH + 2)
+    assert seen[-1] == Exactly(bus.CommittedMessage(1, EPOCH + 2))
     assert not member.service.held
 
 
@@ -347,7 +348,7 @@ def test_a_learner_asks_the_leader_about_sessions_that_come_back(member: Member)
 def test_a_server_without_a_leader_serves_sessions_of_its_own(member: Member) -> None:
     member.read_only()
     begin = member.bus.take("frontend 1")[-1]
-    assert (begin[0], begin[7]) == (bus.BEGIN, bus.READ_ONLY)
+    assert (type(begin), begin.writes) == (bus.BeginMessage, bus.READ_ONLY)
     member.asks((5, 0, bus.NEW_SESSION, (10000, [])), (5, 1, Op.CREATE, NODE))
     attached, denied = answers(member.bus.take("frontend 1"))
     assert attached[3] == bus.ATTACHED
@@ -355,7 +356,7 @@ def test_a_server_without_a_leader_serves_sessions_of_its_own(member: Member) ->
     session, _, password = attached[4]
     member.asks((6, 0, bus.REATTACH, (session, password, 10000, [])))
     seen = member.bus.take("frontend 1")
-    assert (bus.CLOSE_CONN, 5, "client_reconnect") in seen
+    assert Exactly(bus.CloseConnMessage(5, "client_reconnect")) in seen
     assert answers(seen)[0][3] == bus.ATTACHED
     member.asks((6, 1, Op.CLOSE_SESSION, b""))
     assert answers(member.bus.take("frontend 1"))[0][3] == bus.SESSION_CLOSED
@@ -369,10 +370,10 @@ def test_nobody_is_served_when_the_role_is_over(member: Member) -> None:
     member.lead()
     member.asks((5, 0, bus.NEW_SESSION, (10000, [])))
     member.service.end(keep=True)
-    assert member.bus.take("frontend 1")[-1] == (bus.GRANT, 1, bus.NO_GRANT, bus.HOLD)
+    assert member.bus.take("frontend 1")[-1] == Exactly(bus.GrantMessage(1, bus.NO_GRANT, bus.HOLD))
     assert not member.parts.frontends.links[FRONT_END].conns
     member.service.end(keep=False)
-    assert member.bus.take("frontend 1") == [(bus.GRANT, 1, bus.NO_GRANT, bus.REFUSE)]
+    assert member.bus.take("frontend 1") == [Exactly(bus.GrantMessage(1, bus.NO_GRANT, bus.REFUSE))]
 
 
 def test_a_mistake_in_a_validation_costs_a_leader_one_request(

@@ -16,8 +16,8 @@ from zkd.server.peer.session_passwords import KEY_BYTES_MIN, session_key
 from zkd.server.peer.sessions import HAND_OVER_LIMIT_S, VACATED, Sessions
 
 
-def link(name: str, life: int) -> FrontEndLink:
-    return FrontEndLink(name, life, Bus().connect(name, life))
+def link(name: str, launch: int) -> FrontEndLink:
+    return FrontEndLink(name, launch, Bus().connect(name, launch))
 
 
 def test_a_waiting_connection_is_let_in_when_the_old_one_is_closed_dead_or_late(

@@ -8,9 +8,10 @@ from typing import Any
 
 import apsw
 import pytest
-from peer_support import FRONT_END, LIFE, Child, answers, configured, transactions
+from peer_support import FRONT_END, LAUNCH, Child, answers, configured, transactions
 
 from tests.harness import wire
+from tests.unit.server.peer.peer_support import Exactly, only
 from zkd.base.bus import messages as bus
 from zkd.base.bus import txns
 from zkd.base.bus.txns import BODY, CONN, ERR, RESULTS, XID, ZXID
@@ -37,27 +38,29 @@ class Server:
         for message in messages:
             self.peer.drain(bus.encode(message))
 
-    def lives(self, **lives: int) -> None:
-        assert self.child.on_lives is not None
-        self.child.on_lives({name.replace("_", " "): life for name, life in lives.items()})
+    def launches(self, **launches: int) -> None:
+        assert self.child.on_launches is not None
+        self.child.on_launches(
+            {name.replace("_", " "): launch for name, launch in launches.items()}
+        )
 
     def begin(self) -> None:
         """Storage and one front-end are there."""
-        self.lives(storage=3)
-        self.hears((bus.JOIN, "frontend 1", FRONT_END, []))
+        self.launches(storage=3)
+        self.hears(bus.JoinMessage("frontend 1", FRONT_END, []))
         self.opened(1, 0)
         self.bus.take("storage")
         self.bus.take("frontend 1")
 
     def opened(self, incarnation: int, durable: int) -> None:
-        self.hears((bus.OPENED, LIFE, incarnation, durable, 0, 1, 0, 0, "", durable))
+        self.hears(bus.OpenedMessage(LAUNCH, incarnation, durable, 0, 1, 0, 0, "", durable))
 
-    def asks(self, *items: tuple[Any, ...], life: int = FRONT_END, age_ms: int = 0) -> None:
-        self.hears((bus.REQUESTS, life, int(monotonic() * 1000) - age_ms, list(items)))
+    def asks(self, *items: tuple[Any, ...], launch: int = FRONT_END, age_ms: int = 0) -> None:
+        self.hears(bus.RequestsMessage(launch, int(monotonic() * 1000) - age_ms, list(items)))
 
-    def session(self, conn: int, life: int = FRONT_END) -> tuple[int, int, bytes]:
+    def session(self, conn: int, launch: int = FRONT_END) -> tuple[int, int, bytes]:
         """A client connects, and gets a session."""
-        self.asks((conn, 0, bus.NEW_SESSION, (10000, [])), life=life)
+        self.asks((conn, 0, bus.NEW_SESSION, (10000, [])), launch=launch)
         made = transactions(self.bus.take("storage"))[-1]
         self.bus.take("frontend 1")
         found: tuple[int, int, bytes] = made[RESULTS]
@@ -78,7 +81,7 @@ def test_storage_and_front_ends_get_the_same_transactions(server: Server) -> Non
     stored, seen = server.bus.take("storage"), server.bus.take("frontend 1")
     made, again = transactions(stored)
     assert transactions(seen) == [made, again]
-    assert (made[ZXID], made[txns.LIFE], made[CONN], made[XID], made[ERR]) == (
+    assert (made[ZXID], made[txns.LAUNCH], made[CONN], made[XID], made[ERR]) == (
         2,
         FRONT_END,
         5,
@@ -87,7 +90,7 @@ def test_storage_and_front_ends_get_the_same_transactions(server: Server) -> Non
     )
     assert (again[ZXID], again[XID], again[ERR]) == (3, 2, Err.NODE_EXISTS)
     assert answers(seen) == [(5, 3, 3, bus.SYNCED, None)]
-    assert seen[0][0] == bus.ANSWERS, "before the transactions"
+    assert type(seen[0]) is bus.AnswersMessage, "before the transactions"
     assert session in server.peer.sessions.owners
 
 
@@ -120,7 +123,7 @@ def test_requests_of_a_session_that_has_another_connection_are_refused(server: S
     session, timeout_ms, password = server.session(5)
     server.asks((6, 0, bus.REATTACH, (session, password, timeout_ms, [])))
     seen = server.bus.take("frontend 1")
-    assert (bus.CLOSE_CONN, 5, "client_reconnect") in seen
+    assert Exactly(bus.CloseConnMessage(5, "client_reconnect")) in seen
     assert answers(seen) == [(6, 0, 1, bus.ATTACHED, (session, timeout_ms, password))]
     server.asks((5, 1, Op.CREATE, NODE))
     (moved,) = answers(server.bus.take("frontend 1"))
@@ -131,37 +134,38 @@ def test_requests_of_a_session_that_has_another_connection_are_refused(server: S
 
 def test_a_session_changes_the_front_end_when_its_old_connection_is_closed(server: Server) -> None:
     session, timeout_ms, password = server.session(5)
-    server.hears((bus.JOIN, "frontend 2", 12, []))
+    server.hears(bus.JoinMessage("frontend 2", 12, []))
     server.bus.take("frontend 2")
-    server.asks((1, 0, bus.REATTACH, (session, password, timeout_ms, [])), life=12)
-    assert (bus.CLOSE_CONN, 5, "client_reconnect") in server.bus.take("frontend 1")
+    server.asks((1, 0, bus.REATTACH, (session, password, timeout_ms, [])), launch=12)
+    assert Exactly(bus.CloseConnMessage(5, "client_reconnect")) in server.bus.take("frontend 1")
     assert not answers(server.bus.take("frontend 2")), "the old connection may still be served"
-    server.hears((bus.CONN_CLOSED, FRONT_END, 5))
+    server.hears(bus.ConnClosedMessage(FRONT_END, 5))
     assert answers(server.bus.take("frontend 2"))[0][:4] == (1, 0, 1, bus.ATTACHED)
 
 
 def test_requests_wait_for_a_storage_process_that_has_died(server: Server) -> None:
     server.session(5)
-    server.lives(storage=0)
+    server.launches(storage=0)
     server.asks((5, 1, Op.CREATE, NODE))
     assert not server.bus.take("frontend 1")
-    server.lives(storage=4)
-    assert server.bus.take("storage") == [(bus.OPEN, LIFE)]
+    server.launches(storage=4)
+    assert server.bus.take("storage") == [Exactly(bus.OpenMessage(LAUNCH))]
     server.opened(2, 0)
     again, made = transactions(server.bus.take("storage"))
     assert (again[ZXID], made[ZXID]) == (1, 2), "what was not durable is sent again, and first"
     begin = server.bus.take("frontend 1")[0]
-    assert begin[:4] == (bus.BEGIN, 2, LIFE, 0)
-    assert [txn[ZXID] for txn in begin[-1]] == [1]
+    assert type(begin) is bus.BeginMessage
+    assert (begin.incarnation, begin.peer_launch, begin.committed) == (2, LAUNCH, 0)
+    assert [txn[ZXID] for txn in begin.pending] == [1]
 
 
 def test_writes_are_refused_when_storage_stays_away(server: Server) -> None:
     session, _, password = server.session(5)
-    server.lives(storage=0)
+    server.launches(storage=0)
     server.asks((5, 1, Op.CREATE, NODE))
     server.peer.role.look(monotonic() + AWAY_S + 1)
     (begin,) = server.bus.take("frontend 1")
-    assert (begin[0], begin[7], begin[8]) == (bus.BEGIN, bus.REFUSE, True)
+    assert (type(begin), begin.writes, begin.forget) == (bus.BeginMessage, bus.REFUSE, True)
     server.asks((5, 2, Op.CREATE, NODE), (6, 0, bus.REATTACH, (session, password, 10000, [])))
     kinds = [answer[3] for answer in answers(server.bus.take("frontend 1"))]
     assert kinds == [bus.MOVED, bus.ATTACHED], "clients may come back and read"
@@ -169,28 +173,28 @@ def test_writes_are_refused_when_storage_stays_away(server: Server) -> None:
 
 def test_what_is_not_durable_is_forgotten_when_the_disk_is_full(server: Server) -> None:
     server.session(5)
-    server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
+    server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
     assert server.peer.role.hindrance == "the disk is full"
     assert not server.peer.sessions.owners
-    (begin,) = [one for one in server.bus.take("frontend 1") if one[0] == bus.BEGIN]
-    assert (begin[3], begin[7], begin[8], begin[9]) == (0, bus.REFUSE, True, [])
+    (begin,) = only(bus.BeginMessage, server.bus.take("frontend 1"))
+    assert (begin.committed, begin.writes, begin.forget, begin.pending) == (0, bus.REFUSE, True, [])
     server.asks((5, 1, Op.CREATE, NODE))
     assert answers(server.bus.take("frontend 1"))[0][3] == bus.MOVED
     server.peer.role.look(monotonic() + 10)
-    assert server.bus.take("storage")[-1] == (bus.OPEN, LIFE), "it is asked again"
+    assert server.bus.take("storage")[-1] == Exactly(bus.OpenMessage(LAUNCH)), "it is asked again"
 
 
 def test_messages_for_an_earlier_peer_are_ignored(server: Server) -> None:
-    server.hears((bus.FAILED, LIFE - 1, 1, 0, "no space"))
-    server.hears((bus.OPENED, LIFE - 1, 9, 0, 0, 1, 0, 0, "", 0))
+    server.hears(bus.FailedMessage(LAUNCH - 1, 1, 0, "no space"))
+    server.hears(bus.OpenedMessage(LAUNCH - 1, 9, 0, 0, 1, 0, 0, "", 0))
     assert server.peer.role.hindrance == ""
     assert server.peer.parts.storage.incarnation == 1
 
 
 def test_a_front_end_that_is_not_known_is_asked_to_report(server: Server) -> None:
-    server.bus.lives = {"frontend 2": 99}
-    server.asks((5, 1, Op.CREATE, NODE), life=99)
-    assert server.bus.take("frontend 2") == [(bus.REJOIN, 1)]
+    server.bus.launches = {"frontend 2": 99}
+    server.asks((5, 1, Op.CREATE, NODE), launch=99)
+    assert server.bus.take("frontend 2") == [Exactly(bus.RejoinMessage(1))]
 
 
 def test_requests_that_have_waited_too_long_are_refused(tmp_path: Path) -> None:
@@ -207,10 +211,10 @@ def test_silent_sessions_end(server: Server) -> None:
     session, _, _ = server.session(5)
     now = monotonic()
     for step in range(75):
-        server.hears((bus.TOUCH, FRONT_END, int((now + step / 5) * 1000), []))
+        server.hears(bus.TouchMessage(FRONT_END, int((now + step / 5) * 1000), []))
     server.peer.role.look(now + 15)
     (end,) = transactions(server.bus.take("storage"))
-    assert (end[txns.LIFE], end[CONN], end[ERR]) == (0, 0, 0)
+    assert (end[txns.LAUNCH], end[CONN], end[ERR]) == (0, 0, 0)
     assert end[BODY][:8] == session.to_bytes(8, "big", signed=True)
     assert session not in server.peer.sessions.owners
 
@@ -219,7 +223,7 @@ def test_many_sessions_that_expire_at_once_end_in_steps(server: Server) -> None:
     made = [server.session(conn) for conn in range(2 * EXPIRED_AT_ONCE + 1)]
     now = monotonic()
     for step in range(75):
-        server.hears((bus.TOUCH, FRONT_END, int((now + step / 5) * 1000), []))
+        server.hears(bus.TouchMessage(FRONT_END, int((now + step / 5) * 1000), []))
     role = server.peer.role
     role.look(now + 15)
     assert len(transactions(server.bus.take("storage"))) == EXPIRED_AT_ONCE
@@ -237,7 +241,7 @@ def test_many_sessions_that_expire_at_once_end_in_steps(server: Server) -> None:
 
 def test_statistics(server: Server) -> None:
     server.session(5)
-    server.hears((bus.QUERY, 1, {"parts": ["sessions", "metrics", "ensemble"]}, ("admin", 1)))
+    server.hears(bus.QueryMessage(1, {"parts": ["sessions", "metrics", "ensemble"]}, ("admin", 1)))
     ((found,),) = server.bus.take("answers")
     assert (found["name"], found["mode"], found["zxid"], found["durable"]) == (
         "peer",
@@ -253,12 +257,19 @@ def test_statistics(server: Server) -> None:
 
 def test_a_second_incarnation_right_behind_a_write_gives_no_zxid_twice(server: Server) -> None:
     """Storage is asked each second while the disk is full, and may answer several times."""
-    server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
+    server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
     server.opened(2, 0)
-    server.peer._on_requests(FRONT_END, 0, [(5, 0, bus.NEW_SESSION, (10000, []))])  # same drain
+    # In the same drain:
+    server.peer._on_requests(
+        bus.RequestsMessage(FRONT_END, 0, [(5, 0, bus.NEW_SESSION, (10000, []))])
+    )
     server.opened(3, 0)
     server.asks((6, 0, bus.NEW_SESSION, (10000, [])))
-    stored = [message for message in server.bus.take("storage") if message[1] == 3]
+    stored = [
+        message
+        for message in only(bus.TxnsMessage, server.bus.take("storage"))
+        if message.incarnation == 3
+    ]
     assert [(txn[ZXID], txn[CONN]) for txn in transactions(stored)] == [(1, 5), (2, 6)]
     assert len(server.peer.sessions) == 2
 
@@ -269,10 +280,10 @@ def test_logins_and_ends_of_connections_outlast_the_writes_that_waited_for_stora
 ) -> None:
     server.session(5)
     server.session(6)
-    server.lives(storage=0)
+    server.launches(storage=0)
     server.asks((5, 0, bus.IDENTITIES, [("digest", "a:b")]), (6, 0, bus.GONE, None))
     if full:
-        server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
+        server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
     else:
         server.peer.role.look(monotonic() + AWAY_S + 1)
     conns = server.peer.frontends.links[FRONT_END].conns.values()
@@ -283,6 +294,6 @@ def test_a_full_disk_leaves_no_reader_that_keeps_the_wal_of_the_tree(server: Ser
     tree: Any = server.peer.validator.tree
     before = tree.base
     assert before.db.in_transaction
-    server.hears((bus.FAILED, LIFE, 1, 0, "no space"))
+    server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
     with pytest.raises(apsw.ConnectionClosedError):
         before.db.execute("SELECT 1")

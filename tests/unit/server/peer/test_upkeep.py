@@ -55,4 +55,4 @@ def test_front_ends_hear_at_once_that_writes_need_not_be_held_any_longer(member:
     upkeep_of(member).go_on()
     assert steps(member) == 1
     (grant,) = member.bus.take("frontend 1")
-    assert (grant[0], grant[3]) == (bus.GRANT, bus.ACCEPT)
+    assert (type(grant), grant.writes) == (bus.GrantMessage, bus.ACCEPT)

@@ -10,7 +10,7 @@ import apsw
 import pytest
 
 from tests.harness.data_files import new_generation
-from tests.unit.server.peer.peer_support import LIFE, Child, configured
+from tests.unit.server.peer.peer_support import LAUNCH, Child, configured
 from zkd.base.bus import messages as bus
 from zkd.server.storage.process import Storage
 from zkd.storage.repair.check import check
@@ -30,9 +30,12 @@ def test_its_file_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fu
     child.served, child.alive = False, lambda: None
     storage = Storage(child)
 
-    def answer(*message: Any) -> int:
-        storage._handle(message)
-        return next((one[0] for one in child.bus.take("peer") if one[0] != bus.DURABLE), 0)
+    def answer(kind: type, *fields: Any) -> type | None:
+        storage._handle(kind(*fields))
+        return next(
+            (kind for kind in map(type, child.bus.take("peer")) if kind is not bus.DurableMessage),
+            None,
+        )
 
     def receive() -> Path:
         writer = new_generation(engine)
@@ -40,7 +43,7 @@ def test_its_file_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fu
         return writer.path
 
     with closing(storage.engine) as engine:
-        assert answer(bus.OPEN, LIFE) == bus.OPENED
+        assert answer(bus.OpenMessage, LAUNCH) == bus.OpenedMessage
         received = receive()
         if full == "log":
             engine.log.db.pragma("max_page_count", 1)
@@ -49,14 +52,19 @@ def test_its_file_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fu
         else:
             storage._refuse("the disk is full")
         rows = [(ZXID + 1, bytes(100_000))]
-        assert answer(bus.INSTALL, engine.incarnation, ZXID, rows, 0, 1, 1) == bus.FAILED
+        assert (
+            answer(bus.InstallMessage, engine.incarnation, ZXID, rows, 0, 1, 1) == bus.FailedMessage
+        )
         monkeypatch.undo()
-        assert answer(bus.OPEN, LIFE) == bus.OPENED
+        assert answer(bus.OpenMessage, LAUNCH) == bus.OpenedMessage
         assert not list(received.parent.glob(f"{received.name}*"))
 
         receive()
-        assert answer(bus.OPEN, LIFE) == bus.OPENED
+        assert answer(bus.OpenMessage, LAUNCH) == bus.OpenedMessage
         assert received.exists(), "the peer's own file: its transfer may be resumed"
-        assert answer(bus.INSTALL, engine.incarnation, ZXID, [], 0, 1, 1) == bus.INSTALLED
-        assert answer(bus.OPEN, LIFE) == bus.OPENED
+        assert (
+            answer(bus.InstallMessage, engine.incarnation, ZXID, [], 0, 1, 1)
+            == bus.InstalledMessage
+        )
+        assert answer(bus.OpenMessage, LAUNCH) == bus.OpenedMessage
     assert check(engine.data_dir, engine.log_dir) == []

@@ -14,7 +14,7 @@ NEW = {"plugin.auth.a.x": "2", "plugin.auth.b.x": "2"}
 
 
 def begun(new: dict[str, str]) -> ReloadRound:
-    workers = [Worker(name, pid=1, life=1, reloads_plugins=True) for name in ("peer", "admin")]
+    workers = [Worker(name, pid=1, launch=1, reloads_plugins=True) for name in ("peer", "admin")]
     return ReloadRound(7, load(None, OLD), load(None, new), [*workers, Worker("storage", pid=1)], 0)
 
 
@@ -33,7 +33,7 @@ def test_a_plugins_keys_are_in_force_only_if_every_process_has_reloaded_it() -> 
 def test_a_process_that_has_ended_is_not_waited_for() -> None:
     reload = begun(NEW)
     reload.hear(reload.asked[0], {"plugins_answer": 7, "outcomes": {}})
-    reload.asked[1].life = 2
+    reload.asked[1].launch = 2
     assert reload.is_over(1)
     assert reload.refusal is None
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
-from zkd.base.bus.messages import RECALL
+from zkd.base.bus.messages import RecalledMessage, RecallMessage
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import Client
 from zkd.server.frontend.connections.clients import Clients
@@ -31,7 +31,7 @@ class Newcomers:
 
     def __init__(
         self,
-        life: int,
+        launch: int,
         clients: Clients,
         replica: Replica,
         to_peer: ToPeer,
@@ -41,7 +41,7 @@ class Newcomers:
         proceed: Callable[[Client], None],
     ) -> None:
         """`proceed` continues a handshake in a role."""
-        self._life = life
+        self._launch = launch
         self._clients = clients
         self._replica = replica
         self._to_peer = to_peer
@@ -88,17 +88,16 @@ class Newcomers:
         self._waiting[client] = NO_LIMIT
         peer = self._to_peer.peer
         if peer is not None and self._may_read(client):
-            peer.send((RECALL, self._life, client.number, client.hello[2], client.password))
+            peer.send(RecallMessage(self._launch, client.number, client.hello[2], client.password))
         else:
             self._refuse(client)
 
-    def recalled(self, message: tuple[Any, ...]) -> None:
+    def recalled(self, message: RecalledMessage) -> None:
         """The peer's answer to a RECALL."""
-        _, number, known, local = message
-        client = self._clients.connections.get(number)
+        client = self._clients.connections.get(message.conn)
         if client is None or client not in self._waiting:
             return
-        if not known or not self._may_read(client):
+        if not message.known or not self._may_read(client):
             self._refuse(client)
             return
         _, timeout_ms, session = client.hello
@@ -106,7 +105,7 @@ class Newcomers:
         self._renewals.remove(client)
         if (old := self._clients.sessions.get(session)) is not None:
             old.close("session moved to another connection")
-        self._resumption.admit(client, local=local)
+        self._resumption.admit(client, local=message.local)
         client.attached(session, timeout_ms, client.password)
         client.flush()
 

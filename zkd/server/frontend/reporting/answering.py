@@ -16,7 +16,7 @@ from zkd.telemetry.status.answers import Gathered
 def gather(shared: Shared, query: Query, then: Callable[[Gathered], None]) -> None:
     """Ask all processes that clients need; `then` gets what they have answered in time."""
     own = {shared.child.name: reply(shared, query)}
-    others = [name for name in shared.child.lives if name not in ("admin", shared.child.name)]
+    others = [name for name in shared.child.launches if name not in ("admin", shared.child.name)]
 
     def hand_over(question: Question) -> None:
         then(Gathered.of(own | question.answers, shared.config.frontends))

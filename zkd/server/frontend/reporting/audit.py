@@ -22,7 +22,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.addresses import java_form
-from zkd.base.bus.txns import CONN, EFFECTS, ERR, LIFE, RESULTS, XID, ZXID
+from zkd.base.bus.txns import CONN, EFFECTS, ERR, LAUNCH, RESULTS, XID, ZXID
 from zkd.base.jute.protocol import Err
 from zkd.base.system.known_names import Known
 from zkd.base.system.rights import user_name
@@ -185,10 +185,10 @@ class Audit:
     def session_ended(self, session: int, txn: tuple[Any, ...]) -> None:
         """A closeSession has been applied, whoever asked for it."""
         child = self._child
-        reporter = txn[LIFE]
-        if reporter not in child.lives.values():
-            reporter = child.lives.get("frontend 1", child.life)
-        if reporter != child.life:
+        reporter = txn[LAUNCH]
+        if reporter not in child.launches.values():
+            reporter = child.launches.get("frontend 1", child.launch)
+        if reporter != child.launch:
             return
         for event in session_end_events(
             session, txn[EFFECTS], user=self._server_user(), time_ms=_now_ms(), zxid=txn[ZXID]
@@ -196,9 +196,9 @@ class Audit:
             self._emit(event)
 
     def started(self) -> None:
-        """Clients are let in: the server has started, if all lives are the first ones."""
+        """Clients are let in: the server has started, if all launches are the first ones."""
         child = self._child
-        if child.index == 0 and child.life == min(child.lives.values()):
+        if child.index == 0 and child.launch == min(child.launches.values()):
             self._server_event("serverStart", "success")
 
     def stop(self) -> None:

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.messages import CALLERS
+from zkd.base.bus.messages import CallersMessage
 from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import BODY, CONN, EFFECTS, ZXID
 from zkd.base.jute.codec import LONG
@@ -53,13 +53,13 @@ class CallerReports:
     def __init__(
         self,
         config: Config,
-        life: int,
+        launch: int,
         loop: asyncio.AbstractEventLoop,
         auth: AuthRegistry,
     ) -> None:
         self.admin: Outbox | None = None
         self._config = config
-        self._life = life
+        self._launch = launch
         self._loop = loop
         self._auth = auth
         self._open: dict[int, Report] = {}
@@ -170,7 +170,7 @@ class CallerReports:
     def _send_waiting(self) -> None:
         reports, self._waiting = list(self._waiting.values()), {}
         if self.admin is not None:
-            self.admin.send((CALLERS, self._life, reports))
+            self.admin.send(CallersMessage(self._launch, reports))
 
 
 def _changes_znodes(txn: tuple[Any, ...]) -> bool:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from zkd.base.bus.messages import TRACES
+from zkd.base.bus.messages import TracesMessage
 from zkd.base.bus.txns import EFFECTS, ERR, XID, ZXID
 from zkd.base.jute.protocol import Op
 from zkd.server.frontend.connections import states
@@ -157,7 +157,7 @@ class Traces:
     def _send(self) -> None:
         samples, self._samples = self._samples, []
         if (admin := self._admin()) is not None:
-            admin.send((TRACES, samples))
+            admin.send(TracesMessage(samples))
         else:
             self._dropped.add("busy", len(samples))
 

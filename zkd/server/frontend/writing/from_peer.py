@@ -15,7 +15,15 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import JOIN
+from zkd.base.bus.messages import (
+    AnswersMessage,
+    BeginMessage,
+    CommittedMessage,
+    DurableMessage,
+    GrantMessage,
+    JoinMessage,
+    TxnsMessage,
+)
 from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import ZXID
 from zkd.server.frontend.connections.clients import Clients
@@ -37,7 +45,7 @@ class FromPeer:
     def __init__(
         self,
         name: str,
-        life: int,
+        launch: int,
         log: Log,
         clients: Clients,
         grant: Grant,
@@ -48,10 +56,10 @@ class FromPeer:
         begun: Callable[[int], None],
         lost: Callable[[], None],
     ) -> None:
-        """`name`, `life`: of this front-end. `apply_ready` applies what is committed, for a number
-        of seconds at most. `begun` is called after each BEGIN: clients may be served. Its argument
-        is the zxid that was applied before the tree was read from the disk. `lost` is called before
-        this front-end joins again."""
+        """`name`, `launch`: of this front-end. `apply_ready` applies what is committed, for a
+        number of seconds at most. `begun` is called after each BEGIN: clients may be served. Its
+        argument is the zxid that was applied before the tree was read from the disk. `lost` is
+        called before this front-end joins again."""
         self.txns: deque[Txn] = deque()
         self.answers: deque[tuple[int, tuple[Any, ...]]] = deque()
         """(zxid that must be applied first, answer), in the order of the zxids"""
@@ -59,7 +67,7 @@ class FromPeer:
         """Within `each_ready`."""
         self.incarnation = -1
         """-1: in none, everything is dropped until BEGIN."""
-        self.peer_life = 0
+        self.peer_launch = 0
         self.alone = True
         """What is durable is committed."""
         self.next_seq = 0
@@ -69,7 +77,7 @@ class FromPeer:
         self.newest_tree_version = -1
         """and the newest one that storage has announced."""
         self._name = name
-        self._life = life
+        self._launch = launch
         self._log = log
         self._clients = clients
         self._grant = grant
@@ -86,21 +94,26 @@ class FromPeer:
         self._to_peer.forget_requests()
         sessions = self._clients.sessions.values()
         living = [(one.number, one.session, one.identities) for one in sessions]
-        peer.send((JOIN, self._name, self._life, living))
+        peer.send(JoinMessage(self._name, self._launch, living))
 
-    def is_present(self, begin: tuple[Any, ...]) -> bool:
-        """Whether a BEGIN is from the present life of the peer."""
+    def is_present(self, begin: BeginMessage) -> bool:
+        """Whether a BEGIN is from the present launch of the peer."""
         peer = self._to_peer.peer
-        return peer is not None and begin[2] == peer.life
+        return peer is not None and begin.peer_launch == peer.launch
 
-    def begin(self, message: tuple[Any, ...], after: int = -1) -> None:
+    def begin(self, message: BeginMessage, after: int = -1) -> None:
         """An incarnation or a role begins for this front-end, or the peer has lost what it had
         handed out. `after`: the transaction before the pending ones, if the peer has named it."""
-        _, incarnation, life, committed, seq, alone, deadline, writes, forget, pending = message
-        first = pending[0][0] if pending else committed + 1
+        incarnation, committed, alone, pending = (
+            message.incarnation,
+            message.committed,
+            message.alone,
+            message.pending,
+        )
+        first = pending[0][ZXID] if pending else committed + 1
         if not alone:
             self.answers.clear()
-        elif life != self.peer_life or forget:
+        elif message.peer_launch != self.peer_launch or message.forget:
             self._clients.close_unanswered("the request may or may not have been applied")
             self._to_peer.forget_in_flight()
             self.answers.clear()
@@ -109,8 +122,8 @@ class FromPeer:
             # answers, which wait for a zxid, and transactions that it does not hold any more.
             self.committed = max(self.committed, min(first - 1, committed))
             self._apply_ready(NO_LIMIT)
-        self.peer_life, self.incarnation, self.alone = life, incarnation, alone
-        self.next_seq = seq
+        self.peer_launch, self.incarnation, self.alone = message.peer_launch, incarnation, alone
+        self.next_seq = message.seq
         self.txns.clear()
         before = self._replica.applied
         upto = after if after >= 0 else min(first - 1, committed)
@@ -119,33 +132,32 @@ class FromPeer:
         self.txns.extend(txn for txn in pending if txn[ZXID] > applied)
         announced = self._announced.get(incarnation, 0) if alone else 0
         self.committed = max(committed, announced)
-        self._grant.deadline, self._grant.writes = deadline, writes
+        self._grant.deadline, self._grant.writes = message.deadline, message.writes
         self._log.debug("frontend.joined", incarnation=incarnation, applied=hex(applied))
         self._begun(before)
 
-    def take_txns(self, message: tuple[Any, ...]) -> None:
+    def take_txns(self, message: TxnsMessage) -> None:
         """A batch that the peer has handed out."""
-        _, incarnation, seq, txns = message
-        if incarnation != self.incarnation:
+        seq = message.seq
+        if message.incarnation != self.incarnation:
             return
         if seq != self.next_seq:
             self._gap(seq)
             return
         self.next_seq = seq + 1
-        self.txns.extend(txns)
+        self.txns.extend(message.txns)
         if self._to_peer.importing:
-            self._to_peer.handed_out(txns)
+            self._to_peer.handed_out(message.txns)
         failpoints.hit("frontend.after-txns")
 
-    def take_answers(self, message: tuple[Any, ...]) -> None:
+    def take_answers(self, message: AnswersMessage) -> None:
         """Answers that need no transaction; seq is the next batch's number."""
-        _, incarnation, seq, answers = message
-        if incarnation != self.incarnation:
+        if message.incarnation != self.incarnation:
             return
-        if seq != self.next_seq:
-            self._gap(seq)
+        if message.seq != self.next_seq:
+            self._gap(message.seq)
             return
-        for answer in answers:
+        for answer in message.answers:
             self._line_up(answer)
 
     def _line_up(self, answer: tuple[Any, ...]) -> None:
@@ -163,30 +175,27 @@ class FromPeer:
             at -= 1
         waiting.insert(at, (zxid, answer))
 
-    def take_durable(self, message: tuple[Any, ...]) -> bool:
+    def take_durable(self, message: DurableMessage) -> bool:
         """What storage has on disk. True if its tree has a newer version than the one that is read
         here."""
-        _, incarnation, _seq, durable, _tree_zxid, tree_version = message
-        if incarnation != self.incarnation:
-            self._announced = {incarnation: durable}
+        if message.incarnation != self.incarnation:
+            self._announced = {message.incarnation: message.durable}
             return False
         if self.alone:
-            self.committed = durable
-        self.newest_tree_version = tree_version
-        return bool(tree_version != self.tree_version)
+            self.committed = message.durable
+        self.newest_tree_version = message.tree_version
+        return message.tree_version != self.tree_version
 
-    def take_committed(self, message: tuple[Any, ...]) -> None:
+    def take_committed(self, message: CommittedMessage) -> None:
         """What is committed in an ensemble."""
-        _, incarnation, zxid = message
-        if incarnation == self.incarnation:
-            self.committed = max(self.committed, zxid)
+        if message.incarnation == self.incarnation:
+            self.committed = max(self.committed, message.zxid)
 
-    def take_grant(self, message: tuple[Any, ...]) -> None:
+    def take_grant(self, message: GrantMessage) -> None:
         """The peer lets this front-end serve a while longer."""
-        _, incarnation, deadline, writes = message
-        if incarnation == self.incarnation:
-            self._grant.deadline = deadline
-            self._grant.writes = writes
+        if message.incarnation == self.incarnation:
+            self._grant.deadline = message.deadline
+            self._grant.writes = message.writes
 
     def _gap(self, seq: int) -> None:
         """Something is missing: join again, never go on."""
@@ -196,7 +205,7 @@ class FromPeer:
     def join_again(self) -> None:
         """Begin anew with the present peer; what it was asked and has not answered is lost."""
         self.incarnation = -1
-        self.peer_life = 0
+        self.peer_launch = 0
         self._lost()
         if self._to_peer.peer is not None:
             self.join(self._to_peer.peer)

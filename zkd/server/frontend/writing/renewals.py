@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from zkd.base.bus.messages import CONFIRM, TOUCH
+from zkd.base.bus.messages import ConfirmedMessage, ConfirmMessage, TouchMessage
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import Client
 from zkd.server.frontend.connections.clients import Clients
@@ -34,7 +34,7 @@ class Renewals:
 
     def __init__(
         self,
-        life: int,
+        launch: int,
         loop: asyncio.AbstractEventLoop,
         log: Log,
         clients: Clients,
@@ -47,7 +47,7 @@ class Renewals:
         """`spare` is asked when a lease has ended: does the connection go on without one?"""
         self._spare = spare
         self._replica = replica
-        self._life = life
+        self._launch = launch
         self._loop = loop
         self._log = log
         self._clients = clients
@@ -75,7 +75,7 @@ class Renewals:
                 touches.append((client.session, heard_ms))
                 leases.heard(client.number, heard_ms)
         touched.clear()
-        peer.send((TOUCH, self._life, int(now * 1000), touches))
+        peer.send(TouchMessage(self._launch, int(now * 1000), touches))
 
     # -- connections ---------------------------------------------------------------------------
 
@@ -157,11 +157,10 @@ class Renewals:
 
     # -- time ----------------------------------------------------------------------------------
 
-    def confirmed(self, message: tuple[Any, ...]) -> None:
+    def confirmed(self, message: ConfirmedMessage) -> None:
         """The answer to a CONFIRM."""
-        _, asked_ms, late_ms = message
         now = monotonic()
-        for number in self._leases.confirmed(asked_ms, late_ms, int(now * 1000)):
+        for number in self._leases.confirmed(message.asked_ms, message.late_ms, int(now * 1000)):
             self._returning.pop(number)[1]()
         self._arm()
         self._release_replies(now)
@@ -204,5 +203,5 @@ class Renewals:
             self._leases.ask(now_ms)
             if peer is not None:
                 returning = [claim for claim, _ in self._returning.values()]
-                peer.send((CONFIRM, self._life, now_ms, returning))
+                peer.send(ConfirmMessage(self._launch, now_ms, returning))
         self.close_overdue()

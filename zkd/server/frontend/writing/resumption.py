@@ -19,18 +19,19 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.messages import (
-    CLAIM,
     CLIENT_SESSION,
     IDENTITIES,
     LOCAL,
     NO_GRANT,
     REVALIDATE,
     REVIVE,
-    SPARE,
     SYNCED,
     UNFENCED,
+    ClaimMessage,
+    SpareMessage,
+    TermMessage,
 )
-from zkd.base.bus.txns import BODY, ERR, LIFE, ZXID
+from zkd.base.bus.txns import BODY, ERR, LAUNCH, ZXID
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.txn import HEADER
 from zkd.config.derived import staleness_s
@@ -62,21 +63,10 @@ DEPARTED_S: Final = 5.0
 """How long after the beginning of a role the writes of closed connections are recognized."""
 
 
-class Term:
-    """One role of the member: TERM in zkd/base/bus/messages.py."""
-
-    def __init__(self, message: tuple[Any, ...]) -> None:
-        self.serial: int = message[1]
-        self.epoch: int = message[2]
-        self.relayed: bool = message[3]
-        self.observes: bool = message[4]
-        self.after: int = message[5]
-
-
 class Kept:
     """A connection that is not LIVE."""
 
-    def __init__(self, term: Term, *, local: bool) -> None:
+    def __init__(self, term: TermMessage, *, local: bool) -> None:
         self.term = term
         """The role in which its requests were last forwarded."""
         self.local = local
@@ -92,7 +82,7 @@ class Resumption:
     def __init__(
         self,
         config: Config,
-        life: int,
+        launch: int,
         loop: asyncio.AbstractEventLoop,
         log: Log,
         clients: Clients,
@@ -103,14 +93,14 @@ class Resumption:
         metrics: FrontEndMetrics,
     ) -> None:
         self.kept: dict[Client, Kept] = {}
-        self.term: Term | None = None
+        self.term: TermMessage | None = None
         """None without a role, and in read-only mode."""
         self._ended_at = 0.0
         """The end of the last role."""
-        self._last_term: Term | None = None
+        self._last_term: TermMessage | None = None
         """The present role; the last one, as long as connections may wait for the next one."""
         self._config = config
-        self._life = life
+        self._launch = launch
         self._loop = loop
         self._log = log
         self._clients = clients
@@ -183,7 +173,7 @@ class Resumption:
             self._timer = self._loop.call_later(self._config.election_wait / 1000, self._give_up)
         self.look(monotonic())
 
-    def _keep(self, client: Client, term: Term | None) -> bool:
+    def _keep(self, client: Client, term: TermMessage | None) -> bool:
         """Let a connection wait for the next role, if it can. A handshake waits in newcomers.py."""
         if not client.session:
             return self.waits
@@ -326,12 +316,12 @@ class Resumption:
         another member expires later than one timeout after it was heard here."""
         if self._to_peer.peer is not None:
             self._to_peer.peer.send(
-                (SPARE, client.session, client.heard + client.timeout_ms / 1000)
+                SpareMessage(client.session, client.heard + client.timeout_ms / 1000)
             )
 
     # -- the next role -------------------------------------------------------------------------
 
-    def begin(self, term: Term | None) -> None:
+    def begin(self, term: TermMessage | None) -> None:
         """A role begins, and none of its transactions is applied yet."""
         self.term = self._last_term = term
         if term is None:
@@ -388,7 +378,7 @@ class Resumption:
             self._last_tag += 1
             self._claims[self._last_tag] = (now, claimed)
             self._to_peer.send_requests()
-            peer.send((CLAIM, self._life, term.serial, self._last_tag, claims))
+            peer.send(ClaimMessage(self._launch, term.serial, self._last_tag, claims))
 
     def addressed(
         self, txn: tuple[Any, ...], answer: Callable[[tuple[Any, ...]], None]
@@ -399,9 +389,9 @@ class Resumption:
         client = self._clients.sessions.get(session)
         kept = None if client is None else self.kept.get(client)
         if client is None or kept is None or kept.term is self.term or not kept.doubts:
-            number = 0 if txn[LIFE] else self.departed.pop((session, cxid), 0)
-            return (txn[ZXID], self._life, number, cxid, *txn[ERR:]) if number else txn
-        addressed = (txn[ZXID], self._life, client.number, cxid, *txn[ERR:])
+            number = 0 if txn[LAUNCH] else self.departed.pop((session, cxid), 0)
+            return (txn[ZXID], self._launch, number, cxid, *txn[ERR:]) if number else txn
+        addressed = (txn[ZXID], self._launch, client.number, cxid, *txn[ERR:])
         oldest = [(entry[states.XID], entry[states.OP]) for entry in client.pending[:1]]
         position = rules.NO_REQUEST
         if oldest and client.pending[0][states.STATE] == states.SENT:
@@ -443,7 +433,7 @@ class Resumption:
             waited_ms = int((monotonic() - self._since) * 1000)
             self._log.info("role.resumed", connections=resumed, waited_ms=waited_ms)
 
-    def _obstacle(self, client: Client, term: Term, result: int) -> str:
+    def _obstacle(self, client: Client, term: TermMessage, result: int) -> str:
         """Why the connection cannot go on; empty if it can."""
         kept = self.kept[client]
         if result < 0:

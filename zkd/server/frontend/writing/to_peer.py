@@ -24,9 +24,9 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import HOLD, HOLD_MULTIS, NEW_SESSION, REFUSE, REQUESTS
+from zkd.base.bus.messages import HOLD, HOLD_MULTIS, NEW_SESSION, REFUSE, RequestsMessage
 from zkd.base.bus.sockets import APART_BYTES, Outbox
-from zkd.base.bus.txns import CONN, LIFE, RESULTS, XID
+from zkd.base.bus.txns import CONN, LAUNCH, RESULTS, XID
 from zkd.base.jute.protocol import Op
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import Client
@@ -69,7 +69,7 @@ class ToPeer:
     def __init__(
         self,
         config: Config,
-        life: int,
+        launch: int,
         loop: asyncio.AbstractEventLoop,
         grant: Grant,
         replica: Replica,
@@ -77,7 +77,7 @@ class ToPeer:
         *,
         keep_requests: bool,
     ) -> None:
-        """`life`: of this front-end. `keep_requests`: pending writes keep their bodies."""
+        """`launch`: of this front-end. `keep_requests`: pending writes keep their bodies."""
         self.peer: Outbox | None = None
         self.in_flight = 0
         self.in_flight_max = 1
@@ -90,7 +90,7 @@ class ToPeer:
         self.large_above = 1 << 62
         """Requests with more bytes draw on the budget `large`."""
         self._config = config
-        self._life = life
+        self._launch = launch
         self._loop = loop
         self._grant = grant
         self._replica = replica
@@ -155,7 +155,7 @@ class ToPeer:
         if came and self._config.throttled_op_wait_time and self.peer is not None:
             self.send_requests()
             request = (client.number, xid, op, payload)
-            self.peer.send((REQUESTS, self._life, int(came * 1000), [request]))
+            self.peer.send(RequestsMessage(self._launch, int(came * 1000), [request]))
             return
         if not self._requests:
             self._loop.call_soon(self.send_requests)
@@ -320,7 +320,7 @@ class ToPeer:
         """The peer is done with the requests of these transactions. Call it if there are
         connections in `importing`."""
         for txn in txns:
-            if txn[LIFE] == self._life and txn[RESULTS] is not None:
+            if txn[LAUNCH] == self._launch and txn[RESULTS] is not None:
                 xids = self.importing.get(txn[CONN])
                 if xids is not None:
                     xids.add(txn[XID])
@@ -445,7 +445,7 @@ class ToPeer:
         requests, self._requests = self._requests, []
         if self.peer is not None and requests:
             failpoints.hit("frontend.before-requests")
-            self.peer.send((REQUESTS, self._life, int(monotonic() * 1000), requests))
+            self.peer.send(RequestsMessage(self._launch, int(monotonic() * 1000), requests))
             failpoints.hit("frontend.after-requests")
 
 

@@ -12,7 +12,17 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.base.bus.messages import CLAIMED, LOCAL, RECALLED, REVALIDATE, REVIVE, UNFENCED
+from zkd.base.bus.messages import (
+    CLAIMED,
+    LOCAL,
+    REVALIDATE,
+    REVIVE,
+    UNFENCED,
+    ClaimMessage,
+    RecalledMessage,
+    RecallMessage,
+    SpareMessage,
+)
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member.learner import Learner
 from zkd.server.peer.sessions import VACATED
@@ -45,36 +55,41 @@ class Claims:
         self._frontends = frontends
         self._sessions = sessions
 
-    def on_spare(self, message: tuple[Any, ...]) -> None:
+    def on_spare(self, message: SpareMessage) -> None:
         """A cut has ended a connection."""
-        self._sessions.spare(message[1], message[2], monotonic())
+        self._sessions.spare(message.session, message.until, monotonic())
 
-    def on_recall(self, message: tuple[Any, ...]) -> None:
+    def on_recall(self, message: RecallMessage) -> None:
         """A client wants to read old data with a session that it has had before."""
-        _, life, number, session, password = message
-        service, sessions, link = self._service, self._sessions, self._frontends.links.get(life)
+        session = message.session
+        service, sessions, link = (
+            self._service,
+            self._sessions,
+            self._frontends.links.get(message.launch),
+        )
         local = session in sessions.local
         known = local or session in sessions.known() or sessions.is_spared(session, monotonic())
-        admitted = (service.begun or service.awaited) and sessions.password_fits(session, password)
+        admitted = (service.begun or service.awaited) and sessions.password_fits(
+            session, message.password
+        )
         if link is not None:
-            link.outbox.send((RECALLED, number, known and admitted, local))
+            link.outbox.send(RecalledMessage(message.conn, known and admitted, local))
 
-    def on_claim(self, message: tuple[Any, ...]) -> None:
+    def on_claim(self, message: ClaimMessage) -> None:
         """A claim for an earlier role is dropped: the front-end repeats it."""
-        _, life, serial, tag, items = message
-        service, link = self._service, self._frontends.links.get(life)
-        if link is None or not service.begun or serial != service.serial:
+        service, link = self._service, self._frontends.links.get(message.launch)
+        if link is None or not service.begun or message.serial != service.serial:
             return
-        claims = [self._take(link, *item) for item in items]
+        claims = [self._take(link, *item) for item in message.claims]
         role = service.role
         if not isinstance(role, Learner):  # a leader has committed the whole history
-            link.answers.append(self._answer(tag, service.seen_zxid(), claims))
+            link.answers.append(self._answer(message.tag, service.seen_zxid(), claims))
             return
         for claim in claims:
             session = claim.conn.session
             if claim.valid and claim.how & REVALIDATE and session not in self._sessions.local:
                 role.revalidate(session, claim.timeout_ms, claim.revalidated)
-        role.barrier(partial(self._passed, role, life, tag, claims))
+        role.barrier(partial(self._passed, role, message.launch, message.tag, claims))
 
     def _take(
         self,
@@ -117,7 +132,7 @@ class Claims:
         free = owner is None or owner is conn or (owner is VACATED and not self._sessions.leading)
         return conn.link.conns.get(conn.number) is conn and free
 
-    def _passed(self, role: Learner, life: int, tag: int, claims: list[Claim], zxid: int) -> None:
+    def _passed(self, role: Learner, launch: int, tag: int, claims: list[Claim], zxid: int) -> None:
         """The barrier is passed: all up to `zxid` is committed."""
         sessions = self._sessions
         known, revived = sessions.known(), False
@@ -132,9 +147,9 @@ class Claims:
                 claim.valid = revived = True
                 role.create_session(conn, claim.timeout_ms)
         if revived:
-            role.barrier(partial(self._passed, role, life, tag, claims))
+            role.barrier(partial(self._passed, role, launch, tag, claims))
         else:
-            role.answer_in_order(life, self._answer(tag, zxid, claims))
+            role.answer_in_order(launch, self._answer(tag, zxid, claims))
 
     def _answer(self, tag: int, zxid: int, claims: list[Claim]) -> tuple[Any, ...]:
         known, local = self._sessions.known(), self._sessions.local

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from collections import deque
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from zkd.base.bus.messages import CONFIRMED
+from zkd.base.bus.messages import ConfirmedMessage, ConfirmMessage
 from zkd.zab.inputs import Report
 
 if TYPE_CHECKING:
@@ -28,29 +28,28 @@ class Confirmations:
         self._service = service
         self._frontends = frontends
         self._sessions = sessions
-        self._lives: deque[int] = deque()
+        self._launches: deque[int] = deque()
         """The front-end of each report that is not confirmed yet."""
 
-    def on_confirm(self, message: tuple[Any, ...]) -> None:
+    def on_confirm(self, message: ConfirmMessage) -> None:
         """A front-end asks. Without a leader it gets no answer."""
-        _, life, asked_ms, returning = message
         service = self._service
-        if life not in self._frontends.links or not service.begun:
+        if message.launch not in self._frontends.links or not service.begun:
             return
         if service.role is None or service.role.read_only:
             return
         now = monotonic()
-        for session, password, timeout_ms in returning:
+        for session, password, timeout_ms in message.returning:
             self._sessions.returning(session, password, timeout_ms, now)
-        self._lives.append(life)
-        self._driver.feed(Report(asked_ms))
+        self._launches.append(message.launch)
+        self._driver.feed(Report(message.asked_ms))
 
     def confirmed(self, output: Confirmed) -> None:
         """The core answers in the order of the reports."""
-        link = self._frontends.links.get(self._lives.popleft()) if self._lives else None
+        link = self._frontends.links.get(self._launches.popleft()) if self._launches else None
         if link is not None:
-            link.outbox.send((CONFIRMED, output.tag, output.late_ms))
+            link.outbox.send(ConfirmedMessage(output.tag, output.late_ms))
 
     def role_over(self) -> None:
         """No report is answered any more."""
-        self._lives.clear()
+        self._launches.clear()

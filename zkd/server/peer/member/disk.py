@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.base.bus.messages import EPOCHS, IMPOSSIBLE, INSTALL, TRUNCATE
+from zkd.base.bus.messages import IMPOSSIBLE, EpochsMessage, InstallMessage, TruncateMessage
 from zkd.server.peer.validator import DIGEST_EVERY
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import LOG_NAME, tree_path
@@ -126,17 +126,25 @@ class Disk:
                 self._append(write)
             elif isinstance(write, SaveEpochs):
                 queue.pop(0)
-                storage.order(EPOCHS, write.accepted, write.current)
+                storage.send(EpochsMessage(storage.incarnation, write.accepted, write.current))
             else:
                 queue.pop(0)
                 self._under_way = write
                 self._drop()
                 if isinstance(write, Truncate):
-                    storage.order(TRUNCATE, write.zxid)
+                    storage.send(TruncateMessage(storage.incarnation, write.zxid))
                 else:
-                    more = (write.fuzzy_upto, write.accepted, write.current)
-                    reason = [self.put_aside] if self.put_aside else []
-                    storage.order(INSTALL, write.zxid, list(write.txns), *more, *reason)
+                    storage.send(
+                        InstallMessage(
+                            storage.incarnation,
+                            write.zxid,
+                            list(write.txns),
+                            write.fuzzy_upto,
+                            write.accepted,
+                            write.current,
+                            self.put_aside,
+                        )
+                    )
 
     def _append(self, write: Append) -> None:
         service, txns = self._service, write.txns
@@ -160,8 +168,10 @@ class Disk:
                     self._differs = applied
                 if not zxid % DIGEST_EVERY:
                     self._validator.digests.append((zxid, tree.digest))
-                life, number, xid, results = service.answered_by(applied)
-                batch.append((zxid, life, number, xid, applied.err, body, applied.effects, results))
+                launch, number, xid, results = service.answered_by(applied)
+                batch.append(
+                    (zxid, launch, number, xid, applied.err, body, applied.effects, results)
+                )
         self.handed = txns[-1][0]
         service.hand_out(batch)
 

@@ -73,7 +73,7 @@ class Divergence:
         self._read()
 
     def _read(self) -> None:
-        """What an earlier life has left to be done."""
+        """What an earlier launch has left to be done."""
         try:
             kept = json.loads(self.path.read_text())
             self.sound, self.doubts = bool(kept["sound"]), kept["leader"]

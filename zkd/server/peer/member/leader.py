@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from librt.strings import read_i64_be
 
-from zkd.base.bus.messages import CLOSE_CONN, DENIED, SESSION_CLOSED, SYNCED
+from zkd.base.bus.messages import DENIED, SESSION_CLOSED, SYNCED, CloseConnMessage
 from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.base.jute.protocol import Err, Op
 from zkd.config.reconfiguration import next_configuration
@@ -81,7 +81,7 @@ class Leader(Primary):
         self._reconfigured = 0
         """The zxid of the last request to change the ensemble that could be fulfilled."""
         self._lines: dict[tuple[int, int], deque[list[Any]]] = {}
-        """What answers wait for, by the front-end's life and connection, if that has asked for a
+        """What answers wait for, by the front-end's launch and connection, if that has asked for a
         sync: the tag of each sync, or 0, and the answer once there is one."""
 
     def begin(self) -> None:
@@ -130,13 +130,13 @@ class Leader(Primary):
         self.hand_on()
         self._last_tag += 1
         self._syncs[self._last_tag] = (link, conn, xid)
-        line = self._lines.setdefault((link.life, conn.number), deque())
+        line = self._lines.setdefault((link.launch, conn.number), deque())
         line.append([self._last_tag, None])
         self._driver.feed(Sync(self._last_tag, payload, conn.identities))
 
     def synced(self, output: Synced) -> None:
         link, conn, xid = self._syncs.pop(output.tag)
-        key = (link.life, conn.number)
+        key = (link.launch, conn.number)
         line = self._lines[key]
         for entry in line:
             if entry[0] == output.tag:
@@ -148,7 +148,7 @@ class Leader(Primary):
 
     def answer(self, link: FrontEndLink, answer: tuple[Any, ...]) -> None:
         """What needs no transaction waits only for the syncs that its client asked before."""
-        line = self._lines.get((link.life, answer[0]))
+        line = self._lines.get((link.launch, answer[0]))
         if line is None:
             link.answers.append(answer)
         else:
@@ -234,7 +234,9 @@ class Leader(Primary):
             asked.session, asked.timeout_ms, asked.conn, monotonic()
         )
         if old is not None:
-            old.link.outbox.send((CLOSE_CONN, old.number, "the client has moved to another server"))
+            old.link.outbox.send(
+                CloseConnMessage(old.number, "the client has moved to another server")
+            )
         self._driver.feed(RevalidateAnswer(asked.conn, asked.session, valid))
 
     def _prepare(self, request: LearnerRequest) -> None:

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.messages import (
     CLIENT_SESSION,
-    CLOSE_CONN,
     DENIED,
     GONE,
     IDENTITIES,
@@ -27,6 +26,7 @@ from zkd.base.bus.messages import (
     SYNCED,
     THROTTLED,
     UNREADABLE,
+    CloseConnMessage,
 )
 from zkd.base.jute import quorum
 from zkd.base.jute.protocol import Err, Op
@@ -65,15 +65,15 @@ DONE: Final = 3
 class Waiting:
     """A request of a client, as long as it or one before it is not answered."""
 
-    __slots__ = ("answer", "life", "number", "state", "xid")
+    __slots__ = ("answer", "launch", "number", "state", "xid")
 
-    def __init__(self, state: int, xid: int, life: int, number: int, answer: Any = None) -> None:
-        """`life`, `number`: of the front-end and of the connection, 0 if no client waits. `answer`
-        depends on the state: results that take the place of the transaction's, or None (TXN);
-        kind and payload (ANSWER); the transaction's zxid (DONE)."""
+    def __init__(self, state: int, xid: int, launch: int, number: int, answer: Any = None) -> None:
+        """`launch`, `number`: of the front-end and of the connection, 0 if no client waits.
+        `answer` depends on the state: results that take the place of the transaction's, or None
+        (TXN); kind and payload (ANSWER); the transaction's zxid (DONE)."""
         self.state = state
         self.xid = xid
-        self.life = life
+        self.launch = launch
         self.number = number
         self.answer = answer
 
@@ -105,7 +105,7 @@ class Learner(Role):
         self._requests: list[Request] = []
         """Requests that go to the leader together."""
         self._ordered: list[tuple[int, int, tuple[Any, ...]]] = []
-        """Answers without a transaction: the zxid that must be committed before, life of the
+        """Answers without a transaction: the zxid that must be committed before, launch of the
         front-end, answer."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, Waiting]] = {}
         """By tag: front-end, connection, request."""
@@ -131,7 +131,7 @@ class Learner(Role):
         if self._local is not None:
             items = self._local.filter(link, items, self.barrier)
         conns, owners = link.conns, self._sessions.owners
-        forwarded, life = self._forwarded, link.life
+        forwarded, launch = self._forwarded, link.launch
         for number, xid, op, payload in items:
             if op < 0 and op != Op.CLOSE_SESSION:
                 self._connection_item(link, number, xid, op, payload)
@@ -151,7 +151,7 @@ class Learner(Role):
                 line = forwarded.get(session)
                 if line is None:
                     line = forwarded[session] = []
-                line.append(Waiting(TXN, xid, life, number))
+                line.append(Waiting(TXN, xid, launch, number))
         self._send()
 
     def _send(self) -> None:
@@ -190,7 +190,7 @@ class Learner(Role):
     def _sync(self, link: FrontEndLink, conn: Conn, xid: int, payload: bytes) -> None:
         self._send()
         self._last_tag += 1
-        waiting = Waiting(SYNC, xid, link.life, conn.number)
+        waiting = Waiting(SYNC, xid, link.launch, conn.number)
         self._syncs[self._last_tag] = (link, conn, waiting)
         self._forwarded.setdefault(conn.session, []).append(waiting)
         data = quorum.request(conn.session, xid, Op.SYNC, payload)
@@ -203,9 +203,9 @@ class Learner(Role):
         self._barriers[self._last_tag] = then
         self._driver.feed(Sync(self._last_tag, SYNC_REQUEST, None))
 
-    def answer_in_order(self, life: int, answer: tuple[Any, ...]) -> None:
+    def answer_in_order(self, launch: int, answer: tuple[Any, ...]) -> None:
         """Send a front-end an answer behind those that wait for no later transaction."""
-        self._ordered.append((answer[2], life, answer))
+        self._ordered.append((answer[2], launch, answer))
 
     def synced(self, output: Synced) -> None:
         if output.tag in self._barriers:
@@ -213,7 +213,7 @@ class Learner(Role):
             return
         link, conn, waiting = self._syncs.pop(output.tag)
         answer = (conn.number, waiting.xid, output.zxid, SYNCED, None)
-        self._ordered.append((output.zxid, link.life, answer))
+        self._ordered.append((output.zxid, link.launch, answer))
         line = self._forwarded[conn.session]
         line.remove(waiting)
         self._settle(line, conn.session, output.zxid)
@@ -225,7 +225,7 @@ class Learner(Role):
         transaction's."""
         self._requests.append((quorum.request(session, cxid, Op.CREATE_SESSION, timeout), None))
         line = self._forwarded.setdefault(session, [])
-        line.append(Waiting(TXN, cxid, link.life, number, results))
+        line.append(Waiting(TXN, cxid, link.launch, number, results))
 
     # -- connections ---------------------------------------------------------------------------
 
@@ -285,7 +285,7 @@ class Learner(Role):
     ) -> None:
         """Without a transaction, behind what the session has asked before."""
         line = self._forwarded.setdefault(session, [])
-        line.append(Waiting(ANSWER, xid, link.life, number, answer))
+        line.append(Waiting(ANSWER, xid, link.launch, number, answer))
         self._settle(line, session, self._handed_out())
 
     def _reattach(
@@ -303,7 +303,7 @@ class Learner(Role):
         link.conns[number] = conn
         old = sessions.owners.get(session)
         if isinstance(old, Conn):
-            old.link.outbox.send((CLOSE_CONN, old.number, "client_reconnect"))
+            old.link.outbox.send(CloseConnMessage(old.number, "client_reconnect"))
             sessions.gone(old)
         if not sessions.password_fits(session, password):
             conn.session = 0
@@ -357,17 +357,17 @@ class Learner(Role):
         session = applied.session
         results: Any = applied.results
         line = self._forwarded.get(session)
-        life = number = xid = 0
+        launch = number = xid = 0
         request = self._take(line, applied) if line else None
         if request is not None:
-            life, number, xid = request.life, request.number, request.xid
+            launch, number, xid = request.launch, request.number, request.xid
             results = request.answer or results
         for effect in applied.effects:
             if effect[0] == fx.CLOSED:
                 self._sessions.ended(effect[1])
             elif effect[0] == fx.SESSION:
                 self._sessions.local.committed(effect[1])
-        return life, number, xid, results
+        return launch, number, xid, results
 
     def _take(self, line: list[Waiting], applied: Applied) -> Waiting | None:
         """The request that a transaction answers. None: it was sent over another server, before the
@@ -382,7 +382,7 @@ class Learner(Role):
         if at is None:
             return None
         request = line[at]
-        line[at] = Waiting(DONE, cxid, request.life, request.number, zxid)
+        line[at] = Waiting(DONE, cxid, request.launch, request.number, zxid)
         # The leader could not read the earlier ones, unless this is a copy from an earlier link.
         late = applied.type == Op.CLOSE_SESSION or has_moved(applied.err, applied.results)
         for n in range(at):
@@ -406,7 +406,7 @@ class Learner(Role):
                 zxid = max(zxid, request.answer)
             else:
                 answer = (request.number, request.xid, zxid, *request.answer)
-                self._ordered.append((zxid, request.life, answer))
+                self._ordered.append((zxid, request.launch, answer))
         if not line:
             self._forwarded.pop(session, None)
 
@@ -425,8 +425,8 @@ class Learner(Role):
         ready = [entry for entry in self._ordered if entry[0] <= zxid]
         self._ordered = [entry for entry in self._ordered if entry[0] > zxid]
         ready.sort(key=lambda entry: entry[0])  # front-ends give them in this order
-        for _, life, answer in ready:
-            link = self._frontends.links.get(life)
+        for _, launch, answer in ready:
+            link = self._frontends.links.get(launch)
             if link is not None:
                 link.answers.append(answer)
 

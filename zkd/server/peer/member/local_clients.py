@@ -11,7 +11,7 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.messages import CLOSE_CONN, NEW_SESSION, REATTACH
+from zkd.base.bus.messages import NEW_SESSION, REATTACH, CloseConnMessage
 from zkd.base.jute.protocol import Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.zab.sessions.local_sessions import Verdict
@@ -104,7 +104,7 @@ class LocalClients:
         link.conns[number] = conn
         old = sessions.owners.get(session)
         if isinstance(old, Conn):
-            old.link.outbox.send((CLOSE_CONN, old.number, "client_reconnect"))
+            old.link.outbox.send(CloseConnMessage(old.number, "client_reconnect"))
             sessions.owners[session] = None
         if not sessions.password_fits(session, password):
             conn.session = 0
@@ -132,4 +132,4 @@ class LocalClients:
             conn = sessions.owners.pop(session, None)
             self._log.info("session.expired", session=hex(session & (1 << 64) - 1))
             if isinstance(conn, Conn):
-                conn.link.outbox.send((CLOSE_CONN, conn.number, "session expired"))
+                conn.link.outbox.send(CloseConnMessage(conn.number, "session expired"))

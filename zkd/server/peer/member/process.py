@@ -14,23 +14,23 @@ from typing import TYPE_CHECKING, Any, Final
 import uvloop
 
 from zkd.base.bus.messages import (
-    CLAIM,
-    CONFIRM,
-    CONN_CLOSED,
-    DURABLE,
-    FAILED,
-    INSTALLED,
-    JOIN,
-    LEARNERS_NEED,
-    OPENED,
-    QUERY,
-    RECALL,
-    REPLY,
-    REQUESTS,
-    SAVED,
-    SPARE,
-    TOUCH,
-    TRUNCATED,
+    ClaimMessage,
+    ConfirmMessage,
+    ConnClosedMessage,
+    DurableMessage,
+    FailedMessage,
+    InstalledMessage,
+    JoinMessage,
+    LearnersNeedMessage,
+    OpenedMessage,
+    QueryMessage,
+    RecallMessage,
+    ReplyMessage,
+    RequestsMessage,
+    SavedMessage,
+    SpareMessage,
+    TouchMessage,
+    TruncatedMessage,
     decode,
 )
 from zkd.base.bus.queries import (
@@ -147,7 +147,7 @@ class MemberProcess:
             parts.validator.settings,
             self.member_metrics,
             self.fail,
-            lambda zxid: parts.storage.order(LEARNERS_NEED, zxid),
+            lambda zxid: parts.storage.send(LearnersNeedMessage(parts.storage.incarnation, zxid)),
         )
         self.divergence = Divergence(
             loop,
@@ -205,22 +205,22 @@ class MemberProcess:
         self._ask_oracle_at = 0.0
         self._led_since = 0.0
         claims = Claims(self.service, parts.frontends, sessions)
-        self.handlers: dict[int, Callable[[tuple[Any, ...]], None]] = {
-            OPENED: self._on_opened,
-            FAILED: self._on_failed,
-            DURABLE: self._on_durable,
-            SAVED: self._on_disk,
-            TRUNCATED: self._on_disk,
-            INSTALLED: self._on_disk,
-            JOIN: self._on_join,
-            TOUCH: self.frontends.on_touch,
-            CONFIRM: self.confirmations.on_confirm,
-            CLAIM: claims.on_claim,
-            SPARE: claims.on_spare,
-            RECALL: claims.on_recall,
-            CONN_CLOSED: self.frontends.on_conn_closed,
-            QUERY: self._on_query,
-            REPLY: self.questions.on_reply,
+        self.handlers: dict[type, Callable[[Any], None]] = {
+            OpenedMessage: self._on_opened,
+            FailedMessage: self._on_failed,
+            DurableMessage: self._on_durable,
+            SavedMessage: self._on_disk,
+            TruncatedMessage: self._on_disk,
+            InstalledMessage: self._on_disk,
+            JoinMessage: self._on_join,
+            TouchMessage: self.frontends.on_touch,
+            ConfirmMessage: self.confirmations.on_confirm,
+            ClaimMessage: claims.on_claim,
+            SpareMessage: claims.on_spare,
+            RecallMessage: claims.on_recall,
+            ConnClosedMessage: self.frontends.on_conn_closed,
+            QueryMessage: self._on_query,
+            ReplyMessage: self.questions.on_reply,
         }
         self.driver.connect(
             self._make_carriers(),
@@ -236,7 +236,7 @@ class MemberProcess:
         )
         self.metrics.gauge("zkd_data_age_seconds", self._data_age_s)
         self.metrics.gauge("local_sessions", lambda: len(sessions.local))
-        child.on_lives = self._on_lives
+        child.on_launches = self._on_launches
 
     # -- beginning and end ---------------------------------------------------------------------
 
@@ -275,12 +275,12 @@ class MemberProcess:
         frame, left = inbox.recv(), MESSAGES_MAX
         while frame:
             message = decode(frame)
-            if message[0] == REQUESTS:
-                self._on_requests(message[1], message[2], message[3])
+            if type(message) is RequestsMessage:
+                self._on_requests(message)
                 if len(validator.batch) >= FULL_BATCH:
                     service.hand_on()
             else:
-                handlers[message[0]](message)
+                handlers[type(message)](message)
             left -= 1
             if not left or monotonic() - began > MESSAGES_S:
                 self.loop.call_soon(self._on_inbox)
@@ -294,40 +294,39 @@ class MemberProcess:
         now = monotonic()
         self.metrics.iterated(validator.zxid, self._asked_ms, began, validator.handing_at, now)
 
-    def _on_requests(self, life: int, sent_ms: int, items: list[Any]) -> None:
-        self._asked_ms = sent_ms
+    def _on_requests(self, message: RequestsMessage) -> None:
+        self._asked_ms = message.sent_ms
         service = self.service
-        link = self.frontends.links.get(life)
+        link = self.frontends.links.get(message.launch)
         limit_ms = self.config.throttled_op_wait_time
         if link is None:
-            self.frontends.ask_to_join(life)
+            self.frontends.ask_to_join(message.launch)
         elif service.role is None or not service.begun:
             return  # the front-end sends them again in the next role, or closes the connections
-        elif limit_ms and monotonic() * 1000 - sent_ms > limit_ms:
-            service.role.throttle(link, items)
+        elif limit_ms and monotonic() * 1000 - message.sent_ms > limit_ms:
+            service.role.throttle(link, message.items)
         else:
-            service.role.handle(link, items)
+            service.role.handle(link, message.items)
 
-    def _on_join(self, message: tuple[Any, ...]) -> None:
-        _, name, life, living = message
-        self.service.join(name, life, living)
+    def _on_join(self, message: JoinMessage) -> None:
+        self.service.join(message.name, message.launch, message.connections)
 
-    def _on_lives(self, lives: dict[str, int]) -> None:
-        """Storage has (another) life; front-ends may have ended theirs."""
-        life = lives.get("storage", 0)
-        if self.driver.core is not None and self.storage.lost(life):
+    def _on_launches(self, launches: dict[str, int]) -> None:
+        """Connect to a new launch of storage, and forget the front-ends that have ended."""
+        launch = launches.get("storage", 0)
+        if self.driver.core is not None and self.storage.lost(launch):
             self._end_core("the storage process has died", keep=True)
-        self.storage.connect(life)
-        self.frontends.forget_ended(lives)
-        self.questions.on_lives(lives)
+        self.storage.connect(launch)
+        self.frontends.forget_ended(launches)
+        self.questions.on_launches(launches)
 
-    def _on_opened(self, message: tuple[Any, ...]) -> None:
+    def _on_opened(self, message: OpenedMessage) -> None:
         """Storage has begun an incarnation: begin with what is on the disk."""
-        _, _, incarnation, durable, _, _, accepted, current, must, committed = message
+        must, committed = message.must_synchronize, message.committed
         if not self.storage.answers(message):
             return
         self._end_core("the storage process has reopened the log", keep=True)
-        self.storage.opened(incarnation)
+        self.storage.opened(message.incarnation)
         self._full = False
         self._looking_since = monotonic()
         self.service.start_at(committed)
@@ -335,14 +334,16 @@ class MemberProcess:
             self.log.warning("member.must_synchronise", reason=must, mend=MEND_INCOMPLETE)
         found = settings.standing_of(
             self.config,
-            durable,
-            accepted,
-            current,
+            message.durable,
+            message.accepted,
+            message.current,
             committed,
             trusted=self._trusted and not must,
             sound=self.divergence.sound,
             doubts=self.divergence.doubts,
-            identity=self.belonging.read(blank=not (durable or committed or current)),
+            identity=self.belonging.read(
+                blank=not (message.durable or committed or message.current)
+            ),
         )
         if self._history is None:
             self._history = LogHistory(self.config)
@@ -353,7 +354,7 @@ class MemberProcess:
         self.driver.begin(core)
         self.log.info(
             "member.begins",
-            incarnation=incarnation,
+            incarnation=message.incarnation,
             zxid=hex(found.logged),
             epoch=found.current_epoch,
             trusted=found.trusted,
@@ -361,34 +362,30 @@ class MemberProcess:
         self.disk.begin(found.logged)
         self.driver.feed(i.Oracle(settings.oracle_says(self.config)), i.Tick())
 
-    def _on_failed(self, message: tuple[Any, ...]) -> None:
+    def _on_failed(self, message: FailedMessage) -> None:
         """Storage cannot append: this server is out until it can."""
-        _, _, _, durable, reason = message
         if not self.storage.answers(message):
             return
         self._retry_at = monotonic() + RETRY_S
         if not self._full:
             self._full = True
-            self.log.error("log.not_accepting", reason=reason, durable=hex(durable))
+            self.log.error("log.not_accepting", reason=message.reason, durable=hex(message.durable))
         self._end_core("the log is not accepting writes")
 
-    def _on_durable(self, message: tuple[Any, ...]) -> None:
-        _, incarnation, _seq, durable, _tree_zxid, tree_version = message
-        if incarnation == self.storage.incarnation and self.driver.core is not None:
-            self.storage.durable = durable
-            self.disk.durable(durable, tree_version)
+    def _on_durable(self, message: DurableMessage) -> None:
+        if message.incarnation == self.storage.incarnation and self.driver.core is not None:
+            self.storage.durable = message.durable
+            self.disk.durable(message.durable, message.tree_version)
 
-    def _on_disk(self, message: tuple[Any, ...]) -> None:
-        """SAVED, TRUNCATED, INSTALLED."""
-        kind, incarnation = message[:2]
-        if incarnation != self.storage.incarnation or self.driver.core is None:
+    def _on_disk(self, message: SavedMessage | TruncatedMessage | InstalledMessage) -> None:
+        if message.incarnation != self.storage.incarnation or self.driver.core is None:
             return
-        if kind == SAVED:
-            self.disk.saved(message[2], message[3])
-        elif kind == TRUNCATED:
-            self.disk.truncated(message[2])
+        if isinstance(message, SavedMessage):
+            self.disk.saved(message.accepted, message.current)
+        elif isinstance(message, TruncatedMessage):
+            self.disk.truncated(message.zxid)
         else:
-            self.disk.installed(message[2])
+            self.disk.installed(message.zxid)
 
     # -- what the core says --------------------------------------------------------------------
 
@@ -725,8 +722,8 @@ class MemberProcess:
         observes = core is not None and core.server_state is ServerState.OBSERVING
         return observes and self.service.begun and 0 < limit_s < (self._data_age_s() or 0)
 
-    def _on_query(self, message: tuple[Any, ...]) -> None:
-        query = unpack(message[2])
+    def _on_query(self, message: QueryMessage) -> None:
+        query = unpack(message.form)
         if isinstance(query, AskMembers):
             self.questions.ask(message, query)
             return
@@ -797,7 +794,7 @@ class MemberProcess:
 
 
 def run(child: Child) -> None:
-    """The life of the process."""
+    """Run the peer process of a member."""
     loop = uvloop.new_event_loop()
     asyncio.set_event_loop(loop)
     member = MemberProcess(child, loop)

@@ -13,9 +13,9 @@ import itertools
 from collections.abc import Callable, Mapping
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from zkd.base.bus.messages import QUERY
+from zkd.base.bus.messages import QueryMessage, ReplyMessage
 from zkd.base.bus.queries import AskMembers, pack
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.codec import Malformed
@@ -55,7 +55,7 @@ class MemberQuestions:
 
     # -- asking --------------------------------------------------------------------------------
 
-    def ask(self, message: tuple[Any, ...], query: AskMembers) -> None:
+    def ask(self, message: QueryMessage, query: AskMembers) -> None:
         """Handle the QUERY of a local process. Its REPLY follows when no member is awaited."""
         self.members_changed()
         asked = [sid for sid in self._members if query.only is None or sid in query.only]
@@ -105,11 +105,11 @@ class MemberQuestions:
             then(pack_silence(*silence))
             return
         if self._admin is None:
-            self._admin = self._bus.connect_queue("admin", self._bus.lives["admin"])
+            self._admin = self._bus.connect_queue("admin", self._bus.launches["admin"])
         ident = next(self._idents)
         self._relayed[ident] = now, then
         form = pack(AskMembers(question.body, TIMEOUT_S_MAX))
-        self._admin.send((QUERY, ident, form, (self._bus.name, self._bus.life)))
+        self._admin.send(QueryMessage(ident, form, (self._bus.name, self._bus.launch)))
 
     def _refusal(self, question: Question) -> Silence | None:
         try:
@@ -122,22 +122,21 @@ class MemberQuestions:
             return Silence("refused", "its data belongs to another ensemble")
         if question.receiver != self._config.my_id:
             return Silence("refused", f"its address leads to server {self._config.my_id}")
-        if not self._bus.lives.get("admin"):
+        if not self._bus.launches.get("admin"):
             return Silence("error", "its admin process is not running")
         if len(self._relayed) >= RELAYED_MAX:
             text = f"{RELAYED_MAX} questions wait for its admin process, which is the limit"
             return Silence("refused", text)
         return None
 
-    def on_reply(self, message: tuple[Any, ...]) -> None:
+    def on_reply(self, message: ReplyMessage) -> None:
         """Handle a REPLY of the admin process."""
-        _, ident, _, answer = message
-        if (relayed := self._relayed.pop(ident, None)) is not None:
-            relayed[1](answer["body"])
+        if (relayed := self._relayed.pop(message.ident, None)) is not None:
+            relayed[1](message.answer["body"])
 
-    def on_lives(self, lives: Mapping[str, int]) -> None:
-        """End the questions that an earlier life of the admin process has not answered."""
-        if self._admin is not None and self._admin.life != lives.get("admin"):
+    def on_launches(self, launches: Mapping[str, int]) -> None:
+        """End the questions that an earlier launch of the admin process has not answered."""
+        if self._admin is not None and self._admin.launch != launches.get("admin"):
             self._admin.close()
             self._admin, relayed, self._relayed = None, self._relayed, {}
             for _, then in relayed.values():

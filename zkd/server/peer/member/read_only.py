@@ -13,13 +13,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.messages import (
-    CLOSE_CONN,
     DENIED,
     GONE,
     IDENTITIES,
     NEW_SESSION,
     REATTACH,
     SESSION_CLOSED,
+    CloseConnMessage,
 )
 from zkd.base.jute.protocol import Err, Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
@@ -91,7 +91,7 @@ class ReadOnly(Role):
             self._local.reattach(link, number, payload)
         elif session in tree.sessions:
             link.outbox.send(
-                (CLOSE_CONN, number, "an ensemble session is not served in read-only mode")
+                CloseConnMessage(number, "an ensemble session is not served in read-only mode")
             )
         else:
             conn = link.conns[number] = Conn(link, number, 0, ())

@@ -19,15 +19,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus.messages import (
-    COMMITTED,
-    CONFIGURED,
-    FRESH,
     HOLD,
     NO_GRANT,
     READ_ONLY,
     REFUSE,
-    TERM,
-    TXNS,
+    CommittedMessage,
+    ConfiguredMessage,
+    FreshMessage,
+    TermMessage,
+    TxnsMessage,
     encode,
 )
 from zkd.base.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
@@ -183,9 +183,9 @@ class Service:
             self._awaited_until = 0.0
             self._frontends.grant(NO_GRANT, REFUSE)
 
-    def join(self, name: str, life: int, living: list[Any]) -> None:
+    def join(self, name: str, launch: int, living: list[Any]) -> None:
         """A front-end reports, with the connections that it has kept from the last peer."""
-        link = self._frontends.join(name, life)
+        link = self._frontends.join(name, launch)
         if link is None:
             return
         for number in list(link.conns):  # it has closed them before it joins again
@@ -204,11 +204,13 @@ class Service:
         self._send_freshness()
         for link in links:
             if self.configuration is not None:
-                link.outbox.send((CONFIGURED, *self.configuration))
+                link.outbox.send(ConfiguredMessage(*self.configuration))
             if serving is not None:
                 observes = serving.role is ServerState.OBSERVING
-                term = (self.serial, serving.epoch, serving.relayed, observes, self.announced)
-                link.outbox.send((TERM, *term))
+                term = TermMessage(
+                    self.serial, serving.epoch, serving.relayed, observes, self.announced
+                )
+                link.outbox.send(term)
             committed = max(self.announced, min(self.committed, self._queued_after))
             self._frontends.begin(link, committed, pending, until=until, writes=writes, alone=False)
 
@@ -226,7 +228,7 @@ class Service:
         if serving is None or core is None or serving.role is not ServerState.OBSERVING:
             return
         fresh_ms = core.state.freshness.fresh_ms(core.state.positions.delivered)
-        message = (FRESH, self._taken_at if fresh_ms is None else fresh_ms / 1000)
+        message = FreshMessage(self._taken_at if fresh_ms is None else fresh_ms / 1000)
         for link in self._frontends.links.values():
             link.outbox.send(message)
 
@@ -328,11 +330,13 @@ class Service:
             storage.outbox.send_frame(frame)
         else:  # storage is woken once for both
             self._storage_knows = self.announced
-            storage.outbox.send_frames([encode((COMMITTED, incarnation, self.announced)), frame])
+            storage.outbox.send_frames(
+                [encode(CommittedMessage(incarnation, self.announced)), frame]
+            )
         failpoints.hit("peer.after-storage")
         if self.begun:
             if large:
-                frame = encode((TXNS, incarnation, seq, without_bodies(batch)))
+                frame = encode(TxnsMessage(incarnation, seq, without_bodies(batch)))
             self._queue.append((batch[0][ZXID], batch[-1][ZXID], frame))
 
     def flush(self) -> None:
@@ -371,7 +375,7 @@ class Service:
             _, self._queued_after, frame = queue.pop(0)
             frames.append(frame)
         storage.seq += len(frames)
-        frames.append(encode((COMMITTED, storage.incarnation, zxid)))
+        frames.append(encode(CommittedMessage(storage.incarnation, zxid)))
         for link in self._frontends.links.values():
             link.outbox.send_frames(frames)
             failpoints.hit("peer.between-frontends")
@@ -387,7 +391,7 @@ class Service:
             self._announcing = self._loop.call_later(left_s, self._announce_to_storage)
         else:
             self._storage_knows = self.announced
-            self._storage.order(COMMITTED, self.announced)
+            self._storage.send(CommittedMessage(self._storage.incarnation, self.announced))
 
     def _send_answers(self) -> None:
         """An answer of a leader's first moments waits for no transaction of its epoch."""

@@ -246,7 +246,8 @@ def master_addresses(config: Config) -> list[Address]:
 
 
 class Masters:
-    """To whom an observer connects instead of the leader: all voters, in an order of this life."""
+    """To whom an observer connects instead of the leader: all voters, in an order of this
+    launch."""
 
     def __init__(self, config: Config, rng: random.Random) -> None:
         port = config.observer_master_port
