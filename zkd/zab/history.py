@@ -18,7 +18,7 @@ from zkd.zab.faults import DriverFault
 from zkd.zab.zxid import text
 
 
-class History(Protocol):
+class LoggedHistory(Protocol):
     """The rows of the log on disk, read when a learner is brought up to date.
 
     Answers for what is durable. zxids of one epoch have no gap between them, as ever.

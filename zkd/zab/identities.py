@@ -37,7 +37,7 @@ def rank(identity: EnsembleIdentity) -> tuple[bool, int, str, int]:
     return identity.settled, identity.epoch, identity.id, identity.floor
 
 
-class Claims:
+class StatedIdentities:
     """The last notification of each server, for the identity in it."""
 
     def __init__(self) -> None:

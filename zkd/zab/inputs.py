@@ -176,7 +176,7 @@ class SnapshotStarted:
 
 
 @dataclass(frozen=True, slots=True)
-class Sent:
+class AllSent:
     """All that was queued on the connection is written: the time for its answer begins.
 
     Given at least after a snapshot and after a history."""
@@ -237,7 +237,7 @@ class Sync:
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class ReportSessions:
     """Have the leader confirm all sessions that this server has heard of by now: `Confirmed(tag)`
     answers. They are in the touch table, or in the tracker if this server leads."""
 
@@ -254,16 +254,16 @@ class HandOver:
 
 
 @dataclass(frozen=True, slots=True)
-class NeighbourAsks:
-    """A member of the region has sent its status, in any role: `AnswerNeighbour` with this tag."""
+class NeighborAsks:
+    """A member of the region has sent its status, in any role: `AnswerNeighbor` with this tag."""
 
     tag: int
     status: Status
 
 
 @dataclass(frozen=True, slots=True)
-class NeighbourAnswered:
-    """The answer to an `AskNeighbour` of the present role; None if the question has failed."""
+class NeighborAnswered:
+    """The answer to an `AskNeighbor` of the present role; None if the question has failed."""
 
     sid: int
     status: Status | None
@@ -305,16 +305,16 @@ Input = (
     | Propose
     | Busy
     | SnapshotStarted
-    | Sent
+    | AllSent
     | LearnerSync
     | RevalidateAnswer
     | Forward
     | Revalidate
     | Sync
-    | Report
+    | ReportSessions
     | HandOver
-    | NeighbourAsks
-    | NeighbourAnswered
+    | NeighborAsks
+    | NeighborAnswered
     | Oracle
     | Configured
 )

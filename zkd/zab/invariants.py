@@ -15,17 +15,17 @@ from zkd.zab.leading import establish as leading
 from zkd.zab.leading.leader import Leader
 from zkd.zab.learning import catch_up as learning
 from zkd.zab.learning.learner import Learner
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 
 Seen = tuple[int, int]
 """accepted epoch, current epoch: what may not go back."""
 
 
-def seen(state: State) -> Seen:
+def seen(state: PeerState) -> Seen:
     return state.accepted, state.current
 
 
-def check(state: State, role: Leader | Learner | None, before: Seen) -> None:
+def check(state: PeerState, role: Leader | Learner | None, before: Seen) -> None:
     """AssertionError if the core has gone wrong: the process must not go on with it."""
     positions = state.positions
     assert positions.logged <= positions.received, "logged <= received"
@@ -40,20 +40,20 @@ def check(state: State, role: Leader | Learner | None, before: Seen) -> None:
         _check_leader(state, role)
 
 
-def _check_learner(state: State, learner: Learner) -> None:
+def _check_learner(state: PeerState, learner: Learner) -> None:
     phase = learner.phase
-    if phase in (learning.Phase.WAITING, learning.Phase.BROADCAST):
+    if phase in (learning.LearnerPhase.WAITING, learning.LearnerPhase.BROADCAST):
         assert state.current == learner.epoch, "NEWLEADER is acknowledged in an epoch kept"
-    if phase is learning.Phase.BROADCAST:
+    if phase is learning.LearnerPhase.BROADCAST:
         assert learner.committed <= state.positions.received, "committed <= received"
         floor = max(state.positions.logged, learner.epoch << 32, learner.committed)
         assert learner.acked <= floor, "acked <= logged"
 
 
-def _check_leader(state: State, leader: Leader) -> None:
-    if leader.phase is leading.Phase.BROADCAST:
+def _check_leader(state: PeerState, leader: Leader) -> None:
+    if leader.phase is leading.LeaderPhase.BROADCAST:
         assert state.current == state.accepted == leader.epoch, "a leader serves its own epoch"
         assert leader.committed <= leader.proposed, "committed <= proposed"
         assert state.positions.committed <= leader.committed, "committed as leader"
-    elif leader.phase is not leading.Phase.OVER:
+    elif leader.phase is not leading.LeaderPhase.OVER:
         assert state.positions.committed <= leader.history_end, "nothing commits before serving"

@@ -142,24 +142,24 @@ class Connect:
 
 @dataclass(frozen=True, slots=True)
 class OpenQuorumPort:
-    """Listen on the quorum port in every role, so that `AskNeighbour` of others is answered."""
+    """Listen on the quorum port in every role, so that `AskNeighbor` of others is answered."""
 
     for_ms: int
     """At least this long."""
 
 
 @dataclass(frozen=True, slots=True)
-class AskNeighbour:
+class AskNeighbor:
     """Send this server's status to the quorum port of a member of its region, or of the successor
-    in a handover: one `NeighbourAnswered`."""
+    in a handover: one `NeighborAnswered`."""
 
     sid: int
     status: Status
 
 
 @dataclass(frozen=True, slots=True)
-class AnswerNeighbour:
-    """The answer to `NeighbourAsks`."""
+class AnswerNeighbor:
+    """The answer to `NeighborAsks`."""
 
     tag: int
     status: Status
@@ -167,7 +167,7 @@ class AnswerNeighbour:
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """A relay has refused a forwarded request: its session has moved to a neighbour."""
+    """A relay has refused a forwarded request: its session has moved to a neighbor."""
 
     session: int
     cxid: int
@@ -474,8 +474,8 @@ Output = (
     | Connect
     | ConnectSide
     | OpenQuorumPort
-    | AskNeighbour
-    | AnswerNeighbour
+    | AskNeighbor
+    | AnswerNeighbor
     | Moved
     | Close
     | SendPackets

@@ -19,14 +19,13 @@ from zkd.base.jute.neighbors import Status
 from zkd.config.servers import Membership
 from zkd.zab import identities, invariants
 from zkd.zab import inputs as i
-from zkd.zab.disk_watch import REASON, DiskWatch
 from zkd.zab.electing import election as electing
 from zkd.zab.electing.election import MUST_NOT_VOTE, Election
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.suspicion import Suspicion
 from zkd.zab.electing.votes import Notification, ServerState, Vote
 from zkd.zab.faults import DriverFault
-from zkd.zab.history import History
+from zkd.zab.history import LoggedHistory
 from zkd.zab.leading import establish as leading
 from zkd.zab.leading.leader import Leader
 from zkd.zab.leading.observer_master import ObserverMaster
@@ -35,7 +34,7 @@ from zkd.zab.learning import catch_up as learning
 from zkd.zab.learning import neighbors
 from zkd.zab.learning.learner import Learner
 from zkd.zab.outputs import (
-    AnswerNeighbour,
+    AnswerNeighbor,
     ConfigurationActivated,
     ConnectAll,
     Halt,
@@ -46,8 +45,8 @@ from zkd.zab.outputs import (
     Stranger,
     Warned,
 )
-from zkd.zab.settings import Settings, Standing
-from zkd.zab.state import State
+from zkd.zab.settings import StoredState, ZabSettings
+from zkd.zab.state import DISK_STALLED, DiskWatch, PeerState
 
 SPREAD = (0.6180339887, 0.4142135624)
 """Multiples of these, without their whole part, are spread evenly however many there are."""
@@ -61,18 +60,18 @@ ASKED_WITHIN_MS = 2000
 """An observer that has asked for the leader this recently is sent the result of an election."""
 
 
-class Peer:
+class QuorumPeer:
     def __init__(
         self,
-        standing: Standing,
-        settings: Settings,
-        history: History,
+        standing: StoredState,
+        settings: ZabSettings,
+        history: LoggedHistory,
         committed: Membership,
         last_seen: Membership | None = None,
         served: Sequence[Served] = (),
     ) -> None:
         """`committed`: what the files say. `served`: the lists of the last `SaveLists`."""
-        state = self.state = State(standing, settings, history, committed, last_seen, served)
+        state = self.state = PeerState(standing, settings, history, committed, last_seen, served)
         self.election = Election(
             standing.sid, committed, state.last_seen, settings.election, state.lists
         )
@@ -109,14 +108,14 @@ class Peer:
     def serving(self) -> bool:
         role = self.role
         if isinstance(role, Leader):
-            return role.phase is leading.Phase.BROADCAST
-        return role is not None and role.phase is learning.Phase.BROADCAST
+            return role.phase is leading.LeaderPhase.BROADCAST
+        return role is not None and role.phase is learning.LearnerPhase.BROADCAST
 
     @property
     def next_zxid(self) -> int | None:
         """What the next transaction gets; None unless this server leads and serves."""
         role = self.role
-        if isinstance(role, Leader) and role.phase is leading.Phase.BROADCAST:
+        if isinstance(role, Leader) and role.phase is leading.LeaderPhase.BROADCAST:
             return role.proposed + 1
         return None
 
@@ -192,15 +191,15 @@ class Peer:
                 role.disconnected(event.conn, event.reason)
         elif isinstance(event, i.Sync):
             self._sync(event)
-        elif isinstance(event, i.Report):
+        elif isinstance(event, i.ReportSessions):
             self._report(event.tag)
         elif isinstance(event, i.Receiving):
             if role is not None:
                 role.receiving(event.conn)
         elif isinstance(event, i.HandOver):
             self._hand_over(event)
-        elif isinstance(event, i.NeighbourAsks):
-            self._neighbour_asks(event)
+        elif isinstance(event, i.NeighborAsks):
+            self._neighbor_asks(event)
         elif not self._dispatch_disk(event):
             self._dispatch_role(event)
 
@@ -235,7 +234,7 @@ class Peer:
                 role.accepted(event.conn)
             elif isinstance(event, i.SnapshotStarted):
                 role.snapshot_started(event.conn, event.zxid)
-            elif isinstance(event, i.Sent):
+            elif isinstance(event, i.AllSent):
                 role.sent(event.conn)
             elif isinstance(event, i.LearnerSync):
                 role.learner_sync(event.conn)
@@ -243,7 +242,7 @@ class Peer:
                 role.busy(event.zxid)
             elif isinstance(event, i.RevalidateAnswer):
                 role.revalidate_answer(event.conn, event.session, event.valid)
-            elif isinstance(event, i.NeighbourAnswered):
+            elif isinstance(event, i.NeighborAnswered):
                 role.probed(event.sid, event.status)
         elif isinstance(role, Learner):
             if isinstance(event, i.Connected):
@@ -254,9 +253,9 @@ class Peer:
                 role.forward(event.requests)
             elif isinstance(event, i.Revalidate):
                 role.revalidate(event.session, event.timeout_ms)
-            elif isinstance(event, i.NeighbourAnswered):
+            elif isinstance(event, i.NeighborAnswered):
                 role.probed(event.sid, event.status)
-                role.neighbour_said(event.sid, event.status, answered=True)
+                role.neighbor_said(event.sid, event.status, answered=True)
             elif role.master is not None:
                 self._dispatch_master(role.master, event)
         elif isinstance(event, i.Forward | i.Revalidate):
@@ -268,7 +267,7 @@ class Peer:
             master.accepted(event.conn)
         elif isinstance(event, i.SnapshotStarted):
             master.snapshot_started(event.conn, event.zxid)
-        elif isinstance(event, i.Sent):
+        elif isinstance(event, i.AllSent):
             master.sent(event.conn)
 
     def _doubted(self, event: i.Doubted) -> None:
@@ -278,15 +277,15 @@ class Peer:
         else:
             self._suspicion.received(event.from_sid, event.doubt, self.role, self.serving)
 
-    def _neighbour_asks(self, event: i.NeighbourAsks) -> None:
+    def _neighbor_asks(self, event: i.NeighborAsks) -> None:
         role, own = self.role, Status(self.state.sid)
-        if isinstance(role, Learner) and role.neighbours is not None:
-            role.neighbour_said(event.status.sid, event.status, answered=False)
+        if isinstance(role, Learner) and role.neighbors is not None:
+            role.neighbor_said(event.status.sid, event.status, answered=False)
             if role.over is None:
-                own = role.neighbours.status()
+                own = role.neighbors.status()
         elif role is None:
             own = neighbors.without_role(self.state, voter=not self.election.observer)
-        self.state.out.append(AnswerNeighbour(event.tag, own))
+        self.state.out.append(AnswerNeighbor(event.tag, own))
 
     def _notified(self, sid: int, said: Notification) -> None:
         """Votes of another ensemble's servers are ignored, and so are votes for them."""
@@ -322,7 +321,7 @@ class Peer:
         state, role, own = self.state, self.role, self.state.identity
         if own is None or not isinstance(role, Learner) or role.introduced or not self.serving:
             return
-        others = self.election.claims.under(role.leader, own)
+        others = self.election.identities.under(role.leader, own)
         # A settled ID that differs from this server's may come from a foreign volume.
         usable = [one for one in others.values() if not one.settled or own.id in ("", one.id)]
         best = identities.best((own, *usable))
@@ -337,7 +336,7 @@ class Peer:
         state = self.state
         if state.identity is None:
             return False
-        excluded = self.election.claims.exclude(state.identity, state.committed_verifier)
+        excluded = self.election.identities.exclude(state.identity, state.committed_verifier)
         return excluded or state.abstention.holds(state.now_ms)
 
     def _heard_oracle(self, said: str | None) -> None:
@@ -387,9 +386,9 @@ class Peer:
         if not self.disk.stalled or role is None or role.over is not None:
             return
         if isinstance(role, Leader):
-            role.step_back(REASON, self.election.round + 1, self.election.heirs())
+            role.step_back(DISK_STALLED, self.election.round + 1, self.election.heirs())
         else:
-            role.step_back(REASON)
+            role.step_back(DISK_STALLED)
 
     # ---- between roles
 

@@ -8,20 +8,29 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.zab.electing.election import ElectionSettings
-from zkd.zab.leading.synchronize import Limits
+from zkd.zab.leading.synchronize import DiffLimits
 
 BEAT_MS = 200
 """The period of heartbeats, unless a quarter of tickTime is shorter."""
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class ElectionSettings:
+    min_interval_ms: int = 200  # the first poll; doubled by each that stays empty
+    max_interval_ms: int = 60_000
+    finalize_ms: int = 200  # silence after a quorum agreed
+    brief_ms: int | None = None  # the same if only the lost leader is absent; None: no shortcuts
+    reconfig_enabled: bool = False
+    founding_ms: int = 0  # after its start an empty server waits so long for voters that it misses
+
+
+@dataclass(frozen=True, slots=True)
+class ZabSettings:
     tick_ms: int = 2000
     init_limit: int = 10
     sync_limit: int = 5
     reconfig_enabled: bool = False
-    sync_limits: Limits = field(default_factory=Limits)
+    sync_limits: DiffLimits = field(default_factory=DiffLimits)
     """When a learner gets a snapshot though the log would do (`zookeeper.commitLogCount`,
     `zookeeper.snapshotSizeFactor`)."""
     snap_syncs_max: int = 10
@@ -65,7 +74,7 @@ class Settings:
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class StoredState:
     """What the disk says at start."""
 
     sid: int

@@ -17,7 +17,7 @@ from zkd.config.servers import Membership
 from zkd.zab.electing.abstention import Abstention
 from zkd.zab.electing.lists import Served, begun, established, others, text_with
 from zkd.zab.faults import DriverFault
-from zkd.zab.history import History, Positions
+from zkd.zab.history import LoggedHistory, Positions
 from zkd.zab.inputs import Txn
 from zkd.zab.learning.freshness import Freshness
 from zkd.zab.learning.neighbor_failures import Failures
@@ -36,16 +36,16 @@ from zkd.zab.outputs import (
 )
 from zkd.zab.quorum import Verifier, counts_alike, tracked, verifier_of
 from zkd.zab.reconfiguration import last_configuration
-from zkd.zab.settings import Settings, Standing
+from zkd.zab.settings import StoredState, ZabSettings
 from zkd.zab.zxid import epoch_of, is_new_epoch
 
 
-class State:
+class PeerState:
     def __init__(
         self,
-        standing: Standing,
-        settings: Settings,
-        history: History,
+        standing: StoredState,
+        settings: ZabSettings,
+        history: LoggedHistory,
         committed: Membership,
         last_seen: Membership | None,
         served: Sequence[Served] = (),
@@ -312,3 +312,37 @@ class State:
     def deliver(self) -> None:
         if self.positions.deliver():
             self.out.append(Committed(self.positions.delivered))
+
+
+DISK_STALLED = "a write has waited for the disk of this server for longer than syncLimit"
+
+
+class DiskWatch:
+    """How long this server has waited for its disk."""
+
+    def __init__(self) -> None:
+        self.stalled = False
+        self._timed: int | None = None
+        """What was committed when the wait began; None: there is no wait."""
+        self._waited_ms = 0
+        self._looked_ms = 0
+
+    def tick(self, state: PeerState, *, blocked: bool) -> None:
+        """`blocked`: the server does not serve, and only an answer of its disk can change that."""
+        positions, settings = state.positions, state.settings
+        elapsed_ms = min(state.now_ms - self._looked_ms, settings.tick_ms)
+        self._looked_ms = state.now_ms
+        behind = positions.logged < positions.committed
+        if self._timed is not None and (blocked or (behind and positions.logged < self._timed)):
+            self._waited_ms += elapsed_ms
+            self.stalled = self._waited_ms > settings.sync_ms
+            return
+        self.answered()
+        if blocked or behind:
+            self._timed = positions.committed
+
+    def answered(self) -> None:
+        """The wait is over."""
+        self.stalled = False
+        self._timed = None
+        self._waited_ms = 0

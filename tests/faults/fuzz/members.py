@@ -27,7 +27,7 @@ from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import TreeReader
 from zkd.telemetry.status.events import Event, text_without_paths
 from zkd.zab import inputs
-from zkd.zab.peer import Peer
+from zkd.zab.peer import QuorumPeer
 
 # -- packets ---------------------------------------------------------------------------------------
 
@@ -37,7 +37,7 @@ _inputs = itertools.count(1)
 
 
 @cache
-def _ends() -> list[tuple[Peer, int, int]]:
+def _ends() -> list[tuple[QuorumPeer, int, int]]:
     """Each end of each connection in an ensemble that serves, with a region and its relay: the
     member, its time, and the connection."""
     group = Group(3, 2, 0, replace(SETTINGS, side_connections=True))

@@ -36,8 +36,8 @@ from zkd.base.jute.quorum import Kind, Packet
 from zkd.config.servers import Membership
 from zkd.zab import inputs as i
 from zkd.zab.electing.lists import Served
-from zkd.zab.leading.synchronize import Limits
-from zkd.zab.settings import Settings
+from zkd.zab.leading.synchronize import DiffLimits
+from zkd.zab.settings import ZabSettings
 
 HEAD = re.compile(r"(voters|observers|groups|weights|settings|begins|server \d+):")
 WRITES = ("logs ", "saves ", "truncates ", "receives ", "installs ")
@@ -149,11 +149,11 @@ _SETTINGS = {
 }
 
 
-def _settings(text: str) -> Settings:
+def _settings(text: str) -> ZabSettings:
     fields = read_fields([part for part in text.split(",") if part])
     count = int(fields.pop("commitLogCount", "500"))
     factor = float(fields.pop("snapshotSizeFactor", "0.33"))
-    settings = Settings(tick_ms=1000, sync_limits=Limits(count, factor))
+    settings = ZabSettings(tick_ms=1000, sync_limits=DiffLimits(count, factor))
     for key, value in fields.items():
         changed: dict[str, Any] = {_SETTINGS[key]: int(value) if value else True}
         settings = replace(settings, **changed)

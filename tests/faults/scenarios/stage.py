@@ -30,7 +30,7 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.votes import Notification, ServerState
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 
 _ROLES = {
     ServerState.LOOKING: "looks for a leader",
@@ -60,7 +60,7 @@ class Disk:
 @dataclass
 class Stage:
     members: Membership
-    settings: Settings
+    settings: ZabSettings
     shows_votes: bool
     servers: dict[int, Server] = field(default_factory=dict)
     disks: dict[int, Disk] = field(default_factory=dict)
@@ -157,7 +157,7 @@ class Server(Hand):
             if isinstance(output, o.SendHistory):
                 histories.append(output.conn)
         for conn in histories:
-            self._feed(i.Sent(conn))
+            self._feed(i.AllSent(conn))
         return outputs
 
     def nothing_is_left(self) -> None:
@@ -253,7 +253,7 @@ class Server(Hand):
     def begin_snapshot(self, conn: int, zxid: int) -> None:
         """The driver has queued SNAP and its stream."""
         self._feed(i.SnapshotStarted(conn, zxid))
-        self._feed(i.Sent(conn))
+        self._feed(i.AllSent(conn))
 
     def wrote(self, told: str) -> None:
         """The disk has done what the file says, which must be the first thing that it was asked."""

@@ -22,7 +22,6 @@ from zkd.config.servers import Membership
 from zkd.zab import outputs as o
 from zkd.zab import peer as peers
 from zkd.zab import state as states
-from zkd.zab.disk_watch import DiskWatch
 from zkd.zab.electing import electorate, empty_voters
 from zkd.zab.electing.lists import established
 from zkd.zab.electing.suspicion import Suspicion
@@ -30,17 +29,16 @@ from zkd.zab.faults import PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.leading import admission
 from zkd.zab.leading import leader as leading
-from zkd.zab.leading.establish import Establishing
-from zkd.zab.leading.establish import Phase as Established
+from zkd.zab.leading.establish import Establishing, LeaderPhase
 from zkd.zab.leading.leader import Leader
-from zkd.zab.leading.learner_link import LearnerLink, LinkPhase
-from zkd.zab.leading.sides import Sides
-from zkd.zab.learning.catch_up import CatchUp, Phase
+from zkd.zab.leading.learner_handler import HandlerPhase, LearnerHandler
+from zkd.zab.leading.sides import SideConnections
+from zkd.zab.learning.catch_up import CatchUp, LearnerPhase
 from zkd.zab.learning.learner import Learner
-from zkd.zab.learning.neighbors import Neighbours
+from zkd.zab.learning.neighbors import Neighbors
+from zkd.zab.learning.reports import SessionReports
 from zkd.zab.sessions.leases import NEVER, Leases
-from zkd.zab.sessions.reports import Reports
-from zkd.zab.state import State
+from zkd.zab.state import DiskWatch, PeerState
 
 Patch = tuple[Any, str, Any]
 
@@ -51,7 +49,7 @@ def _acknowledge_before_sync() -> list[Patch]:
     def acknowledging(self: Learner, txns: list[Txn], told: int) -> None:
         take(self, txns, told)
         received = self.state.positions.received
-        if self.phase is Phase.BROADCAST and not self.observer and received > self.acked:
+        if self.phase is LearnerPhase.BROADCAST and not self.observer and received > self.acked:
             assert self.conn is not None
             self.state.out.append(o.SendAcks(self.conn, self.acked + 1, received))
             self.acked = received
@@ -75,7 +73,7 @@ def _promise_before_sync() -> list[Patch]:
 
     def promising(self: CatchUp, packet: Packet) -> None:
         leader_info(self, packet)
-        if self.phase is Phase.PROMISING:
+        if self.phase is LearnerPhase.PROMISING:
             self._acknowledge_epoch(self.state.current)
 
     return [(CatchUp, "_leader_info", promising)]
@@ -102,7 +100,7 @@ def _promise_twice() -> list[Patch]:
 
 
 def _count_an_observer_in_a_quorum() -> list[Patch]:
-    def count(self: Establishing, link: LearnerLink) -> None:
+    def count(self: Establishing, link: LearnerHandler) -> None:
         if link.sid is not None:
             self._track.acked |= {link.sid}
 
@@ -139,8 +137,8 @@ def _commit_without_a_quorum() -> list[Patch]:
 
 
 def _count_stale_acks() -> list[Patch]:
-    def forget(self: Establishing, link: LearnerLink) -> None:
-        del self.links[link.conn]
+    def forget(self: Establishing, link: LearnerHandler) -> None:
+        del self.handlers[link.conn]
 
     return [(Establishing, "_forget", forget)]
 
@@ -150,7 +148,7 @@ def _commit_before_uptodate() -> list[Patch]:
 
     def taking(self: CatchUp, txns: list[Txn], told: int) -> None:
         take(self, txns, told)
-        early = self.phase is not Phase.BROADCAST and self._snapshot is None
+        early = self.phase is not LearnerPhase.BROADCAST and self._snapshot is None
         if early and told > self.state.positions.committed:
             self.state.commit(min(told, self.state.positions.received))
 
@@ -160,7 +158,7 @@ def _commit_before_uptodate() -> list[Patch]:
 def _follow_a_leader_that_is_behind() -> list[Patch]:
     acknowledged = Establishing._epoch_acknowledged
 
-    def acknowledging(self: Establishing, link: LearnerLink, zxid: int, current: int) -> None:
+    def acknowledging(self: Establishing, link: LearnerHandler, zxid: int, current: int) -> None:
         summary, self._summary = self._summary, (1 << 62, 0)
         try:
             acknowledged(self, link, zxid, current)
@@ -169,26 +167,26 @@ def _follow_a_leader_that_is_behind() -> list[Patch]:
 
     return [
         (Establishing, "_epoch_acknowledged", acknowledging),
-        (peers.Peer, "_look", _votes_of_nothing),
+        (peers.QuorumPeer, "_look", _votes_of_nothing),
     ]
 
 
-def _votes_of_nothing(self: peers.Peer) -> None:
+def _votes_of_nothing(self: peers.QuorumPeer) -> None:
     """As if the election compared no histories: what the check in discovery is for."""
     self._elect(self.election.start(0, 0, self.state.now_ms))
 
 
 def _vote_for_what_is_not_durable() -> list[Patch]:
-    return [(State, "settled", property(lambda self: True))]
+    return [(PeerState, "settled", property(lambda self: True))]
 
 
 def _serve_before_the_quorum() -> list[Patch]:
     """The leader takes NEWLEADER for acknowledged when it is sent."""
     go_on = Establishing._go_on_from
 
-    def going_on(self: Establishing, link: LearnerLink, after: int) -> None:
+    def going_on(self: Establishing, link: LearnerHandler, after: int) -> None:
         go_on(self, link, after)
-        if link.phase is LinkPhase.SYNC and self.phase is not Established.BROADCAST:
+        if link.phase is HandlerPhase.SYNC and self.phase is not LeaderPhase.BROADCAST:
             self._count(link)
             self._serve_if_quorum()
 
@@ -231,25 +229,25 @@ def _install_without_the_rows_above() -> list[Patch]:
 
 def _commit_a_reconfiguration_by_the_old_quorum() -> list[Patch]:
     """The next configuration is not asked."""
-    configure = State.configure
+    configure = PeerState.configure
 
-    def configuring(self: State, committed: Membership, last_seen: Membership | None) -> None:
+    def configuring(self: PeerState, committed: Membership, last_seen: Membership | None) -> None:
         configure(self, committed, last_seen)
         self.verifiers = (self.committed_verifier,)
 
-    return [(State, "configure", configuring)]
+    return [(PeerState, "configure", configuring)]
 
 
 def _activate_what_is_proposed() -> list[Patch]:
     """Servers use a configuration as soon as they have it in their logs."""
-    see = State.see
+    see = PeerState.see
 
-    def seeing(self: State, membership: Membership) -> None:
+    def seeing(self: PeerState, membership: Membership) -> None:
         see(self, membership)
         if self.last_seen.version > self.committed.version:
             self.activate()
 
-    return [(State, "see", seeing)]
+    return [(PeerState, "see", seeing)]
 
 
 def _lead_by_the_edited_list_alone() -> list[Patch]:
@@ -283,12 +281,12 @@ def _admit_strangers() -> list[Patch]:
 
 def _settle_an_id_without_a_quorum() -> list[Patch]:
     """The leader takes the ID that it proposes for settled."""
-    identify = State.identify
+    identify = PeerState.identify
 
-    def identifying(self: State, identity: EnsembleIdentity) -> None:
+    def identifying(self: PeerState, identity: EnsembleIdentity) -> None:
         identify(self, identity.named(identity.id, settled=bool(identity.id)))
 
-    return [(State, "identify", identifying)]
+    return [(PeerState, "identify", identifying)]
 
 
 def _put_nothing_aside() -> list[Patch]:
@@ -297,7 +295,7 @@ def _put_nothing_aside() -> list[Patch]:
 
 def _ignore_the_floor() -> list[Patch]:
     """After a recovery or a restore the epochs continue from the data."""
-    return [(State, "highest_epoch", property(lambda self: self.accepted))]
+    return [(PeerState, "highest_epoch", property(lambda self: self.accepted))]
 
 
 def _serve_without_a_lease() -> list[Patch]:
@@ -312,7 +310,7 @@ def _confirm_without_a_quorum() -> list[Patch]:
 
 def _offer_no_side_connection() -> list[Patch]:
     """Reports and confirmations wait behind the data."""
-    return [(Sides, "offer", lambda self, link: None)]
+    return [(SideConnections, "offer", lambda self, link: None)]
 
 
 def _overlook_a_stalled_disk() -> list[Patch]:
@@ -333,19 +331,19 @@ def _agree_with_every_suspicion() -> list[Patch]:
 
 
 def _keep_a_second_stream() -> list[Patch]:
-    return [(Neighbours, "better", lambda self: None)]
+    return [(Neighbors, "better", lambda self: None)]
 
 
 def _confirm_at_the_relay() -> list[Patch]:
     """A relay that is cut off renews the leases of its observers."""
-    ask = Reports.ask
+    ask = SessionReports.ask
 
-    def asking(self: Reports, conn: int | None, tag: int) -> None:
+    def asking(self: SessionReports, conn: int | None, tag: int) -> None:
         if conn is not None:
             self.state.out.append(o.SendPackets(conn, ((Kind.SYNC, tag, None, None),)))
         ask(self, conn, tag)
 
-    return [(Reports, "ask", asking)]
+    return [(SessionReports, "ask", asking)]
 
 
 MUTATIONS: dict[str, Callable[[], list[Patch]]] = {

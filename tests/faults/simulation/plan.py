@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 from tests.faults.zab.group import SETTINGS, Group, membership
 from zkd.config.servers import Membership
-from zkd.zab.leading.synchronize import Limits
-from zkd.zab.settings import Settings
+from zkd.zab.leading.synchronize import DiffLimits
+from zkd.zab.settings import ZabSettings
 
 RECONFIGURED = 10_000
 """From this seed on members change. The seeds below were chosen for what they find without that."""
@@ -158,10 +158,10 @@ class Plan:
             group.disk_ms[sid] = self.slow_disk_ms
         return group
 
-    def settings(self) -> Settings:
+    def settings(self) -> ZabSettings:
         return dataclasses.replace(
             SETTINGS,
-            sync_limits=Limits(self.diff_rows_max, -1),
+            sync_limits=DiffLimits(self.diff_rows_max, -1),
             snap_syncs_max=self.snap_syncs_max,
             diff_syncs_max=self.diff_syncs_max,
             epoch_wait_ms=self.epoch_wait_ms or None,

@@ -22,7 +22,7 @@ def _learners(group: Group, region: frozenset[int]) -> dict[int, Learner]:
         for node in nodes
         if node.peer is not None
         and isinstance(node.peer.role, Learner)
-        and node.peer.role.neighbours is not None
+        and node.peer.role.neighbors is not None
         and all(node.sid in other.members.servers for other in nodes)
     }
 

@@ -29,14 +29,13 @@ from zkd.base.jute.quorum import Packet, name
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.electing.election import ElectionSettings
 from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.inputs import Txn
-from zkd.zab.settings import Settings, Standing
+from zkd.zab.settings import ElectionSettings, StoredState, ZabSettings
 from zkd.zab.zxid import counter_of, epoch_of
 
 TICK = 200
-SETTINGS = Settings(
+SETTINGS = ZabSettings(
     tick_ms=TICK,
     init_limit=10,
     sync_limit=5,
@@ -68,7 +67,7 @@ class Group:
         voters: int = 3,
         observers: int = 0,
         seed: int = 0,
-        settings: Settings = SETTINGS,
+        settings: ZabSettings = SETTINGS,
         *,
         members: Membership | None = None,
         by_master: Collection[int] = (),
@@ -294,7 +293,7 @@ def _told(of: object) -> str:
             f"{of.leader} at {zxid_text(of.zxid)}, epoch {of.peer_epoch}, round {of.round}"
             f", {of.state.name}"
         )
-    if isinstance(of, Standing):
+    if isinstance(of, StoredState):
         trusted = "" if of.trusted else ", not to be trusted"
         return (
             f"at {zxid_text(of.logged)}, tree at {zxid_text(of.committed)},"

@@ -14,17 +14,17 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.votes import Notification, ServerState
-from zkd.zab.peer import Peer
-from zkd.zab.settings import Settings, Standing
+from zkd.zab.peer import QuorumPeer
+from zkd.zab.settings import StoredState, ZabSettings
 
-SETTINGS = Settings(tick_ms=1000, init_limit=10, sync_limit=5)
+SETTINGS = ZabSettings(tick_ms=1000, init_limit=10, sync_limit=5)
 THREE = membership(3)
 
 T = TypeVar("T")
 
 
 class Hand:
-    """A `Peer`, its clock, its log, and what it has asked of the disk."""
+    """A `QuorumPeer`, its clock, its log, and what it has asked of the disk."""
 
     def __init__(
         self,
@@ -35,7 +35,7 @@ class Hand:
         current: int = 0,
         tree: int | None = None,
         members: Membership = THREE,
-        settings: Settings = SETTINGS,
+        settings: ZabSettings = SETTINGS,
         trusted: bool = True,
         sound: bool = True,
         doubts: int | None = None,
@@ -49,10 +49,12 @@ class Hand:
         end = self.log.last() or tree or 0
         committed = end if tree is None else tree
         named = (identity, f"{sid:016x}")
-        standing = Standing(sid, accepted, current, end, committed, trusted, sound, doubts, *named)
+        standing = StoredState(
+            sid, accepted, current, end, committed, trusted, sound, doubts, *named
+        )
         if not served and current:
             served = (Served(members, current),)
-        self.peer = Peer(standing, settings, self.log, members, served=served)
+        self.peer = QuorumPeer(standing, settings, self.log, members, served=served)
         self.members = members
         self.feed(i.Tick())
 

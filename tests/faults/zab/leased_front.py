@@ -145,5 +145,5 @@ class LeasedFront(Front):
                 connection.client.dropped()
             if now_ms >= self._leases.ask_ms:
                 self._leases.ask(now_ms)
-                node.feed(i.Report(now_ms))
+                node.feed(i.ReportSessions(now_ms))
         self._set_timer()

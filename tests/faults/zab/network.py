@@ -165,7 +165,7 @@ class Network:
     # ---- neighbours
 
     def ask(
-        self, from_sid: int, output: o.AskNeighbour, answered: Callable[[Status | None], None]
+        self, from_sid: int, output: o.AskNeighbor, answered: Callable[[Status | None], None]
     ) -> None:
         """A question and its answer. A server that is down refuses at once; a cut stays silent."""
         group, to = self.group, self.group.nodes[output.sid]
@@ -182,12 +182,12 @@ class Network:
             elif self.reachable(from_sid, to.sid) and not self._lost():
                 tag = next(self._tags)
                 self._questions[tag] = answer
-                to.feed(i.NeighbourAsks(tag, output.status))
+                to.feed(i.NeighborAsks(tag, output.status))
 
         group.log(from_sid, f"asks {to.sid}", output.status)
         group.after(self.delay(), arrive)
 
-    def answer(self, output: o.AnswerNeighbour) -> None:
+    def answer(self, output: o.AnswerNeighbor) -> None:
         self._questions.pop(output.tag)(output.status)
 
     # ---- quorum connections

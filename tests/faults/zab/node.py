@@ -1,4 +1,4 @@
-"""One server of a group: the real `Peer`, and a driver that has everything in memory.
+"""One server of a group: the real `QuorumPeer`, and a driver that has everything in memory.
 
 It keeps the driver's duties of docs/development/zab.md: outputs in their order, one disk, nothing
 told before it is durable, time measured by a clock that never goes back. It can crash at any
@@ -23,11 +23,11 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Txn
-from zkd.zab.leading.establish import Phase
+from zkd.zab.leading.establish import LeaderPhase
 from zkd.zab.leading.leader import Leader
 from zkd.zab.learning.learner import Learner
-from zkd.zab.peer import Peer
-from zkd.zab.settings import Standing
+from zkd.zab.peer import QuorumPeer
+from zkd.zab.settings import StoredState
 
 if TYPE_CHECKING:
     from tests.faults.zab.group import Group
@@ -42,7 +42,7 @@ _FOR_FRONT = (
     o.Moved,
 )
 _BY_LEADER = (i.Propose, i.LearnerSync)
-_OF_A_ROLE = (*_BY_LEADER, i.RevalidateAnswer, i.Forward, i.Revalidate, i.Sync, i.Report)
+_OF_A_ROLE = (*_BY_LEADER, i.RevalidateAnswer, i.Forward, i.Revalidate, i.Sync, i.ReportSessions)
 """What waits to be handed in and means nothing once the role is over."""
 
 
@@ -54,7 +54,7 @@ class Node:
         leased = LeasedFront if group.election_wait_ms is None else ResumingFront
         self.front = leased(self) if group.leases else Front(self)
         self.life = 0
-        self.peer: Peer | None = None
+        self.peer: QuorumPeer | None = None
         self.conns: dict[int, Conn] = {}
         self.delivered = 0
         self.applied: list[Txn] = []
@@ -121,7 +121,7 @@ class Node:
     def start(self, *, trusted: bool = True) -> None:
         disk, group = self.disk, self.group
         self.life += 1
-        standing = Standing(
+        standing = StoredState(
             self.sid,
             disk.accepted,
             disk.current,
@@ -145,7 +145,7 @@ class Node:
         for region in group.regions:
             if self.sid in region:
                 settings = replace(settings, region=region)
-        self.peer = Peer(standing, settings, disk, self.members, disk.seen, disk.lists)
+        self.peer = QuorumPeer(standing, settings, disk, self.members, disk.seen, disk.lists)
         self.delivered, self.applied = disk.tree_zxid, list(disk.tree)
         self.front.replaced(self.applied)
         self.outputs = []
@@ -213,7 +213,7 @@ class Node:
             when = max(deadline - self.skew_ms, self.group.now + 1)
             self.group.at(when, lambda: self._deadline(life, deadline))
 
-    def _step(self, peer: Peer, event: i.Input) -> None:
+    def _step(self, peer: QuorumPeer, event: i.Input) -> None:
         outputs = peer.step(event, self.clock_ms)
         self.outputs += outputs
         group = self.group
@@ -265,9 +265,9 @@ class Node:
                 self._connect(output, (self.life, self._roles), tries=group.network.connect_tries)
             else:
                 self._events.append(i.ConnectFailed("its address is not known"))
-        elif isinstance(output, o.AskNeighbour):
+        elif isinstance(output, o.AskNeighbor):
             self._ask_neighbour(output)
-        elif isinstance(output, o.AnswerNeighbour):
+        elif isinstance(output, o.AnswerNeighbor):
             group.network.answer(output)
         elif isinstance(output, o.ConnectSide):
             role = (self.life, self._roles)
@@ -296,7 +296,7 @@ class Node:
             group.log(self.sid, "keeps the lists", output)
             self.disk.lists = output.lists
             leader = self.peer.role if self.peer is not None else None
-            begins = isinstance(leader, Leader) and leader.phase is Phase.ADOPTING
+            begins = isinstance(leader, Leader) and leader.phase is LeaderPhase.ADOPTING
             if self.role is ServerState.LEADING and len(output.lists) == 1 and not begins:
                 members = output.lists[0].membership
                 group.checks.established(self, self.disk.current, members)
@@ -441,7 +441,7 @@ class Node:
 
         def tell() -> None:
             if life == self.life:
-                self.feed(i.Sent(conn))
+                self.feed(i.AllSent(conn))
 
         self.group.at(when, tell)
 
@@ -469,12 +469,12 @@ class Node:
         else:
             self.feed(i.ConnectFailed("nobody listens"))
 
-    def _ask_neighbour(self, output: o.AskNeighbour) -> None:
+    def _ask_neighbour(self, output: o.AskNeighbor) -> None:
         role = (self.life, self._roles)
 
         def answered(status: Status | None) -> None:
             if role == (self.life, self._roles):
-                self.feed(i.NeighbourAnswered(output.sid, status))
+                self.feed(i.NeighborAnswered(output.sid, status))
 
         self.group.network.ask(self.sid, output, answered)
 

@@ -87,7 +87,7 @@ class ResumingFront(LeasedFront):
             self._submit(i.Revalidate(session, timeout_ms))
 
     def report(self, tag: int) -> None:
-        self._next.append(i.Report(tag))
+        self._next.append(i.ReportSessions(tag))
 
     def heard(self, session: int, timeout_ms: int) -> None:
         self.carry(o.Touched(0, [(session, timeout_ms)]))

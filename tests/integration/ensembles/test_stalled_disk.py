@@ -9,7 +9,7 @@ from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
-from zkd.zab.disk_watch import REASON
+from zkd.zab.state import DISK_STALLED
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def test_a_member_whose_storage_stands_still_steps_back_and_returns(role: str) -
             until(lambda: "member.disk_stalled" in server.log.read_text())
             assert reader.wait_closed() == b""
             reader.drop()
-            until(lambda: REASON in four_letters(server.port, "srvr"))
+            until(lambda: DISK_STALLED in four_letters(server.port, "srvr"))
             writer.more()
         ensemble.alike(writer.stop())
         until(lambda: "member.disk_answers" in server.log.read_text())

@@ -17,10 +17,10 @@ from zkd.zab import outputs as o
 from zkd.zab.electing.election import Election
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState
-from zkd.zab.leading.establish import Phase
+from zkd.zab.leading.establish import LeaderPhase
 from zkd.zab.leading.leader import Leader
-from zkd.zab.peer import Peer
-from zkd.zab.settings import Standing
+from zkd.zab.peer import QuorumPeer
+from zkd.zab.settings import StoredState
 
 LOOKING = ServerState.LOOKING
 OLD, NEW = [1, 2, 3], [1, 2, 3, 4, 5]
@@ -308,8 +308,8 @@ def test_an_edited_list_with_the_version_of_the_last_reconfiguration_counts() ->
     """What was proposed under that version is kept, too, and is what served last."""
     old, new = (replace(membership_of(one), version=0x100000001) for one in (OLD, NEW))
     settings = replace(SETTINGS, reconfig_enabled=True)
-    standing = Standing(1, 1, 1, 0x100000001, 0x100000001)
-    peer = Peer(standing, settings, rows("1:1"), new, old, (Served(old, 1),))
+    standing = StoredState(1, 1, 1, 0x100000001, 0x100000001)
+    peer = QuorumPeer(standing, settings, rows("1:1"), new, old, (Served(old, 1),))
     assert peer.state.last_seen == new
     assert [sorted(one.voters) for one in peer.state.verifiers] == [NEW, OLD]
 
@@ -322,4 +322,4 @@ def test_a_leader_that_its_own_list_does_not_name_begins_an_epoch() -> None:
     hand.join(2, 3)
     outputs = hand.disk()
     assert {packet.conn for packet in of(outputs, o.SendPackets)} == {1, 2}
-    assert hand.peer.role.phase is Phase.EPOCH_ACK
+    assert hand.peer.role.phase is LeaderPhase.EPOCH_ACK

@@ -26,12 +26,12 @@ from zkd.zab.electing.election import (
     ConnectAll,
     Decided,
     Election,
-    ElectionSettings,
     SeenLooking,
     SendNotification,
 )
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote
+from zkd.zab.settings import ElectionSettings
 from zkd.zab.zxid import LOWEST
 
 # ---- the start of a round

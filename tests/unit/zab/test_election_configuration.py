@@ -31,13 +31,13 @@ from zkd.config.servers import Membership, parse_membership
 from zkd.zab.electing.election import (
     Decided,
     Election,
-    ElectionSettings,
     NewerConfiguration,
     SendNotification,
     UnusableConfiguration,
 )
 from zkd.zab.electing.lists import Served, text_with
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote
+from zkd.zab.settings import ElectionSettings
 from zkd.zab.zxid import LOWEST
 
 VECTORS = Path(__file__).parents[2] / "vectors" / "fle-messages.json"

@@ -10,10 +10,10 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.jute.election import OVER, Doubt, Notification
 from zkd.base.jute.neighbors import delay, read_delay
 from zkd.base.jute.quorum import Kind, beat
-from zkd.zab.leading.heartbeats import REMEMBERED_MS, Heartbeats
-from zkd.zab.settings import Settings
+from zkd.zab.heartbeats import REMEMBERED_MS, Heartbeats
+from zkd.zab.settings import ZabSettings
 
-SETTINGS = Settings(heartbeat_timeout_ms=1000)
+SETTINGS = ZabSettings(heartbeat_timeout_ms=1000)
 PERIOD_MS = SETTINGS.period_ms
 
 

@@ -18,7 +18,7 @@ from tests.faults.zab.bodies import reconfiguration
 from tests.faults.zab.checks import is_quorum
 from tests.faults.zab.group import SETTINGS, Group, membership, membership_of
 from zkd.config.servers import Membership
-from zkd.zab.learning.catch_up import Phase
+from zkd.zab.learning.catch_up import LearnerPhase
 
 ENABLED = replace(
     SETTINGS, reconfig_enabled=True, election=replace(SETTINGS.election, reconfig_enabled=True)
@@ -91,7 +91,7 @@ def test_a_follower_that_syncs_during_two_reconfigurations_does_not_skip_the_fir
     two.crash()
     two.disk_stalled_until_ms = group.now + 500
     two.start()
-    assert group.run(200, lambda: two.peer.role and two.peer.role.phase is Phase.PERSISTING)
+    assert group.run(200, lambda: two.peer.role and two.peer.role.phase is LearnerPhase.PERSISTING)
 
     assert group.reconfigure(membership_of([3, 4, 5]))
     assert group.run(100, lambda: one.writing)

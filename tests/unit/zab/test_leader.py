@@ -17,7 +17,7 @@ from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.faults import DriverFault
 from zkd.zab.leading.leader import Leader
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 from zkd.zab.zxid import COUNTER_MAX
 
 
@@ -223,7 +223,7 @@ def test_the_time_for_an_answer_begins_when_the_snapshot_is_sent() -> None:
     for _ in range(6):
         ack(hand, 1, "2:0")
         assert not of(hand.tick(4000), o.Close)
-    hand.feed(i.Sent(2))
+    hand.feed(i.AllSent(2))
     ack(hand, 1, "2:0")
     hand.tick(4000)
     ack(hand, 1, "2:0")
@@ -473,7 +473,7 @@ def test_leadership_ends_with_the_zxids_of_its_epoch() -> None:
 
 
 def test_the_first_configuration_gets_the_epoch_as_its_version() -> None:
-    settings = Settings(tick_ms=1000, reconfig_enabled=True)
+    settings = ZabSettings(tick_ms=1000, reconfig_enabled=True)
     hand = Hand(3, accepted=1, current=1, settings=settings)
     outputs = hand.serve()
     activated = of(outputs, o.ConfigurationActivated)

@@ -76,7 +76,7 @@ def test_a_snapshot_that_makes_progress_outlasts_init_limit(kind: int) -> None:
         hand.packets(conn, ack_epoch(z("1:5"), 1))
         hand.disk()
     hand.feed(i.SnapshotStarted(2, z("1:6")))
-    hand.feed(i.Sent(2))
+    hand.feed(i.AllSent(2))
     outputs: list[o.Output] = []
     for _ in range(3):
         outputs += hand.tick(settings.init_ms - 1) + hand.feed(i.Receiving(2))
@@ -102,7 +102,7 @@ def test_twenty_observers_that_come_at_once_get_their_snapshots_in_turn() -> Non
         assert {out.conn for out in of(outputs, o.Close)} == came.keys() - set(served)
         for each in served:
             hand.feed(i.SnapshotStarted(each, z("1:6")))
-            hand.feed(i.Sent(each))
+            hand.feed(i.AllSent(each))
             outputs = hand.packets(each, bare(Kind.ACK, z("2:0")))
             assert sent(outputs, each)[-1] == (Kind.UP_TO_DATE, -1)
         waiting = [sid for each, sid in came.items() if each not in served]

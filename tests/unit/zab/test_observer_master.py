@@ -20,9 +20,9 @@ from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, LearnerInfo, request, revalidate, revalidated, touches
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 
-SETTINGS = Settings(tick_ms=1000, observer_master=True)
+SETTINGS = ZabSettings(tick_ms=1000, observer_master=True)
 
 
 def following() -> Hand:

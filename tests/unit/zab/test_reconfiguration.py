@@ -19,11 +19,11 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.faults import PeerFault
-from zkd.zab.peer import Peer
+from zkd.zab.peer import QuorumPeer
 from zkd.zab.reconfiguration import last_configuration, next_leader, stays_leader
-from zkd.zab.settings import Settings, Standing
+from zkd.zab.settings import StoredState, ZabSettings
 
-SETTINGS = Settings(tick_ms=1000, reconfig_enabled=True)
+SETTINGS = ZabSettings(tick_ms=1000, reconfig_enabled=True)
 OLD = replace(membership(3), version=z("1:0"))
 
 
@@ -202,10 +202,10 @@ def test_a_server_that_is_removed_stays_as_a_follower_without_a_vote() -> None:
 # ---- what a server keeps
 
 
-def peer_with(*runs: str, seen: Membership) -> Peer:
+def peer_with(*runs: str, seen: Membership) -> QuorumPeer:
     log = rows(*runs)
-    standing = Standing(1, 2, 2, log.last() or 0, z("1:2"))
-    return Peer(standing, SETTINGS, log, OLD, seen)
+    standing = StoredState(1, 2, 2, log.last() or 0, z("1:2"))
+    return QuorumPeer(standing, SETTINGS, log, OLD, seen)
 
 
 def test_a_configuration_counts_after_a_crash_only_if_its_transaction_is_in_the_log() -> None:

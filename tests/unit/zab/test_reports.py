@@ -9,7 +9,7 @@ from tests.faults.zab.hand import SETTINGS, Hand, ack_epoch, leader_info, of, se
 from zkd.base.jute.quorum import Kind, Packet, touches
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 
 SIDES = replace(SETTINGS, side_connections=True)
 EPOCH = 1 << 32
@@ -20,7 +20,7 @@ def packet(kind: int, zxid: int = 0, data: bytes | None = None) -> Packet:
     return kind, zxid, data, None
 
 
-def learner(sid: int = 1, offer: bytes | None = None, settings: Settings = SIDES) -> Hand:
+def learner(sid: int = 1, offer: bytes | None = None, settings: ZabSettings = SIDES) -> Hand:
     """A learner that serves; server 4 observes. With an offer it has a side connection."""
     hand = Hand(sid, members=membership(3, 1), settings=settings)
     hand.learn(3, MAIN)
@@ -33,7 +33,7 @@ def learner(sid: int = 1, offer: bytes | None = None, settings: Settings = SIDES
     return hand
 
 
-def with_side(sid: int = 1, settings: Settings = SIDES) -> Hand:
+def with_side(sid: int = 1, settings: ZabSettings = SIDES) -> Hand:
     hand = learner(sid, b"offer", settings)
     assert o.SendPackets(SIDE, (packet(Kind.SIDE, 0, b"offer"),)) in hand.feed(i.Connected(SIDE))
     return hand
@@ -54,7 +54,7 @@ def test_a_leader_confirms_only_after_a_quorum_has_answered_a_later_ping() -> No
     hand = Hand(3)
     hand.serve(MAIN)
     assert sent(hand.tick(500), MAIN) == [(Kind.PING, EPOCH)]
-    assert not of(hand.feed(i.Report(7)), o.Confirmed)
+    assert not of(hand.feed(i.ReportSessions(7)), o.Confirmed)
     assert not of(hand.packets(MAIN, packet(Kind.PING)), o.Confirmed), "the earlier PING"
     assert of(hand.packets(MAIN, packet(Kind.PING)), o.Confirmed) == [o.Confirmed(7)]
 
@@ -98,7 +98,7 @@ def test_a_learner_that_sends_a_long_packet_is_not_silent() -> None:
 
 def test_the_touch_table_takes_the_side_connection_only() -> None:
     hand = with_side()
-    assert hand.feed(i.Report(7)) == [o.SendPing(SIDE, 1)]
+    assert hand.feed(i.ReportSessions(7)) == [o.SendPing(SIDE, 1)]
     answer = hand.packets(MAIN, packet(Kind.PING, EPOCH))
     assert answer == [o.SendPackets(MAIN, (packet(Kind.PING, EPOCH, b""),))]
     assert hand.packets(SIDE, packet(Kind.SYNC, 1)) == [o.Confirmed(7)]
@@ -107,7 +107,7 @@ def test_the_touch_table_takes_the_side_connection_only() -> None:
 
 def test_a_learner_does_without_a_side_connection_that_cannot_be_opened() -> None:
     hand = learner(4, b"offer")
-    assert hand.feed(i.Report(7)) == []
+    assert hand.feed(i.ReportSessions(7)) == []
     outputs = hand.feed(i.ConnectFailed("refused"))
     assert sent(outputs, MAIN) == [(Kind.PING, 0), (Kind.REQUEST, -1)]
     assert hand.packets(MAIN, packet(Kind.SYNC)) == [o.Confirmed(7)]
@@ -117,7 +117,9 @@ def test_a_learner_that_loses_its_side_connection_confirms_nothing_and_leaves_a_
     None
 ):
     hand = with_side()
-    assert hand.feed(i.Disconnected(SIDE)) == hand.feed(i.Report(7)) == hand.tick(1000) == []
+    assert (
+        hand.feed(i.Disconnected(SIDE)) == hand.feed(i.ReportSessions(7)) == hand.tick(1000) == []
+    )
     hand.tick(1)
     assert not hand.peer.serving
 
@@ -157,7 +159,7 @@ def test_a_master_confirms_an_observer_when_the_leader_has_confirmed_the_master(
 def test_a_follower_sends_no_ping_unasked_to_a_leader_that_may_count_them() -> None:
     hand = learner()
     for tag in (7, 8):
-        assert sent(hand.feed(i.Report(tag)), MAIN) == [(Kind.REQUEST, -1)]
+        assert sent(hand.feed(i.ReportSessions(tag)), MAIN) == [(Kind.REQUEST, -1)]
         outputs = hand.packets(MAIN, packet(Kind.PING, EPOCH), packet(Kind.SYNC))
         assert sent(outputs, MAIN) == [(Kind.PING, EPOCH), (Kind.REQUEST, -1)]
         assert not of(outputs, o.Confirmed), "that sync went before the table"
@@ -167,17 +169,17 @@ def test_a_follower_sends_no_ping_unasked_to_a_leader_that_may_count_them() -> N
 
 def test_a_follower_reports_unasked_to_a_leader_that_answers_a_sync_without_a_question() -> None:
     hand = learner()
-    hand.feed(i.Report(7))
+    hand.feed(i.ReportSessions(7))
     report = [(Kind.PING, 0), (Kind.REQUEST, -1)]
     assert sent(hand.packets(MAIN, packet(Kind.SYNC)), MAIN) == report
     assert hand.packets(MAIN, packet(Kind.SYNC)) == [o.Confirmed(7)]
-    assert sent(hand.feed(i.Report(8)), MAIN) == report
+    assert sent(hand.feed(i.ReportSessions(8)), MAIN) == report
 
 
 def test_the_syncs_of_clients_and_of_reports_keep_their_answers_apart() -> None:
     hand = learner(4, settings=replace(SIDES, behind_master=True))
     hand.feed(i.Sync(1))
-    hand.feed(i.Report(7))
+    hand.feed(i.ReportSessions(7))
     assert [type(one) for one in hand.packets(MAIN, packet(Kind.SYNC))] == [o.Synced]
     assert hand.packets(MAIN, packet(Kind.SYNC)) == [o.Confirmed(7, late_ms=500)]
 

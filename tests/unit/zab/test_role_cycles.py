@@ -9,12 +9,12 @@ import pytest
 
 from tests.faults.zab.group import Group
 from zkd.zab import inputs as i
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 
 
 @pytest.mark.parametrize("observer_master", [False, True])
 def test_a_change_of_the_leader_leaves_no_garbage(observer_master):
-    group = Group(3, 0, 1, Settings(side_connections=True, observer_master=observer_master))
+    group = Group(3, 0, 1, ZabSettings(side_connections=True, observer_master=observer_master))
     group.start()
     assert group.run(10_000, group.all_serve)
     epoch = max(group.leaders)

@@ -12,11 +12,10 @@ from zkd.base.jute.election import OVER, SILENT, Doubt
 from zkd.base.jute.quorum import Kind
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.electing.election import ElectionSettings
 from zkd.zab.electing.votes import ServerState
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ElectionSettings, ZabSettings
 
-SETTINGS = Settings(side_connections=True)
+SETTINGS = ZabSettings(side_connections=True)
 SYNC_MS = SETTINGS.sync_ms
 SOON_MS = 1400
 SEEDS = range(8)

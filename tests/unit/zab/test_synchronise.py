@@ -10,14 +10,14 @@ import pytest
 
 from tests.faults.zab.rows import Rows, rows, z
 from zkd.base.jute.quorum import Kind
-from zkd.zab.leading.synchronize import Decision, Limits, count_rows, decide
+from zkd.zab.leading.synchronize import Decision, DiffLimits, count_rows, decide
 
 SNAP = Decision(Kind.SNAP, 0, 0)
-ANY = Limits(1000, -1)
+ANY = DiffLimits(1000, -1)
 
 
 def of(peer: str, log: Rows, end: str, processed: str = "", rows_max: int = 1000) -> Decision:
-    return decide(z(peer), log, z(end), z(processed or end), limits=Limits(rows_max, -1))
+    return decide(z(peer), log, z(end), z(processed or end), limits=DiffLimits(rows_max, -1))
 
 
 def diff(zxid: str, after: str) -> Decision:
@@ -137,8 +137,8 @@ def test_more_rows_than_the_committed_log_go_while_they_are_small_beside_the_tre
 ) -> None:
     log = Rows(LOG.zxids, tree=tree)
     end = z("3:6")
-    assert decide(z("2:1"), log, end, end, limits=Limits(8, factor)) == found
-    assert decide(z("2:1"), log, end, end, limits=Limits(9, factor)) == diff("3:6", "2:1")
+    assert decide(z("2:1"), log, end, end, limits=DiffLimits(8, factor)) == found
+    assert decide(z("2:1"), log, end, end, limits=DiffLimits(9, factor)) == diff("3:6", "2:1")
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from zkd.server.peer.member import lag
 from zkd.server.peer.member.status import Followers
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 
 EAST = (4, 5, 6)
 SYNC_MS = SETTINGS.sync_ms
@@ -80,7 +80,7 @@ def test_a_server_that_starts_later_displaces_no_one_and_the_leader_counts_it() 
     assert (relays(group), roles(group)) == ([6, 6, None], before)
     leader = group.nodes[3].peer
     assert (Followers(leader).synced_observers, Followers(leader).learners) == (3, 3)
-    behind = lag.behind(leader.role.links.values(), lambda _: 0, group.now)
+    behind = lag.behind(leader.role.handlers.values(), lambda _: 0, group.now)
     assert sorted(one.sid for one in behind) == [1, 2, 4, 5, 6]
 
 
@@ -94,7 +94,7 @@ def test_an_observer_that_answers_a_ping_has_not_received_what_was_only_proposed
     group.partition(3)
     group.run(TICK)
     later, committed_later = group.now + 2 * lag.IN_TIME_MS, leader.proposed
-    behind = lag.behind(leader.links.values(), lambda _: 0, later, committed_later)
+    behind = lag.behind(leader.handlers.values(), lambda _: 0, later, committed_later)
     assert [one.txns for one in behind if one.sid == 4] == [2]
 
 
@@ -112,7 +112,7 @@ def test_a_relay_is_steady_with_a_heartbeat_timeout_below_the_period() -> None:
     for _ in range(BY_HAND.sync_ms // 100 + 1):
         hand.packets(MAIN, bare(Kind.PING, 0))
         hand.tick(100)
-    assert hand.peer.role.neighbours.status().steady
+    assert hand.peer.role.neighbors.status().steady
 
 
 def test_a_relay_passes_on_that_the_leader_is_busy() -> None:
@@ -136,7 +136,7 @@ def test_observers_whose_leader_is_in_their_region_connect_to_it() -> None:
     group = region(3, *EAST)
     serve(group, *EAST)
     assert relays(group) == [None] * 3
-    assert not any(of(node.outputs, o.AskNeighbour) for node in group.nodes.values())
+    assert not any(of(node.outputs, o.AskNeighbor) for node in group.nodes.values())
 
 
 def test_observers_move_to_a_follower_only_when_it_has_served_for_a_while() -> None:
@@ -215,21 +215,21 @@ def test_data_that_wait_on_a_saturated_line_grow_old() -> None:
 # ---- one server, by hand
 
 MEMBERS = membership(3, 3)
-BY_HAND = Settings(tick_ms=1000, side_connections=True, region=frozenset(EAST))
+BY_HAND = ZabSettings(tick_ms=1000, side_connections=True, region=frozenset(EAST))
 MAIN, FIRST, SECOND, SIDE = 1, 2, 3, 4
 SESSION = 0x77
 
 
-def observer(sid: int = 5, settings: Settings = BY_HAND) -> Hand:
+def observer(sid: int = 5, settings: ZabSettings = BY_HAND) -> Hand:
     hand = Hand(sid, rows("1:1-2"), accepted=1, current=1, members=MEMBERS, settings=settings)
-    assert len(of(hand.elect(3), o.AskNeighbour)) == 2
+    assert len(of(hand.elect(3), o.AskNeighbor)) == 2
     return hand
 
 
 def hears(hand: Hand, *others: Status) -> list[o.Connect]:
     """The neighbours that are not among `others` refuse the question."""
     said = {sid: None for sid in EAST if sid != hand.peer.state.sid} | {s.sid: s for s in others}
-    outputs = [out for one in said.items() for out in hand.feed(i.NeighbourAnswered(*one))]
+    outputs = [out for one in said.items() for out in hand.feed(i.NeighborAnswered(*one))]
     return of(outputs, o.Connect)
 
 
@@ -282,7 +282,7 @@ def test_an_observer_keeps_its_stream_until_the_relay_has_answered() -> None:
     hand, relay = observer(), Status(4, Stage.SERVING, 3, epoch=1)
     assert hears(hand) == [o.Connect(3)]
     role = hand.peer.role
-    hand.feed(i.NeighbourAsks(1, relay))
+    hand.feed(i.NeighborAsks(1, relay))
     hand.tick(1)
     assert hand.peer.role is role
     hears(hand, relay)
@@ -308,7 +308,7 @@ def test_a_leader_refuses_an_observer_that_expects_a_relay() -> None:
     assert of(hand.packets(FIRST, (Kind.OBSERVER_INFO, 1 << 32, info, None)), o.Close)
 
 
-def relay_of_two(settings: Settings = BY_HAND) -> Hand:
+def relay_of_two(settings: ZabSettings = BY_HAND) -> Hand:
     """Server 4 under a leader without side connections. It feeds 5 and 6; 5 has the side SIDE."""
     hand = observer(4, settings)
     assert hears(hand) == [o.Connect(3)]

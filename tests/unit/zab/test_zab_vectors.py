@@ -22,10 +22,10 @@ from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, PacketDecoder
 from zkd.config.servers import Membership, parse_membership
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 
 VECTORS = Path(__file__).parents[2] / "vectors"
-SETTINGS = Settings(tick_ms=1000, reconfig_enabled=True)
+SETTINGS = ZabSettings(tick_ms=1000, reconfig_enabled=True)
 NOT_OURS = (Kind.REQUEST, Kind.REVALIDATE)
 """Sent for clients."""
 

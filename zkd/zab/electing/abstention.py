@@ -8,13 +8,13 @@ long. So one refusal counts for initLimit, and refusals that last count until th
 
 from __future__ import annotations
 
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 
 
 class Abstention:
     """The refusals by leaders whose epoch is below this server's current epoch."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: ZabSettings) -> None:
         self._lapse_ms = settings.init_ms
         self._proof_ms = 2 * settings.init_ms + settings.sync_ms
         """No deposed leader stays in its role for longer."""

@@ -32,8 +32,9 @@ from zkd.zab.electing import empty_voters
 from zkd.zab.electing.electorate import Electorate
 from zkd.zab.electing.lists import Served, lists_in
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote, same
-from zkd.zab.identities import Claims
+from zkd.zab.identities import StatedIdentities
 from zkd.zab.quorum import OracleMajority, Tracker, verifier_of, voters_of
+from zkd.zab.settings import ElectionSettings
 from zkd.zab.zxid import LOWEST
 
 MUST_NOT_VOTE: Final = -1
@@ -55,16 +56,6 @@ first interval: they hear of a leader only in an answer."""
 YIELD_POLLS: Final = 2
 RETURN_POLLS: Final = 4
 """After this many polls a candidate leaves it to others, and is one again."""
-
-
-@dataclass(frozen=True, slots=True)
-class ElectionSettings:
-    min_interval_ms: int = 200  # the first poll; doubled by each that stays empty
-    max_interval_ms: int = 60_000
-    finalize_ms: int = 200  # silence after a quorum agreed
-    brief_ms: int | None = None  # the same if only the lost leader is absent; None: no shortcuts
-    reconfig_enabled: bool = False
-    founding_ms: int = 0  # after its start an empty server waits so long for voters that it misses
 
 
 # ---- outputs
@@ -178,7 +169,7 @@ class Election:
         self.sid = sid
         self.settings = settings or ElectionSettings()
         self.electorate = Electorate(sid, committed, last_seen, tuple(lists))
-        self.claims = Claims()
+        self.identities = StatedIdentities()
         """The identities of the other servers."""
         self._has_strangers = False
         self.state = ServerState.LOOKING
@@ -381,7 +372,7 @@ class Election:
     @property
     def can_vote(self) -> bool:
         """Whether this server searches, and its vote could help to elect a leader."""
-        awaits_others = self._empty and self.claims.has_data(self.voters)
+        awaits_others = self._empty and self.identities.has_data(self.voters)
         return self.searching and not awaits_others and self._held[0] != MUST_NOT_VOTE
 
     @property
@@ -408,7 +399,7 @@ class Election:
         vote = self._proposal
         founds = self._empty and vote.zxid == vote.peer_epoch == 0
         early = self._founds_at_ms is not None and now_ms < self._founds_at_ms
-        return founds and early and not self.claims.has_heard(self.voters - {self.sid})
+        return founds and early and not self.identities.has_heard(self.voters - {self.sid})
 
     def _end_poll(self, now_ms: int, delivered: bool) -> list[Output]:
         """No leader was found in time: repeat the proposal, and wait twice as long."""
@@ -508,9 +499,9 @@ class Election:
         self, from_sid: int, theirs: Notification, own: EnsembleIdentity
     ) -> dict[int, EnsembleIdentity]:
         """Note the identity in a notification, before `received`. Returns the strangers."""
-        self.claims.hear(from_sid, theirs)
-        strangers = self.claims.strangers(own)
-        self.claims.keep(self.electorate.known | frozenset(self.committed.servers))
+        self.identities.hear(from_sid, theirs)
+        strangers = self.identities.strangers(own)
+        self.identities.keep(self.electorate.known | frozenset(self.committed.servers))
         self._has_strangers = not self.electorate.known.isdisjoint(strangers)
         self._count_anew()
         return strangers
@@ -555,7 +546,7 @@ class Election:
 
     def is_prompt(self, sid: int) -> bool:
         """Whether shortcuts apply to another server. Apache ZooKeeper states no identity."""
-        return self.settings.brief_ms is not None and self.claims.of(sid) is not None
+        return self.settings.brief_ms is not None and self.identities.of(sid) is not None
 
     def answer_outsider(self, to_sid: int) -> list[Output]:
         """Two servers that do not vote for each other would exchange answers without end. So one
@@ -786,7 +777,7 @@ class Election:
         vote = self._proposal
         if vote.zxid == MUST_NOT_VOTE:
             return False
-        exists = self._ensemble_exists or (self._empty and self.claims.has_data(self.voters))
+        exists = self._ensemble_exists or (self._empty and self.identities.has_data(self.voters))
         if exists and vote.zxid == vote.peer_epoch == 0:
             return False
         if self._empty and self._best_vote() != vote:

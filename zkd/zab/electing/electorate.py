@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from zkd.config.servers import Membership, ServerLine, parse_membership
-from zkd.zab.electing.hearsay import Hearsay
+from zkd.zab.electing.hearsay import ReportedLists
 from zkd.zab.electing.lists import Served, others, text_with, without_superseded
 from zkd.zab.electing.votes import Notification, Vote, is_better, tally
 from zkd.zab.quorum import (
@@ -46,7 +46,7 @@ class Electorate:
     ) -> None:
         self.sid = sid
         self._oracle: str | None = None
-        self._hearsay = Hearsay()
+        self._hearsay = ReportedLists()
         self._use(committed, last_seen, lists)
 
     # ---- what changes it
@@ -204,7 +204,7 @@ class Electorate:
 
     def served_by(self, leader: int, *, heard: bool) -> list[Verifier]:
         """The lists by which the history of a candidate may have been continued. `heard`: the
-        candidate has sent a notification. `Hearsay` keeps none that names this server's lists."""
+        candidate has sent a notification. A report of the same lists is not kept."""
         if leader != self.sid and leader in self._hearsay.sids():
             kept, upcoming = self._hearsay.kept_by(leader), self._hearsay.next_of([leader])
         elif heard:

@@ -32,7 +32,7 @@ class Heard:
     It needs a majority of that one, too."""
 
 
-class Hearsay:
+class ReportedLists:
     """What this server has heard, by who said it."""
 
     def __init__(self) -> None:

@@ -20,12 +20,12 @@ from typing import Final
 
 from zkd.base.jute.election import OVER, QUESTION, SILENT, Doubt
 from zkd.zab.electing.election import Election
-from zkd.zab.leading.heartbeats import Heartbeats
+from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.leading.leader import Leader
 from zkd.zab.leading.roll_call import RollCall
 from zkd.zab.learning.learner import Learner
 from zkd.zab.outputs import SendDoubt, Suspected
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 from zkd.zab.zxid import is_new_epoch
 
 REASON: Final = "a quorum of voters does not hear the leader"
@@ -35,7 +35,11 @@ class Suspicion:
     """This server's part in the agreement; writes to `state.out`."""
 
     def __init__(
-        self, state: State, election: Election, roll_call: RollCall, notify: Callable[[int], None]
+        self,
+        state: PeerState,
+        election: Election,
+        roll_call: RollCall,
+        notify: Callable[[int], None],
     ) -> None:
         """`notify` sends a server this server's notification, which states its identity."""
         self._state = state
@@ -146,5 +150,5 @@ class Suspicion:
 
     def _is_fellow(self, sid: int) -> bool:
         """Whether this is another zkd server of the same ensemble."""
-        own, theirs = self._state.identity, self._election.claims.of(sid)
+        own, theirs = self._state.identity, self._election.identities.of(sid)
         return own is not None and theirs is not None and not own.excludes(theirs)

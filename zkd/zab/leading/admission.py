@@ -12,10 +12,10 @@ from typing import Final
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.quorum import Kind
 from zkd.zab.faults import PeerFault
-from zkd.zab.history import History
-from zkd.zab.leading.learner_link import FORWARDING, LearnerLink
+from zkd.zab.history import LoggedHistory
+from zkd.zab.leading.learner_handler import FORWARDING, LearnerHandler
 from zkd.zab.outputs import SendPackets, Stranger
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 
 UNKNOWN: Final = -1
 """In place of the shared zxid: the leader's log does not reach back to the learner's."""
@@ -31,7 +31,7 @@ def read(data: bytes | None) -> EnsembleIdentity:
         raise PeerFault(f"invalid ensemble identity: {fault}") from fault
 
 
-def admit(state: State, sid: int, stated: bytes, *, named: bool) -> EnsembleIdentity | None:
+def admit(state: PeerState, sid: int, stated: bytes, *, named: bool) -> EnsembleIdentity | None:
     """The identity that a learner states. Raises PeerFault if its data is another ensemble's.
     `named`: this server's ID is final for the present epoch, also if it is provisional."""
     if state.identity is None or not stated:
@@ -41,7 +41,7 @@ def admit(state: State, sid: int, stated: bytes, *, named: bool) -> EnsembleIden
     return theirs
 
 
-def check(state: State, sid: int, theirs: EnsembleIdentity | None, *, named: bool) -> None:
+def check(state: PeerState, sid: int, theirs: EnsembleIdentity | None, *, named: bool) -> None:
     """Raises PeerFault if a learner's data is another ensemble's."""
     own = state.identity
     if own is None or theirs is None:
@@ -53,7 +53,9 @@ def check(state: State, sid: int, theirs: EnsembleIdentity | None, *, named: boo
         )
 
 
-def introduce(state: State, link: LearnerLink, history: History, unknown: int = UNKNOWN) -> None:
+def introduce(
+    state: PeerState, link: LearnerHandler, history: LoggedHistory, unknown: int = UNKNOWN
+) -> None:
     """Send a learner the identity, with the last zxid that its log and this log can share. That
     zxid is `unknown` if this log does not reach back so far."""
     if link.identity is not None:
@@ -61,14 +63,14 @@ def introduce(state: State, link: LearnerLink, history: History, unknown: int = 
         _send(state, link, unknown if shared is None else shared)
 
 
-def announce(state: State, links: Iterable[LearnerLink]) -> None:
+def announce(state: PeerState, links: Iterable[LearnerHandler]) -> None:
     """Send a changed identity to the learners that have got the earlier one."""
     for link in links:
         if link.identity is not None and link.phase in FORWARDING:
             _send(state, link, UNKNOWN)
 
 
-def _send(state: State, link: LearnerLink, zxid: int) -> None:
+def _send(state: PeerState, link: LearnerHandler, zxid: int) -> None:
     assert state.identity is not None
     packet = (Kind.IDENTITY, zxid, state.identity.text().encode(), None)
     state.out.append(SendPackets(link.conn, (packet,)))

@@ -27,12 +27,12 @@ from zkd.zab import identities
 from zkd.zab.electing import empty_voters
 from zkd.zab.electing.lists import moved
 from zkd.zab.faults import DriverFault, PeerFault
-from zkd.zab.history import History
+from zkd.zab.history import LoggedHistory
 from zkd.zab.inputs import Txn
 from zkd.zab.leading import admission
 from zkd.zab.leading.disputes import Disputes
-from zkd.zab.leading.learner_link import FORWARDING, LearnerLink, LinkPhase
-from zkd.zab.leading.sides import Sides
+from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
+from zkd.zab.leading.sides import SideConnections
 from zkd.zab.leading.synchronize import WithBodies, decide
 from zkd.zab.outputs import (
     Close,
@@ -44,14 +44,14 @@ from zkd.zab.outputs import (
 )
 from zkd.zab.quorum import Majority, OracleMajority, Tracker, Verifier, verifier_of
 from zkd.zab.reconfiguration import is_participant
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 from zkd.zab.zxid import epoch_of, is_new_epoch, text
 
 _VERSION_DATA = PROTOCOL_VERSION.to_bytes(4, "big")
 _EPOCH_MAX = 0x7FFFFFFF
 
 
-class Phase(enum.Enum):
+class LeaderPhase(enum.Enum):
     DISCOVERY = enum.auto()
     PROMISING = enum.auto()
     EPOCH_ACK = enum.auto()
@@ -61,7 +61,7 @@ class Phase(enum.Enum):
     OVER = enum.auto()
 
 
-WAITING = (Phase.DISCOVERY, Phase.EPOCH_ACK, Phase.SYNCHRONIZATION)
+WAITING = (LeaderPhase.DISCOVERY, LeaderPhase.EPOCH_ACK, LeaderPhase.SYNCHRONIZATION)
 """For a quorum, each for initLimit at most. The others wait for the own disk."""
 
 
@@ -73,13 +73,13 @@ heard of it, and finds none: nobody has a quorum yet."""
 class Establishing:
     """Steps of the server that leads; writes to `state.out`. `over`: why it leads no more."""
 
-    def __init__(self, state: State, *, appointed: bool = False) -> None:
+    def __init__(self, state: PeerState, *, appointed: bool = False) -> None:
         """`appointed`: no quorum has voted, so it is not waited for as long."""
         assert state.settled, "a leader knows what its log holds"
         self.state = state
-        self.phase = Phase.DISCOVERY
+        self.phase = LeaderPhase.DISCOVERY
         self.over: str | None = None
-        self.links: dict[int, LearnerLink] = {}
+        self.handlers: dict[int, LearnerHandler] = {}
         self.departed: set[int] = set()
         """The voters whose connection has ended, and that have not connected again."""
         self.epoch = state.highest_epoch + 1
@@ -108,7 +108,7 @@ class Establishing:
         """The last one that was asked: does a quorum follow?"""
         self._followed = 0
         """Up to here a quorum has acknowledged: it has followed since that was proposed."""
-        self.sides = Sides(state, self.links)
+        self.sides = SideConnections(state, self.handlers)
         self._reports: deque[tuple[int, int | None, int]] = deque()
         """To be confirmed: the question to wait for, the side connection or None, the tag."""
         self._disputes = Disputes()
@@ -119,11 +119,16 @@ class Establishing:
         """The voters of this phase's quorum that have never taken part in an epoch."""
         self._promise_if_quorum()
 
+    @property
+    def in_discovery(self) -> bool:
+        """Whether no quorum has acknowledged the epoch yet."""
+        return self.phase in (LeaderPhase.DISCOVERY, LeaderPhase.PROMISING, LeaderPhase.EPOCH_ACK)
+
     # ---- the epoch
 
-    def _propose_epoch(self, link: LearnerLink, accepted: int) -> None:
-        if self.phase is not Phase.DISCOVERY:
-            if self.phase is not Phase.PROMISING:
+    def _propose_epoch(self, link: LearnerHandler, accepted: int) -> None:
+        if self.phase is not LeaderPhase.DISCOVERY:
+            if self.phase is not LeaderPhase.PROMISING:
                 self._send_leader_info(link)
             return
         if accepted >= _EPOCH_MAX:
@@ -139,7 +144,11 @@ class Establishing:
         state, limit_ms = self.state, self._epoch_wait_ms
         if limit_ms is None and moved_on:
             limit_ms = state.settings.tick_ms
-        if self.phase is not Phase.DISCOVERY or limit_ms is None or not self._track.has_sid(sid):
+        if (
+            self.phase is not LeaderPhase.DISCOVERY
+            or limit_ms is None
+            or not self._track.has_sid(sid)
+        ):
             return
         if moved_on:
             self._moved_on = sid
@@ -153,18 +162,18 @@ class Establishing:
     def _end_if_overdue(self) -> None:
         """Stop waiting for a quorum when the time for it is over."""
         if self.phase in WAITING and self.state.now_ms > self._deadline_ms:
-            limit = self._limit if self.phase is Phase.DISCOVERY else "initLimit"
+            limit = self._limit if self.phase is LeaderPhase.DISCOVERY else "initLimit"
             self._end(f"no quorum in {self.phase.name} within {limit}")
         elif self._moved_on is not None and self._moved_on not in self._track.acked:
             self.seen_looking(self._moved_on, moved_on=True)
 
     def heard_oracle(self) -> None:
         """What the oracle says now may be the quorum that this phase waits for."""
-        if self.phase is Phase.DISCOVERY:
+        if self.phase is LeaderPhase.DISCOVERY:
             self._promise_if_quorum()
-        elif self.phase is Phase.EPOCH_ACK:
+        elif self.phase is LeaderPhase.EPOCH_ACK:
             self._adopt_if_quorum()
-        elif self.phase is Phase.SYNCHRONIZATION:
+        elif self.phase is LeaderPhase.SYNCHRONIZATION:
             self._serve_if_quorum()
 
     def _has_quorum(self) -> bool:
@@ -178,7 +187,10 @@ class Establishing:
     def awaited(self) -> frozenset[int]:
         """The voters without which the empty voters do not count (`empty_voters.py`)."""
         state = self.state
-        if self.phase not in (Phase.DISCOVERY, Phase.EPOCH_ACK) or state.identity is None:
+        if (
+            self.phase not in (LeaderPhase.DISCOVERY, LeaderPhase.EPOCH_ACK)
+            or state.identity is None
+        ):
             return frozenset()
         if self._summary[0] == 0:  # no ensemble has begun
             return frozenset()
@@ -200,39 +212,39 @@ class Establishing:
 
     def _promise_if_quorum(self) -> None:
         if self._has_quorum():
-            self.phase = Phase.PROMISING
+            self.phase = LeaderPhase.PROMISING
             self.state.save_epochs(self.epoch, self.state.current)
 
     def epochs_saved(self) -> None:
         state = self.state
-        if self.phase is Phase.PROMISING and state.accepted == self.epoch:
-            self.phase = Phase.EPOCH_ACK
+        if self.phase is LeaderPhase.PROMISING and state.accepted == self.epoch:
+            self.phase = LeaderPhase.EPOCH_ACK
             self.proposed = self.committed = max(self.history_end, self.epoch << 32)
             self._deadline_ms = state.now_ms + state.settings.init_ms
             self._track = Tracker(state.verifiers, (state.sid,))
-            for link in self._in_phase(LinkPhase.EPOCH):
+            for link in self._in_phase(HandlerPhase.EPOCH):
                 self._send_leader_info(link)
             self._adopt_if_quorum()
-        elif self.phase is Phase.ADOPTING and state.current == self.epoch:
-            self.phase = Phase.SYNCHRONIZATION
+        elif self.phase is LeaderPhase.ADOPTING and state.current == self.epoch:
+            self.phase = LeaderPhase.SYNCHRONIZATION
             self._deadline_ms = state.now_ms + state.settings.init_ms
             self._version_first_configuration()
             self._track = Tracker(state.verifiers, (state.sid,))
-            for link in self._in_phase(LinkPhase.READY):
-                self._synchronise(link)
+            for link in self._in_phase(HandlerPhase.READY):
+                self._synchronize(link)
             self._serve_if_quorum()
 
-    def _send_leader_info(self, link: LearnerLink) -> None:
-        link.enter(LinkPhase.ACK_EPOCH, self.state.now_ms, self.state.settings.init_ms)
+    def _send_leader_info(self, link: LearnerHandler) -> None:
+        link.enter(HandlerPhase.ACK_EPOCH, self.state.now_ms, self.state.settings.init_ms)
         packet = (Kind.LEADER_INFO, self.epoch << 32, _VERSION_DATA, None)
         self.state.out.append(SendPackets(link.conn, (packet,)))
 
-    def _epoch_acknowledged(self, link: LearnerLink, zxid: int, current: int) -> None:
+    def _epoch_acknowledged(self, link: LearnerHandler, zxid: int, current: int) -> None:
         link.last_zxid = zxid
         link.empty = link.empty or current == 0
-        if self.phase is Phase.EPOCH_ACK and current != -1:
+        if self.phase is LeaderPhase.EPOCH_ACK and current != -1:
             if (current, zxid) > self._summary:
-                if any(one.empty for one in self.links.values()):
+                if any(one.empty for one in self.handlers.values()):
                     self._end(f"server {link.sid} is ahead, and an empty server has voted")
                     return
                 raise PeerFault(
@@ -241,15 +253,15 @@ class Establishing:
                 )
             if zxid != -1:
                 self._count(link)
-        link.enter(LinkPhase.READY, self.state.now_ms)
-        if self.phase in (Phase.SYNCHRONIZATION, Phase.BROADCAST):
-            self._synchronise(link)
-        elif self.phase is Phase.EPOCH_ACK:
+        link.enter(HandlerPhase.READY, self.state.now_ms)
+        if self.phase in (LeaderPhase.SYNCHRONIZATION, LeaderPhase.BROADCAST):
+            self._synchronize(link)
+        elif self.phase is LeaderPhase.EPOCH_ACK:
             self._adopt_if_quorum()
 
     def _adopt_if_quorum(self) -> None:
         if self._has_quorum():
-            self.phase = Phase.ADOPTING
+            self.phase = LeaderPhase.ADOPTING
             self._propose_identity()
             self.state.begin_by(self.state.last_seen, self.epoch, self.state.lists)
             self.state.save_epochs(self.epoch, self.epoch)
@@ -266,13 +278,13 @@ class Establishing:
         if own is None or own.settled:
             return
         stored, known = {state.sid}, False
-        for link in (*self._in_phase(LinkPhase.SYNCED), *self._in_phase(LinkPhase.LIVE)):
+        for link in (*self._in_phase(HandlerPhase.SYNCED), *self._in_phase(HandlerPhase.LIVE)):
             if link.identity is not None and link.sid is not None:
                 stored.add(link.sid)
                 known = known or link.identity.settled
         if known or all(one.contains_quorum(stored) for one in state.verifiers):
             state.identify(own.named(own.id, settled=True))
-            admission.announce(state, self.links.values())
+            admission.announce(state, self.handlers.values())
 
     def _version_first_configuration(self) -> None:
         """The first configuration has no version yet: the first leader gives it one. So it does
@@ -289,16 +301,16 @@ class Establishing:
     @property
     def _readable(self) -> int:
         """The end of the rows that a history may be read from: committed, and durable here."""
-        if self.phase is not Phase.BROADCAST:
+        if self.phase is not LeaderPhase.BROADCAST:
             return self.history_end
         return self.state.positions.delivered
 
     @property
-    def _history(self) -> History:
+    def _history(self) -> LoggedHistory:
         history = self.state.history
         return WithBodies(history, self._bodies) if self._bodies else history
 
-    def _synchronise(self, link: LearnerLink) -> None:
+    def _synchronize(self, link: LearnerHandler) -> None:
         state, settings = self.state, self.state.settings
         if link.sid is not None and self._disputes.open(link.sid, self.committed):
             self._drop(link, "its tree differs, and no quorum has confirmed which tree is correct")
@@ -310,7 +322,7 @@ class Establishing:
             link.last_zxid,
             self._history,
             end,
-            end if self.phase is not Phase.BROADCAST else self.committed,
+            end if self.phase is not LeaderPhase.BROADCAST else self.committed,
             limits=settings.sync_limits,
             force_snapshot=settings.force_snapshot,
             across_epochs=link.identity is not None,
@@ -319,13 +331,13 @@ class Establishing:
         limit = settings.snap_syncs_max if snap else settings.diff_syncs_max
         try:
             admission.check(state, link.sid or 0, link.identity, named=True)
-            link.begins_sync(decision.kind, self.links.values(), limit)
+            link.begins_sync(decision.kind, self.handlers.values(), limit)
         except PeerFault as fault:
             self._drop(link, str(fault))
             return
         if snap:
             link.sending = True
-            link.enter(LinkPhase.SNAPSHOT, self.state.now_ms)
+            link.enter(HandlerPhase.SNAPSHOT, self.state.now_ms)
             state.out.append(SendSnapshot(link.conn))
             return
         packet = (decision.kind, decision.zxid, None, None)
@@ -333,28 +345,28 @@ class Establishing:
         self._go_on_from(link, decision.after)
 
     def snapshot_started(self, conn: int, zxid: int) -> None:
-        link = self.links.get(conn)
+        link = self.handlers.get(conn)
         if link is None:
             return
-        if link.phase is not LinkPhase.SNAPSHOT:
+        if link.phase is not HandlerPhase.SNAPSHOT:
             raise DriverFault("a snapshot that nobody asked for")
         if zxid > self._readable:
             raise DriverFault(f"the snapshot is at {text(zxid)}, which is not delivered")
         self._go_on_from(link, zxid)
 
     def sent(self, conn: int) -> None:
-        link = self.links.get(conn)
+        link = self.handlers.get(conn)
         if link is not None:
             link.all_sent(self.state.now_ms, self.state.settings.init_ms)
 
-    def _progresses(self, link: LearnerLink) -> None:
+    def _progresses(self, link: LearnerHandler) -> None:
         """A transfer that makes progress extends the learner's time, and the wait for a quorum."""
         now, init_ms = self.state.now_ms, self.state.settings.init_ms
-        waits = self.phase is Phase.SYNCHRONIZATION and not link.observer
+        waits = self.phase is LeaderPhase.SYNCHRONIZATION and not link.observer
         if link.progresses(now, init_ms) and waits:
             self._deadline_ms = now + init_ms
 
-    def _go_on_from(self, link: LearnerLink, after: int) -> None:
+    def _go_on_from(self, link: LearnerHandler, after: int) -> None:
         """History above `after`, NEWLEADER, and what is under way."""
         state, conn = self.state, link.conn
         end = self._readable
@@ -387,15 +399,15 @@ class Establishing:
         if rest and not link.observer:
             state.out.append(SendProposals((conn,), rest))
             link.sent_upto(rest[-1][0], state.now_ms)
-        link.enter(LinkPhase.SYNC, self.state.now_ms, state.settings.init_ms)
+        link.enter(HandlerPhase.SYNC, self.state.now_ms, state.settings.init_ms)
 
-    def _new_leader_acknowledged(self, link: LearnerLink, zxid: int) -> None:
-        link.enter(LinkPhase.SYNCED, self.state.now_ms)
+    def _new_leader_acknowledged(self, link: LearnerHandler, zxid: int) -> None:
+        link.enter(HandlerPhase.SYNCED, self.state.now_ms)
         link.sync = None
         link.timed = True
         if link.sent > max(link.acked, self.committed):
             link.oldest = (link.sent, self.state.now_ms)
-        if self.phase is Phase.BROADCAST:
+        if self.phase is LeaderPhase.BROADCAST:
             self._settle_identity()
             self._up_to_date(link)
         elif zxid != self.epoch << 32:
@@ -414,29 +426,29 @@ class Establishing:
     def accepted(self, conn: int) -> None:
         state = self.state
         init_ms, sync_ms = state.settings.init_ms, state.settings.sync_ms
-        self.links[conn] = LearnerLink(
+        self.handlers[conn] = LearnerHandler(
             conn, state.now_ms + init_ms, state.now_ms + init_ms + sync_ms
         )
 
-    def _handshake(self, link: LearnerLink, packet: Packet) -> None:
+    def _handshake(self, link: LearnerHandler, packet: Packet) -> None:
         kind, zxid, data, _ = packet
-        if link.phase is LinkPhase.INFO and kind in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO):
+        if link.phase is HandlerPhase.INFO and kind in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO):
             self._introduced(link, kind, zxid, data)
-        elif link.phase is LinkPhase.ACK_EPOCH and kind == Kind.ACK_EPOCH:
+        elif link.phase is HandlerPhase.ACK_EPOCH and kind == Kind.ACK_EPOCH:
             self._epoch_acknowledged(link, zxid, read_int(data, "ACKEPOCH"))
         elif (
-            link.phase in (LinkPhase.SYNC, LinkPhase.SYNCED)
+            link.phase in (HandlerPhase.SYNC, HandlerPhase.SYNCED)
             and kind == Kind.ACK
             and epoch_of(zxid) < self.epoch
             and not is_new_epoch(zxid)
         ):
             pass  # Apache's follower acknowledges old proposals around NEWLEADER (ZOOKEEPER-4685)
-        elif link.phase is LinkPhase.SYNC and kind == Kind.ACK:
+        elif link.phase is HandlerPhase.SYNC and kind == Kind.ACK:
             self._new_leader_acknowledged(link, zxid)
         else:
             raise PeerFault(f"{name(kind)} in phase {link.phase.name}")
 
-    def _introduced(self, link: LearnerLink, kind: int, zxid: int, data: bytes | None) -> None:
+    def _introduced(self, link: LearnerHandler, kind: int, zxid: int, data: bytes | None) -> None:
         info = LearnerInfo.read(data)
         if info.protocol_version < PROTOCOL_VERSION:
             raise PeerFault(f"protocol version {info.protocol_version} is older than ZooKeeper 3.4")
@@ -453,35 +465,39 @@ class Establishing:
         if sid is None or sid < 0:  # an observer without a number: there may be many
             self._invented -= 1
             sid = self._invented
-        named = self.phase not in (Phase.DISCOVERY, Phase.PROMISING, Phase.EPOCH_ACK)
+        named = self.phase not in (
+            LeaderPhase.DISCOVERY,
+            LeaderPhase.PROMISING,
+            LeaderPhase.EPOCH_ACK,
+        )
         theirs = link.identity = admission.admit(self.state, sid, info.identity, named=named)
         own = self.state.identity
         if own is not None and theirs is not None and not named and kind == Kind.FOLLOWER_INFO:
             self._adopted = self._adopted or (theirs.settled and theirs.id != own.id)
             self.state.identify(identities.best((own, theirs)))
-        for other in list(self.links.values()):
+        for other in list(self.handlers.values()):
             if other.sid == sid:
                 self._drop(other, f"server {sid} has reconnected", dead=True)
         self.departed.discard(sid)
         link.sid = sid
         link.observer = kind == Kind.OBSERVER_INFO
         link.empty = epoch_of(zxid) == 0
-        link.enter(LinkPhase.EPOCH, self.state.now_ms)
+        link.enter(HandlerPhase.EPOCH, self.state.now_ms)
         self._propose_epoch(link, epoch_of(zxid))
 
     # ---- links
 
-    def _in_phase(self, phase: LinkPhase) -> list[LearnerLink]:
-        return [link for link in self.links.values() if link.phase is phase]
+    def _in_phase(self, phase: HandlerPhase) -> list[LearnerHandler]:
+        return [link for link in self.handlers.values() if link.phase is phase]
 
-    def _forwarding(self, *, observers: bool) -> list[LearnerLink]:
+    def _forwarding(self, *, observers: bool) -> list[LearnerHandler]:
         return [
             link
-            for link in self.links.values()
+            for link in self.handlers.values()
             if link.observer is observers and link.phase in FORWARDING
         ]
 
-    def _count(self, link: LearnerLink) -> None:
+    def _count(self, link: LearnerHandler) -> None:
         """A voter that follows counts in the quorum that this phase waits for. So does an observer
         that does not know yet that a reconfiguration under way gives it a vote, or that a list kept
         did: it keeps what it acknowledges as followers do. An empty server on another machine does
@@ -503,24 +519,24 @@ class Establishing:
             if link.empty:
                 self.empty.add(sid)
 
-    def _warn(self, link: LearnerLink, what: str) -> None:
+    def _warn(self, link: LearnerHandler, what: str) -> None:
         self.state.out.append(Warned(f"learner {link.sid}: {what}"))
 
-    def _drop(self, link: LearnerLink, reason: str, *, dead: bool = False) -> None:
+    def _drop(self, link: LearnerHandler, reason: str, *, dead: bool = False) -> None:
         self._forget(link)
         self.state.out.append(Close(link.conn, reason, dead))
 
-    def _forget(self, link: LearnerLink) -> None:
-        del self.links[link.conn]
+    def _forget(self, link: LearnerHandler) -> None:
+        del self.handlers[link.conn]
         if link.sid is not None and link.sid in self.state.committed_verifier.voters:
             self.departed.add(link.sid)
-        if link.phase is LinkPhase.LIVE and link.sid is not None and not link.observer:
+        if link.phase is HandlerPhase.LIVE and link.sid is not None and not link.observer:
             self._acks.pop(link.sid, None)
 
     def _end(self, reason: str, *, dead: bool = False) -> None:
         self.over = reason
-        self.phase = Phase.OVER
-        for link in list(self.links.values()):
+        self.phase = LeaderPhase.OVER
+        for link in list(self.handlers.values()):
             self._drop(link, reason, dead=dead)
 
     # ---- what the leader that serves makes of it
@@ -528,5 +544,5 @@ class Establishing:
     def _serve(self) -> None:
         raise NotImplementedError
 
-    def _up_to_date(self, link: LearnerLink) -> None:
+    def _up_to_date(self, link: LearnerHandler) -> None:
         raise NotImplementedError

@@ -20,9 +20,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from zkd.base.jute.neighbors import Status
-from zkd.zab.outputs import AskNeighbour
+from zkd.zab.outputs import AskNeighbor
 from zkd.zab.quorum import Verifier
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 
 PROBES: Final = 1
 """The zxid in a follower's answer to HAND_OVER: it knows REACH."""
@@ -30,7 +30,7 @@ PROBE_MS: Final = 2000
 """A quorum has a tickTime to reach the successor, and at least this long."""
 
 
-def probe_ms(state: State) -> int:
+def probe_ms(state: PeerState) -> int:
     """The time for the probes of one handover."""
     return max(state.settings.tick_ms, PROBE_MS)
 
@@ -38,7 +38,7 @@ def probe_ms(state: State) -> int:
 class Probe:
     """One server's attempts to get an answer from a successor's quorum port."""
 
-    def __init__(self, state: State, sid: int) -> None:
+    def __init__(self, state: PeerState, sid: int) -> None:
         self._state = state
         self._sid = sid
         self._until_ms = state.now_ms + probe_ms(state)
@@ -50,7 +50,7 @@ class Probe:
         state = self._state
         if not self._asking and state.now_ms < self._until_ms:
             self._asking = True
-            state.out.append(AskNeighbour(self._sid, Status(state.sid)))
+            state.out.append(AskNeighbor(self._sid, Status(state.sid)))
 
     def succeeds(self, sid: int, status: Status | None) -> bool:
         """Take the outcome of a question. True if the successor has answered."""
@@ -60,7 +60,7 @@ class Probe:
 
 
 @dataclass(slots=True)
-class HandOver:
+class LeadershipTransfer:
     """A hand-over that has been asked for, and of which nothing has happened yet."""
 
     to: int | None

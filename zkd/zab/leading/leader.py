@@ -38,9 +38,9 @@ from zkd.config.servers import Membership
 from zkd.zab.electing.votes import ServerState, Vote
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
-from zkd.zab.leading.establish import Establishing, Phase
-from zkd.zab.leading.handover import PROBES, HandOver, Probe, probe_ms
-from zkd.zab.leading.learner_link import FORWARDING, LearnerLink, LinkPhase
+from zkd.zab.leading.establish import Establishing, LeaderPhase
+from zkd.zab.leading.handover import PROBES, LeadershipTransfer, Probe, probe_ms
+from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
 from zkd.zab.outputs import (
     Confirmed,
     HandOverAsked,
@@ -80,7 +80,7 @@ class Leader(Establishing):
     """Whom it has left its place to."""
     retires = False
     """By its own list it cannot lead: an operator has removed it, or taken its weight."""
-    _handing: HandOver | None = None
+    _handing: LeadershipTransfer | None = None
     _steps_back: str | None = None
     """Why it must leave, also if no successor is found."""
     _beat_ms = 0
@@ -92,7 +92,7 @@ class Leader(Establishing):
 
     def _serve(self) -> None:
         state = self.state
-        self.phase = Phase.BROADCAST
+        self.phase = LeaderPhase.BROADCAST
         self._acks[state.sid] = self.proposed
         state.commit(self.history_end)
         if state.last_seen.version > state.committed.version:
@@ -106,19 +106,19 @@ class Leader(Establishing):
         state.out.append(Serving(ServerState.LEADING, self.epoch))
         now, tick = state.now_ms, state.settings.tick_ms
         self._next_ping_ms, self._next_check_ms = now + tick // 2, now + tick
-        for link in self._in_phase(LinkPhase.SYNCED):
+        for link in self._in_phase(HandlerPhase.SYNCED):
             self._up_to_date(link)
 
     def _leave(self) -> None:
         """The history that a quorum has now ends this server's place as a leader. Its learners hear
         that the history stands, and elect another one."""
         packet = (Kind.UP_TO_DATE, -1, None, None)
-        for link in self._in_phase(LinkPhase.SYNCED):
+        for link in self._in_phase(HandlerPhase.SYNCED):
             self.state.out.append(SendPackets(link.conn, (packet,)))
         self._end("this server is not the leader in the new configuration")
 
-    def _up_to_date(self, link: LearnerLink) -> None:
-        link.enter(LinkPhase.LIVE, self.state.now_ms, self.state.settings.sync_ms)
+    def _up_to_date(self, link: LearnerHandler) -> None:
+        link.enter(HandlerPhase.LIVE, self.state.now_ms, self.state.settings.sync_ms)
         link.heard_ms = self.state.now_ms
         if link.sid is not None and not link.observer:
             self._acks[link.sid] = link.acked
@@ -131,7 +131,7 @@ class Leader(Establishing):
 
     def propose(self, txns: Sequence[Txn]) -> None:
         """Those at the end of the epoch's zxids are not proposed: leadership ends with them."""
-        if self.phase is not Phase.BROADCAST:
+        if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("transactions are proposed by a leader that serves")
         batch = list(txns)
         following = self.proposed
@@ -161,7 +161,7 @@ class Leader(Establishing):
 
     def appended(self) -> None:
         """The disk has gone on: that is this server's ack."""
-        if self.phase is not Phase.BROADCAST:
+        if self.phase is not LeaderPhase.BROADCAST:
             return
         logged = self.state.positions.logged
         if logged > self._acks[self.state.sid]:
@@ -236,10 +236,10 @@ class Leader(Establishing):
 
     def has_synced(self, membership: Membership) -> bool:
         """Whether a quorum of this configuration follows now and has the history."""
-        if self.phase is not Phase.BROADCAST:
+        if self.phase is not LeaderPhase.BROADCAST:
             return False
         synced = {self.state.sid}
-        for link in self._in_phase(LinkPhase.LIVE):
+        for link in self._in_phase(HandlerPhase.LIVE):
             if link.sid is not None and not link.observer:
                 synced.add(link.sid)
         # These are about to leave and to come back as observers.
@@ -260,15 +260,15 @@ class Leader(Establishing):
 
     def sync(self, tag: int, conn: int | None = None) -> None:
         """Answered when all that is proposed now is committed, and a quorum still follows."""
-        if self.phase is not Phase.BROADCAST:
+        if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("a sync before the leader serves")
-        if conn is None or conn in self.links:
+        if conn is None or conn in self.handlers:
             self._syncs.append((self.proposed, self._question + 1, conn, tag))
             self._ask()
 
     def report(self, side: int | None, tag: int) -> None:
         """Confirm a report, of this server or of a side connection, when a quorum still follows."""
-        if self.phase is not Phase.BROADCAST:
+        if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("a report before the leader serves")
         self._reports.append((self._question + 1, side, tag))
         self._ask()
@@ -281,7 +281,7 @@ class Leader(Establishing):
         if wanted > self._question == self._quorum_answered():
             self._question += 1
             packet = (Kind.QUESTION, self._question, None, None)
-            for link in self._in_phase(LinkPhase.LIVE):
+            for link in self._in_phase(HandlerPhase.LIVE):
                 if link.observer:
                     continue
                 if link.side is None:
@@ -306,7 +306,7 @@ class Leader(Establishing):
         """The last question that a quorum has answered."""
         answers = {
             link.sid: min(link.answered, self._question)
-            for link in self._in_phase(LinkPhase.LIVE)
+            for link in self._in_phase(HandlerPhase.LIVE)
             if link.sid is not None and not link.observer
         }
         answers[self.state.sid] = self._question
@@ -328,12 +328,12 @@ class Leader(Establishing):
                 waiting.append((zxid, question, conn, tag))
             elif conn is None:
                 self.state.out.append(Synced(tag, zxid))
-            elif conn in self.links:
+            elif conn in self.handlers:
                 self.state.out.append(SendPackets(conn, ((Kind.SYNC, 0, None, None),)))
         self._syncs = waiting
 
     def revalidate_answer(self, conn: int, session: int, valid: bool) -> None:
-        if conn in self.links:
+        if conn in self.handlers:
             packet = (Kind.REVALIDATE, -1, revalidated(session, valid), None)
             self.state.out.append(SendPackets(conn, (packet,)))
 
@@ -342,24 +342,24 @@ class Leader(Establishing):
             if self._syncs or self._reports:
                 self._ask()
             return
-        link = self.links.get(conn)
+        link = self.handlers.get(conn)
         if link is None:
             return
         settings = self.state.settings
         try:
             for packet in packets:
-                if link.phase is LinkPhase.LIVE:
+                if link.phase is HandlerPhase.LIVE:
                     self._live(link, packet)
                 else:
                     self._handshake(link, packet)
-                if self.over is not None or conn not in self.links:
+                if self.over is not None or conn not in self.handlers:
                     return
         except (PeerFault, Malformed) as fault:
             self._drop(link, str(fault))
             return
         now = self.state.now_ms
         link.synced_ms = max(link.synced_ms, now + settings.sync_ms)
-        if link.phase is LinkPhase.LIVE:
+        if link.phase is HandlerPhase.LIVE:
             link.heard_ms = now
             link.reply_ms = now + settings.sync_ms
             if link.heartbeats is not None:
@@ -372,13 +372,13 @@ class Leader(Establishing):
                 self._try_to_commit()
 
     def receiving(self, conn: int) -> None:
-        link = self.links.get(conn)
-        if link is not None and link.phase is LinkPhase.LIVE:
+        link = self.handlers.get(conn)
+        if link is not None and link.phase is HandlerPhase.LIVE:
             self.received(conn, ())
         elif link is not None:
             self._progresses(link)
 
-    def _live(self, link: LearnerLink, packet: Packet) -> None:
+    def _live(self, link: LearnerHandler, packet: Packet) -> None:
         kind, zxid, data, authinfo = packet
         if kind == Kind.ACK:
             if not link.observer and counter_of(zxid):
@@ -406,7 +406,7 @@ class Leader(Establishing):
         else:
             self._warn(link, f"{name(kind)} is ignored")
 
-    def _differs(self, link: LearnerLink, zxid: int, digest: int) -> None:
+    def _differs(self, link: LearnerHandler, zxid: int, digest: int) -> None:
         """A learner's tree is another than this one's at `zxid`; it leaves."""
         if link.observer or link.sid is None:
             return
@@ -445,8 +445,8 @@ class Leader(Establishing):
             return  # it is under way
         tick_ms = state.settings.tick_ms
         within_ms = max(tick_ms, MOVE_WITHIN_MS) if stays else min(tick_ms, STOP_WITHIN_MS)
-        handing = HandOver(to, stays, round_, state.now_ms + within_ms, heirs, strict)
-        live = self._in_phase(LinkPhase.LIVE)
+        handing = LeadershipTransfer(to, stays, round_, state.now_ms + within_ms, heirs, strict)
+        live = self._in_phase(HandlerPhase.LIVE)
         sids = {link.sid for link in live if link.sid is not None}
         if not stays and not handing.enough(sids, state.sid, state.verifiers):
             state.out.append(HandOverRefused("there would be no majority without this server"))
@@ -458,7 +458,7 @@ class Leader(Establishing):
     def retire(self, round_: int, heirs: frozenset[int]) -> None:
         """Have one of these lead, which the list names: others would not find this server. Any
         other one would have to retire in turn."""
-        if heirs and self.phase is Phase.BROADCAST and self._handing is None:
+        if heirs and self.phase is LeaderPhase.BROADCAST and self._handing is None:
             self.hand_over(None, round_, heirs=heirs, strict=True)
 
     def step_back(self, reason: str, round_: int, heirs: frozenset[int]) -> None:
@@ -466,7 +466,7 @@ class Leader(Establishing):
         if self._steps_back is not None:
             return
         self._steps_back, self._handing = reason, None
-        if self.phase is Phase.BROADCAST:
+        if self.phase is LeaderPhase.BROADCAST:
             self.hand_over(None, round_, stays=False, heirs=heirs)
         if not self.is_handing_over():
             self._end(reason)
@@ -478,11 +478,11 @@ class Leader(Establishing):
     def blocks_others(self) -> bool:
         """Whether this server is saving its epoch, and the others would be a quorum without it."""
         state = self.state
-        return self.phase in (Phase.PROMISING, Phase.ADOPTING) and all(
+        return self.phase in (LeaderPhase.PROMISING, LeaderPhase.ADOPTING) and all(
             verifier.contains_quorum(verifier.voters - {state.sid}) for verifier in state.verifiers
         )
 
-    def _ask_to_go_along(self, link: LearnerLink) -> None:
+    def _ask_to_go_along(self, link: LearnerHandler) -> None:
         if self._electable(link.sid):
             self.state.out.append(SendPackets(link.conn, ((Kind.HAND_OVER, 0, None, None),)))
 
@@ -490,7 +490,7 @@ class Leader(Establishing):
         verifier = self.state.committed_verifier
         return sid is not None and sid in verifier.voters and verifier.weight(sid) > 0
 
-    def _about_handing_over(self, link: LearnerLink, zxid: int, data: bytes | None) -> None:
+    def _about_handing_over(self, link: LearnerHandler, zxid: int, data: bytes | None) -> None:
         """An answer, or (with data) an operator's wish from another server."""
         if data is not None:
             self.state.out.append(HandOverAsked(read_long(data, "HANDOVER") or None))
@@ -521,13 +521,13 @@ class Leader(Establishing):
                 handing.deadline_ms = max(handing.deadline_ms, now_ms + probes_ms)
             self._continue_handing_over(handing)
 
-    def _successor(self, handing: HandOver) -> int | None:
+    def _successor(self, handing: LeadershipTransfer) -> int | None:
         for sid in list(handing.willing):
             if sid not in self._acks or not self._electable(sid):
                 del handing.willing[sid]  # it has left, or has lost its vote, since its answer
         return handing.decided(self.state.sid, self.state.verifiers)
 
-    def _continue_handing_over(self, handing: HandOver) -> None:
+    def _continue_handing_over(self, handing: LeadershipTransfer) -> None:
         state, successor = self.state, self._successor(handing)
         if successor is None:
             return
@@ -543,11 +543,11 @@ class Leader(Establishing):
         else:
             self._ask_to_reach(handing, candidate)
 
-    def _ask_to_reach(self, handing: HandOver, candidate: int) -> None:
+    def _ask_to_reach(self, handing: LeadershipTransfer, candidate: int) -> None:
         """The candidate is asked first, and the others when its port is open."""
         state, listens = self.state, candidate in handing.reached
         wanted = (handing.probing if listens else {candidate}) - handing.asked
-        for link in self._in_phase(LinkPhase.LIVE):
+        for link in self._in_phase(HandlerPhase.LIVE):
             if link.sid in wanted:
                 state.out.append(SendPackets(link.conn, ((Kind.REACH, candidate, None, None),)))
         handing.asked |= wanted
@@ -555,7 +555,7 @@ class Leader(Establishing):
             handing.asked.add(state.sid)
             handing.probe = Probe(state, candidate)
 
-    def _give_up_handing_over(self, handing: HandOver) -> None:
+    def _give_up_handing_over(self, handing: LeadershipTransfer) -> None:
         """The time is over. A leader that has to leave names a successor without a proof: the
         probes may only be slow, and an election proves nothing either."""
         must_leave = handing.to is None and (self.retires or not handing.stays)
@@ -570,10 +570,10 @@ class Leader(Establishing):
                 self.state.out.append(HandOverRefused(handing.missing()))
             self._handing = None
 
-    def _appoint(self, handing: HandOver, leader: int) -> None:
+    def _appoint(self, handing: LeadershipTransfer, leader: int) -> None:
         vote = Vote(leader, self.proposed, handing.round, self.epoch)
         vote_data = appoint(vote.leader, vote.zxid, vote.round, vote.peer_epoch)
-        for one in self._in_phase(LinkPhase.LIVE):
+        for one in self._in_phase(HandlerPhase.LIVE):
             if one.sid in handing.willing or one.heartbeats is not None:
                 packet = (Kind.HAND_OVER, 0, vote_data, None)
                 self.state.out.append(SendPackets(one.conn, (packet,)))
@@ -585,7 +585,7 @@ class Leader(Establishing):
 
     def disconnected(self, conn: int) -> None:
         self.sides.disconnected(conn)
-        link = self.links.get(conn)
+        link = self.handlers.get(conn)
         if link is not None:
             self._forget(link)
 
@@ -605,7 +605,7 @@ class Leader(Establishing):
 
     def _tick_heartbeats(self) -> None:
         now = self.state.now_ms
-        for link in self.links.values():
+        for link in self.handlers.values():
             if link.heartbeats is not None:
                 link.heartbeats.tick(now)
         self._busy = False
@@ -620,7 +620,7 @@ class Leader(Establishing):
         state = self.state
         silent = {
             link.sid
-            for link in self.links.values()
+            for link in self.handlers.values()
             if link.sid is not None
             and not link.observer
             and link.heartbeats is not None
@@ -641,7 +641,7 @@ class Leader(Establishing):
         state = self.state
         heard = {
             link.sid: link.heard_ms
-            for link in self.links.values()
+            for link in self.handlers.values()
             if link.sid is not None and link.heard_ms is not None and not link.observer
         }
         heard[state.sid] = state.now_ms
@@ -652,10 +652,10 @@ class Leader(Establishing):
         self._end_if_overdue()
         if self.over is not None:
             return
-        for link in list(self.links.values()):
+        for link in list(self.handlers.values()):
             if link.overdue(now):
                 self._drop(link, f"timed out in phase {link.phase.name}", dead=True)
-        if self.phase is not Phase.BROADCAST:
+        if self.phase is not LeaderPhase.BROADCAST:
             return
         self._tick_heartbeats()
         handing = self._handing
@@ -675,7 +675,7 @@ class Leader(Establishing):
             synced = {state.sid}
             synced.update(
                 link.sid
-                for link in self.links.values()
+                for link in self.handlers.values()
                 if link.sid is not None and link.synced_ms >= now and not link.observer
             )
             verifiers = self._oracled(state.verifiers)
@@ -690,11 +690,11 @@ class Leader(Establishing):
             state.mark(0, lease_ms - state.settings.sync_ms)
         if now >= self._next_ping_ms:
             self._next_ping_ms = now + state.settings.tick_ms // 2
-            self._ping([link for link in self.links.values() if link.phase in FORWARDING])
+            self._ping([link for link in self.handlers.values() if link.phase in FORWARDING])
             fresh_ms = state.freshness.fresh_ms(state.positions.delivered)
             self.sides.announce(self.committed, 0 if fresh_ms is None else now - fresh_ms)
 
-    def _ping(self, links: Sequence[LearnerLink]) -> None:
+    def _ping(self, links: Sequence[LearnerHandler]) -> None:
         packet = (Kind.PING, self.proposed, None, None)
         for link in links:
             if link.slow(self.state.now_ms, self.state.settings.sync_ms):

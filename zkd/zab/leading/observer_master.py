@@ -40,9 +40,10 @@ from zkd.base.jute.quorum import (
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.leading import admission
-from zkd.zab.leading.learner_link import FORWARDING, LearnerLink, LinkPhase
-from zkd.zab.leading.sides import Sides
+from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
+from zkd.zab.leading.sides import SideConnections
 from zkd.zab.leading.synchronize import decide
+from zkd.zab.learning.reports import SessionReports
 from zkd.zab.outputs import (
     Close,
     Moved,
@@ -53,8 +54,7 @@ from zkd.zab.outputs import (
     Touched,
 )
 from zkd.zab.sessions.owners import HERE, Owners
-from zkd.zab.sessions.reports import Reports
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 from zkd.zab.zxid import counter_of, epoch_of, text
 
 _VERSION_DATA = PROTOCOL_VERSION.to_bytes(4, "big")
@@ -63,7 +63,7 @@ Ask = Callable[[Packet, int, bool], None]
 """Hand a packet of a connection on to the leader; True: it is a sync, to be answered in order."""
 
 
-def _is_zkd(link: LearnerLink) -> bool:
+def _is_zkd(link: LearnerHandler) -> bool:
     """Whether an observer runs zkd. Apache ZooKeeper would ignore MOVED and wait for ever."""
     return link.relayed or link.identity is not None
 
@@ -72,7 +72,13 @@ class ObserverMaster:
     """Steps for the observers of a learner that serves; writes to `state.out`."""
 
     def __init__(
-        self, state: State, epoch: int, ask: Ask, reports: Reports, *, relay: bool = False
+        self,
+        state: PeerState,
+        epoch: int,
+        ask: Ask,
+        reports: SessionReports,
+        *,
+        relay: bool = False,
     ) -> None:
         """`relay`: this server feeds its region."""
         self.relay = relay
@@ -85,8 +91,8 @@ class ObserverMaster:
         """The last mark that was passed on."""
         self.state = state
         self.epoch = epoch
-        self.links: dict[int, LearnerLink] = {}
-        self.sides = Sides(state, self.links)
+        self.handlers: dict[int, LearnerHandler] = {}
+        self.sides = SideConnections(state, self.handlers)
         self._ask = ask
         self._reports = reports
         self._informed = state.positions.delivered
@@ -121,7 +127,7 @@ class ObserverMaster:
         self._informed = max(self._informed, upto)
         if self.owners.known:
             self.owners.delivered(txns)
-        conns = [link.conn for link in self.links.values() if link.phase in FORWARDING]
+        conns = [link.conn for link in self.handlers.values() if link.phase in FORWARDING]
         run: list[Txn] = []
         for txn in txns:
             leader = self._activations.pop(txn[0], None)
@@ -135,13 +141,13 @@ class ObserverMaster:
                 self.state.out.append(SendPackets(conn, (packet,)))
         self._inform(conns, run)
 
-    def _is_ahead(self, link: LearnerLink) -> bool:
+    def _is_ahead(self, link: LearnerHandler) -> bool:
         return link.last_zxid > self._informed and epoch_of(link.last_zxid) == self.epoch
 
     def _admit_waiting(self) -> None:
-        for link in list(self.links.values()):
-            if link.phase is LinkPhase.READY and not self._is_ahead(link):
-                self._try_to_synchronise(link)
+        for link in list(self.handlers.values()):
+            if link.phase is HandlerPhase.READY and not self._is_ahead(link):
+                self._try_to_synchronize(link)
 
     def _inform(self, conns: list[int], txns: list[Txn]) -> None:
         if conns and txns:
@@ -155,7 +161,7 @@ class ObserverMaster:
             if asked[0] == session:
                 self._asked.remove(asked)
                 packet = (Kind.REVALIDATE, -1, revalidated(session, valid), None)
-                if asked[1] in self.links:
+                if asked[1] in self.handlers:
                     self.state.out.append(SendPackets(asked[1], (packet,)))
                 return asked[1] != HERE
         return False
@@ -163,7 +169,7 @@ class ObserverMaster:
     def synced(self, conn: int, zxid: int) -> None:
         """Answer a sync that the leader has answered behind the commit of `zxid`."""
         self._inform_upto(zxid)
-        if conn in self.links:
+        if conn in self.handlers:
             self.state.out.append(SendPackets(conn, ((Kind.SYNC, 0, None, None),)))
 
     def pass_on_mark(self) -> None:
@@ -186,7 +192,7 @@ class ObserverMaster:
     def without_moved(
         self, requests: Sequence[tuple[bytes, Authinfo]]
     ) -> list[tuple[bytes, Authinfo]]:
-        """The requests whose sessions no neighbour has claimed. The others are refused."""
+        """The requests whose sessions no neighbor has claimed. The others are refused."""
         kept = []
         for request in requests:
             session, cxid, op, _ = read_request(request[0])
@@ -200,22 +206,22 @@ class ObserverMaster:
 
     def relayed(self) -> list[int]:
         """The observers of the region that are connected."""
-        links = self.links.values()
+        links = self.handlers.values()
         return [link.sid for link in links if link.relayed and link.sid is not None]
 
     def accepted(self, conn: int) -> None:
         settings, now = self.state.settings, self.state.now_ms
-        self.links[conn] = LearnerLink(conn, now + settings.init_ms, now)
+        self.handlers[conn] = LearnerHandler(conn, now + settings.init_ms, now)
 
     def received(self, conn: int, packets: Sequence[Packet]) -> None:
         if self.sides.takes(conn, packets, self._reports.ask):
             return
-        link = self.links.get(conn)
+        link = self.handlers.get(conn)
         if link is None:
             return
         try:
             for packet in packets:
-                if link.phase is LinkPhase.LIVE:
+                if link.phase is HandlerPhase.LIVE:
                     self._live(link, packet)
                 else:
                     self._handshake(link, packet)
@@ -223,15 +229,15 @@ class ObserverMaster:
             self._drop(link, str(fault))
 
     def receiving(self, conn: int) -> None:
-        link = self.links.get(conn)
-        if link is not None and link.phase is LinkPhase.LIVE:
+        link = self.handlers.get(conn)
+        if link is not None and link.phase is HandlerPhase.LIVE:
             link.reply_ms = self.state.now_ms + self.state.settings.sync_ms
         elif link is not None:
             link.progresses(self.state.now_ms, self.state.settings.init_ms)
 
-    def _handshake(self, link: LearnerLink, packet: Packet) -> None:
+    def _handshake(self, link: LearnerHandler, packet: Packet) -> None:
         kind, zxid, data, _ = packet
-        if link.phase is LinkPhase.INFO and kind == Kind.OBSERVER_INFO:
+        if link.phase is HandlerPhase.INFO and kind == Kind.OBSERVER_INFO:
             info = LearnerInfo.read(data)
             if info.config_version > self.state.committed.version:
                 raise PeerFault("the observer's configuration is newer")
@@ -243,32 +249,32 @@ class ObserverMaster:
                 self._drop_earlier(info.sid)
             link.sid, link.observer = info.sid, True
             self._send(link, (Kind.LEADER_INFO, self.epoch << 32, _VERSION_DATA, None))
-            link.enter(LinkPhase.ACK_EPOCH, self.state.now_ms, self.state.settings.init_ms)
-        elif link.phase is LinkPhase.ACK_EPOCH and kind == Kind.ACK_EPOCH:
+            link.enter(HandlerPhase.ACK_EPOCH, self.state.now_ms, self.state.settings.init_ms)
+        elif link.phase is HandlerPhase.ACK_EPOCH and kind == Kind.ACK_EPOCH:
             link.last_zxid = zxid
             if self._is_ahead(link):
-                link.enter(LinkPhase.READY, self.state.now_ms, 0)
+                link.enter(HandlerPhase.READY, self.state.now_ms, 0)
             else:
-                self._synchronise(link)
-        elif link.phase is LinkPhase.SYNC and kind == Kind.ACK:
+                self._synchronize(link)
+        elif link.phase is HandlerPhase.SYNC and kind == Kind.ACK:
             self._send(link, (Kind.UP_TO_DATE, -1, self.sides.offer(link), None))
             link.sync = None
-            link.enter(LinkPhase.LIVE, self.state.now_ms, self.state.settings.sync_ms)
+            link.enter(HandlerPhase.LIVE, self.state.now_ms, self.state.settings.sync_ms)
         else:
             raise PeerFault(f"{name(kind)} in phase {link.phase.name}")
 
     def _drop_earlier(self, sid: int | None) -> None:
-        for other in list(self.links.values()):
+        for other in list(self.handlers.values()):
             if other.sid is not None and other.sid == sid:
                 self._drop(other, f"server {sid} has reconnected")
 
-    def _try_to_synchronise(self, link: LearnerLink) -> None:
+    def _try_to_synchronize(self, link: LearnerHandler) -> None:
         try:
-            self._synchronise(link)
+            self._synchronize(link)
         except PeerFault as fault:
             self._drop(link, str(fault))
 
-    def _synchronise(self, link: LearnerLink) -> None:
+    def _synchronize(self, link: LearnerHandler) -> None:
         state, settings = self.state, self.state.settings
         end = self._informed
         decision = decide(
@@ -283,40 +289,40 @@ class ObserverMaster:
         snap = decision.kind == Kind.SNAP
         limit = settings.snap_syncs_max if snap else settings.diff_syncs_max
         sync = Kind.SNAP if snap else Kind.DIFF
-        if link.relayed and sum(other.sync == sync for other in self.links.values()) >= limit:
-            link.enter(LinkPhase.READY, state.now_ms, 0)  # or it would fetch from the leader
+        if link.relayed and sum(other.sync == sync for other in self.handlers.values()) >= limit:
+            link.enter(HandlerPhase.READY, state.now_ms, 0)  # or it would fetch from the leader
             return
-        link.begins_sync(decision.kind, self.links.values(), limit)
+        link.begins_sync(decision.kind, self.handlers.values(), limit)
         if snap:
             link.sending = True
-            link.enter(LinkPhase.SNAPSHOT, self.state.now_ms, 0)
+            link.enter(HandlerPhase.SNAPSHOT, self.state.now_ms, 0)
             state.out.append(SendSnapshot(link.conn))
             return
         self._send(link, (decision.kind, decision.zxid, None, None))
         self._go_on_from(link, decision.after)
 
     def snapshot_started(self, conn: int, zxid: int) -> None:
-        link = self.links.get(conn)
+        link = self.handlers.get(conn)
         if link is not None:
             if zxid > self._informed:
                 raise DriverFault(f"the snapshot is at {text(zxid)}, which is not delivered")
             self._go_on_from(link, zxid)
 
     def sent(self, conn: int) -> None:
-        link = self.links.get(conn)
+        link = self.handlers.get(conn)
         if link is not None:
             link.all_sent(self.state.now_ms, self.state.settings.init_ms)
 
-    def _go_on_from(self, link: LearnerLink, after: int) -> None:
+    def _go_on_from(self, link: LearnerHandler, after: int) -> None:
         if after < self._informed:
             link.sending = True
             self.state.out.append(SendHistory(link.conn, after, self._informed))
         admission.introduce(self.state, link, self.state.history)
         config = self.state.list_to_send().encode()
         self._send(link, (Kind.NEW_LEADER, self.epoch << 32, config, None))
-        link.enter(LinkPhase.SYNC, self.state.now_ms, self.state.settings.init_ms)
+        link.enter(HandlerPhase.SYNC, self.state.now_ms, self.state.settings.init_ms)
 
-    def _live(self, link: LearnerLink, packet: Packet) -> None:
+    def _live(self, link: LearnerHandler, packet: Packet) -> None:
         kind, zxid, data, _ = packet
         link.reply_ms = self.state.now_ms + self.state.settings.sync_ms
         if kind == Kind.REQUEST:
@@ -340,20 +346,20 @@ class ObserverMaster:
             raise PeerFault("unexpected ACK: observers do not acknowledge proposals")
 
     def disconnected(self, conn: int) -> None:
-        self.links.pop(conn, None)
+        self.handlers.pop(conn, None)
         self.sides.disconnected(conn)
 
     # ---- time
 
     def tick(self) -> None:
         now = self.state.now_ms
-        for link in list(self.links.values()):
+        for link in list(self.handlers.values()):
             if link.overdue(now):
                 self._drop(link, f"timed out in phase {link.phase.name}", dead=True)
         if now >= self._next_ping_ms:
             self._next_ping_ms = now + self.state.settings.tick_ms // 2
-            for link in self.links.values():
-                if link.phase in FORWARDING or (link.relayed and link.phase is LinkPhase.READY):
+            for link in self.handlers.values():
+                if link.phase in FORWARDING or (link.relayed and link.phase is HandlerPhase.READY):
                     self._send(link, (Kind.PING, self._informed, None, None))
             self._announce()
         if self.relay:
@@ -376,19 +382,19 @@ class ObserverMaster:
 
     def _tell_leader(self) -> None:
         """Name the observers that are up to date, if they have changed."""
-        side, links = self._reports.side, self.links.values()
+        side, links = self._reports.side, self.handlers.values()
         sids = [one.sid or 0 for one in links if one.relayed and one.phase in FORWARDING]
         if side is not None and sids != self._told:
             self._told = sids
             self.state.out.append(SendPackets(side, ((Kind.FEEDS, 0, feeds(sids), None),)))
 
     def close(self, reason: str) -> None:
-        for link in list(self.links.values()):
+        for link in list(self.handlers.values()):
             self._drop(link, reason)
 
-    def _send(self, link: LearnerLink, packet: Packet) -> None:
+    def _send(self, link: LearnerHandler, packet: Packet) -> None:
         self.state.out.append(SendPackets(link.conn, (packet,)))
 
-    def _drop(self, link: LearnerLink, reason: str, *, dead: bool = False) -> None:
-        del self.links[link.conn]
+    def _drop(self, link: LearnerHandler, reason: str, *, dead: bool = False) -> None:
+        del self.handlers[link.conn]
         self.state.out.append(Close(link.conn, reason, dead))

@@ -18,13 +18,13 @@ from typing import Final
 
 from zkd.base.jute.election import ABSENT, CALL, PRESENT, Doubt
 from zkd.zab.electing.election import Election
+from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.leading import establish
-from zkd.zab.leading.heartbeats import Heartbeats
 from zkd.zab.leading.leader import Leader
 from zkd.zab.learning import catch_up
 from zkd.zab.learning.learner import Learner
 from zkd.zab.outputs import SendDoubt
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 
 DOUBLINGS: Final = 6
 """How often the least timeout doubles. syncLimit bounds it too."""
@@ -65,7 +65,7 @@ class Called:
 class RollCall:
     """This server's calls and answers; writes to `state.out`."""
 
-    def __init__(self, state: State, election: Election) -> None:
+    def __init__(self, state: PeerState, election: Election) -> None:
         self._state = state
         self._election = election
         self._called: dict[int, Called] = {}
@@ -103,7 +103,7 @@ class RollCall:
 
     def _call(self, sid: int, leader: int, *, connected: bool = False) -> Called:
         state = self._state
-        if self._election.claims.takes_calls(sid):
+        if self._election.identities.takes_calls(sid):
             state.out.append(SendDoubt(sid, Doubt(CALL, leader, int(connected), state.now_ms)))
         if sid not in self._called:
             settings = replace(state.settings, heartbeat_timeout_ms=self._timeout_ms)
@@ -113,14 +113,14 @@ class RollCall:
     # ---- a learner
 
     def _call_leader(self, role: Learner) -> None:
-        state, claims, leader = self._state, self._election.claims, role.leader
+        state, claims, leader = self._state, self._election.identities, role.leader
         direct = role.relay is None and not (role.observer and state.settings.behind_master)
         # Others may have passed on the vote of a server that has vanished since.
-        connects = role.phase is catch_up.Phase.CONNECTING
+        connects = role.phase is catch_up.LearnerPhase.CONNECTING
         unheard = connects and not claims.has_heard(frozenset((leader,)))
         if role.heartbeats is not None:
             self._rest()
-        elif role.phase is catch_up.Phase.CHOOSING or not direct:
+        elif role.phase is catch_up.LearnerPhase.CHOOSING or not direct:
             return
         elif claims.takes_calls(leader) or unheard:
             called = self._call(leader, leader, connected=role.conn is not None)
@@ -143,9 +143,9 @@ class RollCall:
 
     def _call_voters(self, role: Leader) -> None:
         """Leave if the voters that are present are no quorum, but those that answer are one."""
-        state, claims, now_ms = self._state, self._election.claims, self._state.now_ms
-        links = {link.sid: link for link in role.links.values()}
-        awaits_all = role.phase is establish.Phase.DISCOVERY
+        state, claims, now_ms = self._state, self._election.identities, self._state.now_ms
+        links = {link.sid: link for link in role.handlers.values()}
+        awaits_all = role.phase is establish.LeaderPhase.DISCOVERY
         present = {state.sid}
         unsure: dict[int, bool] = {}  # whether each counts before its first answer
         for sid in sorted(self._election.voters - present):
@@ -162,7 +162,7 @@ class RollCall:
             elif expected and (link is not None or claims.has_heard(frozenset((sid,)))):
                 present.add(sid)  # only the limits in ticks apply to it
         if role.is_quorum(present) or role.has_long_work():
-            if role.phase is establish.Phase.BROADCAST:
+            if role.phase is establish.LeaderPhase.BROADCAST:
                 self._rest()
             return
         absent = []

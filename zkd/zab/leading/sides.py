@@ -21,26 +21,26 @@ from collections.abc import Callable, Sequence
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.neighbors import delay, read_feeds
 from zkd.base.jute.quorum import Kind, Packet, read_touches
-from zkd.zab.leading.heartbeats import Heartbeats
-from zkd.zab.leading.learner_link import LearnerLink, LinkPhase
+from zkd.zab.heartbeats import Heartbeats
+from zkd.zab.leading.learner_handler import HandlerPhase, LearnerHandler
 from zkd.zab.outputs import Close, SendPackets, Touched
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 
 Confirm = Callable[[int, int], None]
 """Has a report confirmed, given its side connection and its number."""
 
 
-class Sides:
+class SideConnections:
     """The side connections of one leader or observer master; writes to `state.out`."""
 
-    def __init__(self, state: State, links: dict[int, LearnerLink]) -> None:
+    def __init__(self, state: PeerState, links: dict[int, LearnerHandler]) -> None:
         """`links`: the owner's connections."""
         self.state = state
-        self.mains: dict[int, LearnerLink] = {}
+        self.mains: dict[int, LearnerHandler] = {}
         """The main connection of each side connection."""
         self._links = links
 
-    def offer(self, link: LearnerLink) -> bytes | None:
+    def offer(self, link: LearnerHandler) -> bytes | None:
         """The data of UPTODATE. They fit no other connection, also of an earlier process."""
         if not self.state.settings.side_connections:
             return None
@@ -52,7 +52,7 @@ class Sides:
             if not packets or packets[0][0] != Kind.SIDE:
                 return False
             link = self._links.get(conn)
-            if link is None or link.phase is not LinkPhase.INFO:
+            if link is None or link.phase is not HandlerPhase.INFO:
                 return False
             self._begin(conn, packets[0][2])
         main = self.mains.get(conn)
@@ -67,14 +67,14 @@ class Sides:
     def _begin(self, conn: int, offer: bytes | None) -> None:
         del self._links[conn]
         for main in self._links.values():
-            free = main.phase is LinkPhase.LIVE and main.side is None
+            free = main.phase is HandlerPhase.LIVE and main.side is None
             if free and offer and offer == self.offer(main):
                 main.side = conn
                 self.mains[conn] = main
                 return
         self._close(conn, "a side connection that was not offered")
 
-    def _handle(self, conn: int, main: LearnerLink, packet: Packet, confirm: Confirm) -> None:
+    def _handle(self, conn: int, main: LearnerHandler, packet: Packet, confirm: Confirm) -> None:
         kind, zxid, data, _ = packet
         if kind == Kind.PING:
             touches = read_touches(data)

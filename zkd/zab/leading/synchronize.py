@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from zkd.base.jute.quorum import Kind
-from zkd.zab.history import History
+from zkd.zab.history import LoggedHistory
 from zkd.zab.zxid import COUNTER_MAX, counter_of, epoch_of, is_new_epoch
 
 
@@ -34,7 +34,7 @@ class Decision:
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class DiffLimits:
     """How much of the log a learner is sent instead of a snapshot."""
 
     commit_log_count: int = 500
@@ -50,7 +50,7 @@ class Limits:
 class WithBodies:
     """The log and, above it, proposals of this epoch that the disk may not have written yet."""
 
-    def __init__(self, log: History, bodies: Mapping[int, bytes]) -> None:
+    def __init__(self, log: LoggedHistory, bodies: Mapping[int, bytes]) -> None:
         self._log = log
         self._first = next(iter(bodies))
         self._last = self._first + len(bodies) - 1  # an epoch has no gap
@@ -80,11 +80,11 @@ _SNAP = Decision(Kind.SNAP, 0, 0)
 
 def decide(
     peer: int,
-    history: History,
+    history: LoggedHistory,
     end: int,
     processed: int,
     *,
-    limits: Limits,
+    limits: DiffLimits,
     force_snapshot: bool = False,
     across_epochs: bool = False,
 ) -> Decision:
@@ -118,7 +118,9 @@ def decide(
     return Decision(Kind.TRUNC, common, common)
 
 
-def _within(history: History, after: int, upto: int, limits: Limits, least_bytes: int) -> bool:
+def _within(
+    history: LoggedHistory, after: int, upto: int, limits: DiffLimits, least_bytes: int
+) -> bool:
     """Is it cheap enough to send the rows in between?"""
     count, factor = limits.commit_log_count, limits.size_factor
     if count_rows(history, after, upto, count) <= count or factor == 0:
@@ -130,13 +132,13 @@ def _within(history: History, after: int, upto: int, limits: Limits, least_bytes
     return count_rows(history, after, upto, affordable) <= affordable
 
 
-class Rows(Protocol):
-    """The part of `History` that is needed to count rows."""
+class RowIndex(Protocol):
+    """The part of `LoggedHistory` that is needed to count rows."""
 
     def floor(self, zxid: int) -> int | None: ...
 
 
-def count_rows(history: Rows, after: int, upto: int, limit: int) -> int:
+def count_rows(history: RowIndex, after: int, upto: int, limit: int) -> int:
     """How many rows are above `after` up to the row `upto`; any number above `limit` if more.
 
     Epoch by epoch: within one the counters have no gap and begin at 1.

@@ -39,7 +39,7 @@ from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.leading import admission
 from zkd.zab.leading.observer_master import ObserverMaster
-from zkd.zab.learning.neighbors import Neighbours, has_observers
+from zkd.zab.learning.neighbors import Neighbors, has_observers
 from zkd.zab.outputs import (
     Close,
     Connect,
@@ -51,12 +51,12 @@ from zkd.zab.outputs import (
 )
 from zkd.zab.quorum import verifier_of
 from zkd.zab.reconfiguration import is_participant, last_configuration, role_of
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 from zkd.zab.zxid import epoch_of, is_new_epoch, text
 
 
-class Phase(enum.Enum):
-    CHOOSING = enum.auto()  # an observer asks its neighbours (`neighbours.py`)
+class LearnerPhase(enum.Enum):
+    CHOOSING = enum.auto()  # an observer asks its neighbors (`neighbors.py`)
     CONNECTING = enum.auto()
     DISCOVERY = enum.auto()  # LEADERINFO is to come
     PROMISING = enum.auto()  # acceptedEpoch goes to the disk
@@ -69,9 +69,20 @@ class Phase(enum.Enum):
     OVER = enum.auto()
 
 
-_HEARING = {Phase.DISCOVERY, Phase.HEAD, Phase.SYNCING, Phase.WAITING, Phase.BROADCAST}
+_HEARING = {
+    LearnerPhase.DISCOVERY,
+    LearnerPhase.HEAD,
+    LearnerPhase.SYNCING,
+    LearnerPhase.WAITING,
+    LearnerPhase.BROADCAST,
+}
 """The leader may not be silent. In the others this server's own disk, or the driver, is awaited."""
-_STREAM: Final = (Phase.BROADCAST, Phase.SYNCING, Phase.PERSISTING, Phase.WAITING)
+_STREAM: Final = (
+    LearnerPhase.BROADCAST,
+    LearnerPhase.SYNCING,
+    LearnerPhase.PERSISTING,
+    LearnerPhase.WAITING,
+)
 
 
 class CatchUp:
@@ -81,7 +92,7 @@ class CatchUp:
     """
 
     def __init__(
-        self, state: State, leader: int, *, observer: bool, line: ServerLine | None = None
+        self, state: PeerState, leader: int, *, observer: bool, line: ServerLine | None = None
     ) -> None:
         """`line`: where the leader is, if this server's own configuration does not name it."""
         assert state.settled, "a learner knows what its log holds"
@@ -90,7 +101,7 @@ class CatchUp:
         self._line = line
         self.observer = observer
         self.role = ServerState.OBSERVING if observer else ServerState.FOLLOWING
-        self.phase = Phase.CONNECTING
+        self.phase = LearnerPhase.CONNECTING
         self.over: str | None = None
         self.halt: str | None = None
         self.appointed: Vote | None = None
@@ -122,57 +133,62 @@ class CatchUp:
         """The leader was elected without this ensemble's ID: its data may be another one's."""
         self._shared = -1
         """The last zxid that the leader's log shares with this log; -1 if that is not known."""
-        self.neighbours: Neighbours | None = None
+        self.neighbors: Neighbors | None = None
         """The other members of the region, if they share a stream from another region."""
         region = state.settings.region
         if leader not in region and (len(region) > 1 if observer else has_observers(state)):
-            self.neighbours = Neighbours(state, leader, voter=not observer)
-        if self.neighbours is not None and observer:
-            self.phase = Phase.CHOOSING
+            self.neighbors = Neighbors(state, leader, voter=not observer)
+        if self.neighbors is not None and observer:
+            self.phase = LearnerPhase.CHOOSING
             self._choose()
         else:
             self._connect()
+
+    @property
+    def in_discovery(self) -> bool:
+        """Whether ACKEPOCH has not been sent yet."""
+        return self.phase.value <= LearnerPhase.PROMISING.value
 
     # ---- the way to the leader
 
     @property
     def relay(self) -> int | None:
-        """The neighbour that feeds this observer."""
-        chosen = None if self.neighbours is None else self.neighbours.relay
+        """The neighbor that feeds this observer."""
+        chosen = None if self.neighbors is None else self.neighbors.relay
         return None if chosen is None else chosen.sid
 
     @property
     def _feeds_others(self) -> bool:
         """Whether this server takes in observers once it serves."""
-        if self.neighbours is not None:
+        if self.neighbors is not None:
             return self.relay is None
         return self.state.settings.observer_master and not self.observer
 
     def _connect(self) -> None:
         relay = self.relay
-        self._enter(Phase.CONNECTING)
+        self._enter(LearnerPhase.CONNECTING)
         self.state.out.append(
             Connect(self.leader, self._line) if relay is None else Connect(relay, relay=True)
         )
 
     def _choose(self) -> None:
-        """Connect when the neighbours allow it; leave if a neighbour is to feed the region."""
-        neighbours = self.neighbours
-        if neighbours is None or self.over is not None:
+        """Connect when the neighbors allow it; leave if a neighbor is to feed the region."""
+        neighbors = self.neighbors
+        if neighbors is None or self.over is not None:
             return
-        if neighbours.choosing:
-            if neighbours.choose():
+        if neighbors.choosing:
+            if neighbors.choose():
                 self._connect()
-        elif neighbours.outdated:
+        elif neighbors.outdated:
             self._lose("a member of the region names another leader for this epoch")
-        elif (better := neighbours.better()) is not None:
+        elif (better := neighbors.better()) is not None:
             self.state.failures.left_for = better
             self._lose(f"server {better} also has a stream for this region, and is to feed it")
 
     # ---- discovery
 
     def connected(self, conn: int) -> None:
-        if self.phase is not Phase.CONNECTING:
+        if self.phase is not LearnerPhase.CONNECTING:
             raise DriverFault("a second connection to the leader")
         state = self.state
         self.conn = conn
@@ -181,7 +197,7 @@ class CatchUp:
         info = LearnerInfo(state.sid, version, state.committed.version, identity).encode()
         kind = Kind.OBSERVER_INFO if self.observer else Kind.FOLLOWER_INFO
         self._send((kind, state.highest_epoch << 32, info, None))
-        self._enter(Phase.DISCOVERY)
+        self._enter(LearnerPhase.DISCOVERY)
 
     def _leader_info(self, packet: Packet) -> None:
         kind, zxid, _, _ = packet
@@ -197,7 +213,7 @@ class CatchUp:
         if self.epoch == state.accepted:
             self._acknowledge_epoch(-1)
         else:
-            self._enter(Phase.PROMISING)
+            self._enter(LearnerPhase.PROMISING)
             state.save_epochs(self.epoch, state.current)
 
     def _acknowledge_epoch(self, current: int) -> None:
@@ -207,19 +223,19 @@ class CatchUp:
         zxid = -1 if current == -1 and self._wants_tree else state.last_zxid
         data = current.to_bytes(4, "big", signed=True)
         self._send((Kind.ACK_EPOCH, zxid, data, None))
-        self._enter(Phase.HEAD)
-        if self.neighbours is not None:
-            self.neighbours.fetches()
+        self._enter(LearnerPhase.HEAD)
+        if self.neighbors is not None:
+            self.neighbors.fetches()
 
     def epochs_saved(self) -> None:
         state = self.state
-        if self.phase is Phase.PROMISING and state.accepted == self.epoch:
+        if self.phase is LearnerPhase.PROMISING and state.accepted == self.epoch:
             self._acknowledge_epoch(state.current)
-        elif self.phase is Phase.PERSISTING and state.current == self.epoch:
+        elif self.phase is LearnerPhase.PERSISTING and state.current == self.epoch:
             if state.positions.logged < self._mark:
                 raise DriverFault("epochs were saved before what was appended")
             self._send((Kind.ACK, self.epoch << 32, None, None))
-            self._enter(Phase.WAITING)
+            self._enter(LearnerPhase.WAITING)
 
     # ---- the leader's history
 
@@ -229,7 +245,7 @@ class CatchUp:
         self.head = kind
         if kind == Kind.SNAP:
             assert self.conn is not None
-            self._enter(Phase.RECEIVING)
+            self._enter(LearnerPhase.RECEIVING)
             state.receive_snapshot(self.conn, zxid)
             return
         if kind not in (Kind.DIFF, Kind.TRUNC):
@@ -242,7 +258,7 @@ class CatchUp:
         if kind == Kind.TRUNC and zxid < positions.received and not self._truncate(zxid):
             return
         self.committed = positions.received
-        self._enter(Phase.SYNCING)
+        self._enter(LearnerPhase.SYNCING)
 
     def _connect_again(self) -> None:
         """The leader knows by now what this server has logged, and its history holds it. Only its
@@ -311,12 +327,12 @@ class CatchUp:
             )
 
     def snapshot_received(self, zxid: int) -> None:
-        if self.phase is Phase.RECEIVING:
+        if self.phase is LearnerPhase.RECEIVING:
             self._snapshot = self.committed = self._skip_upto = zxid
-            self._enter(Phase.SYNCING)
+            self._enter(LearnerPhase.SYNCING)
 
     def snapshot_failed(self, reason: str) -> None:
-        if self.phase is Phase.RECEIVING:
+        if self.phase is LearnerPhase.RECEIVING:
             self._lose(f"the snapshot was not received: {reason}")
 
     @property
@@ -333,14 +349,18 @@ class CatchUp:
         skip_upto = self._skip_upto
         for packet in packets:
             kind, zxid, data, _ = packet
-            if kind == Kind.PROPOSAL and not (self.observer and self.phase is Phase.BROADCAST):
+            if kind == Kind.PROPOSAL and not (
+                self.observer and self.phase is LearnerPhase.BROADCAST
+            ):
                 if zxid <= skip_upto:
                     continue
                 if zxid != received + 1:
                     self._check_order(zxid, received, "PROPOSAL")
                 txns.append((zxid, data or b""))
                 received = zxid
-            elif kind == Kind.COMMIT and not (self.observer and self.phase is Phase.BROADCAST):
+            elif kind == Kind.COMMIT and not (
+                self.observer and self.phase is LearnerPhase.BROADCAST
+            ):
                 if zxid <= skip_upto:
                     continue
                 if zxid != committed + 1:
@@ -381,25 +401,25 @@ class CatchUp:
                 self.master.proposed(txns)
         if committed > self.committed:
             self.committed = committed
-            if self.phase is Phase.BROADCAST:
+            if self.phase is LearnerPhase.BROADCAST:
                 self.state.commit(committed)
                 self._delivered()
-        if txns and self.phase is not Phase.BROADCAST and self._feeds_others:
+        if txns and self.phase is not LearnerPhase.BROADCAST and self._feeds_others:
             self._under_way += txns
-            if self.phase is Phase.SYNCING:
+            if self.phase is LearnerPhase.SYNCING:
                 self._under_way = [txn for txn in self._under_way if txn[0] > self.committed]
 
     def _control(self, packet: Packet) -> None:
         kind, zxid, data, _ = packet
-        if kind == Kind.NEW_LEADER and self.phase is Phase.SYNCING:
+        if kind == Kind.NEW_LEADER and self.phase is LearnerPhase.SYNCING:
             self._new_leader(zxid, data)
-        elif kind == Kind.UP_TO_DATE and self.phase is Phase.WAITING:
+        elif kind == Kind.UP_TO_DATE and self.phase is LearnerPhase.WAITING:
             self._up_to_date(data)
         elif kind == Kind.IDENTITY:
             self._identified(zxid, data)
         elif kind in (Kind.COMMIT_AND_ACTIVATE, Kind.INFORM_AND_ACTIVATE):
             self._activate(packet)
-        elif self.phase is not Phase.BROADCAST:
+        elif self.phase is not LearnerPhase.BROADCAST:
             if kind in (Kind.NEW_LEADER, Kind.UP_TO_DATE, Kind.DIFF, Kind.TRUNC, Kind.SNAP):
                 raise PeerFault(f"{name(kind)} in phase {self.phase.name}")
             # A PING, above all: the leader wants no answer before NEWLEADER is acknowledged.
@@ -419,7 +439,7 @@ class CatchUp:
             self._leader_is_new = True
         self.state.identify(theirs)
         if self.master is not None:
-            admission.announce(self.state, self.master.links.values())
+            admission.announce(self.state, self.master.handlers.values())
 
     def _new_leader(self, zxid: int, data: bytes | None) -> None:
         state = self.state
@@ -451,7 +471,7 @@ class CatchUp:
         self._mark = self._received
         if self._list is not None:
             state.begin_by(self._list, self.epoch, lists)
-        self._enter(Phase.PERSISTING)
+        self._enter(LearnerPhase.PERSISTING)
         if self._snapshot is None:
             state.save_epochs(self.epoch, self.epoch)
         else:
@@ -487,7 +507,7 @@ class CatchUp:
                 return
         self._skip_upto = 0
         self._send((Kind.ACK, self.epoch << 32, None, None))
-        self._enter(Phase.BROADCAST)
+        self._enter(LearnerPhase.BROADCAST)
         relayed = self.relay is not None or (self.observer and state.settings.behind_master)
         state.out.append(Serving(self.role, self.epoch, relayed))
         self._serve(offer)
@@ -519,18 +539,18 @@ class CatchUp:
         return conn == self.conn
 
     def _handshake(self, packet: Packet) -> None:
-        if self.phase is Phase.DISCOVERY:
+        if self.phase is LearnerPhase.DISCOVERY:
             self._leader_info(packet)
-        elif self.phase is Phase.HEAD:
+        elif self.phase is LearnerPhase.HEAD:
             if packet[0] != Kind.PING or self.relay is None:  # a relay may let this server wait
                 self._head(packet)
-        elif self.phase is Phase.RECEIVING:
+        elif self.phase is LearnerPhase.RECEIVING:
             raise DriverFault("packets arrived before the snapshot was received")
         else:
             raise PeerFault(f"{name(packet[0])} in phase {self.phase.name}")
 
     def connect_failed(self, reason: str) -> None:
-        if self.phase is Phase.CONNECTING:
+        if self.phase is LearnerPhase.CONNECTING:
             self._lose(reason)
 
     def disconnected(self, conn: int, reason: str) -> None:
@@ -545,12 +565,12 @@ class CatchUp:
             self.master.tick()
         settings = self.state.settings
         silent_ms = self.state.now_ms - self.heard_ms
-        limit_ms = settings.sync_ms if self.phase is Phase.BROADCAST else settings.init_ms
-        awaited = self.phase in _HEARING or self.phase is Phase.CONNECTING
+        limit_ms = settings.sync_ms if self.phase is LearnerPhase.BROADCAST else settings.init_ms
+        awaited = self.phase in _HEARING or self.phase is LearnerPhase.CONNECTING
         if awaited and silent_ms > limit_ms:
             self.abandon(f"the leader is silent in phase {self.phase.name}")
 
-    def _enter(self, phase: Phase) -> None:
+    def _enter(self, phase: LearnerPhase) -> None:
         self.phase = phase
         self.heard_ms = self.state.now_ms
 
@@ -566,7 +586,7 @@ class CatchUp:
         if self.relay is not None:
             reason = f"{reason} (through the relay, server {self.relay})"
         self.over = reason
-        self.phase = Phase.OVER
+        self.phase = LearnerPhase.OVER
         if self.master is not None:
             self.master.close(reason)
         if self.conn is not None:

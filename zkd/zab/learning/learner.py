@@ -31,11 +31,12 @@ from zkd.base.jute.quorum import (
 from zkd.config.servers import OBSERVER, ServerLine
 from zkd.zab.electing.votes import Vote
 from zkd.zab.faults import DriverFault, PeerFault
+from zkd.zab.heartbeats import OPENING, Heartbeats
 from zkd.zab.leading.handover import PROBES, Probe, probe_ms
-from zkd.zab.leading.heartbeats import OPENING, Heartbeats
 from zkd.zab.leading.observer_master import ObserverMaster
-from zkd.zab.learning.catch_up import CatchUp, Phase
-from zkd.zab.learning.neighbors import Neighbours
+from zkd.zab.learning.catch_up import CatchUp, LearnerPhase
+from zkd.zab.learning.neighbors import Neighbors
+from zkd.zab.learning.reports import SessionReports
 from zkd.zab.outputs import (
     Moved,
     OpenQuorumPort,
@@ -47,8 +48,7 @@ from zkd.zab.outputs import (
     Warned,
 )
 from zkd.zab.reconfiguration import role_of
-from zkd.zab.sessions.reports import Reports
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 from zkd.zab.zxid import text
 
 _Sync = tuple[int | None, int]
@@ -69,12 +69,12 @@ class Learner(CatchUp):
     """Steps of a server that follows or observes; writes to `state.out`."""
 
     def __init__(
-        self, state: State, leader: int, *, observer: bool, line: ServerLine | None = None
+        self, state: PeerState, leader: int, *, observer: bool, line: ServerLine | None = None
     ) -> None:
         super().__init__(state, leader, observer=observer, line=line)
         self._syncs: deque[_Sync] = deque()  # in the order they were asked
         self._answered: deque[tuple[int, _Sync]] = deque()  # with the zxid to be delivered first
-        self.reports: Reports | None = None
+        self.reports: SessionReports | None = None
         """From the time that this server serves."""
         self._answered_ms = state.now_ms
         """When the leader last got a sign of life that it can count on."""
@@ -92,13 +92,15 @@ class Learner(CatchUp):
         state = self.state
         assert self.conn is not None
         self._answered_ms = state.now_ms
-        self.reports = Reports(state, self.conn, offer, self._sync_reports, observer=self.observer)
+        self.reports = SessionReports(
+            state, self.conn, offer, self._sync_reports, observer=self.observer
+        )
         if self.relay is None:
             state.mark(self.committed, state.now_ms)
-        if self.neighbours is not None:
-            self.neighbours.serves(self.epoch)
+        if self.neighbors is not None:
+            self.neighbors.serves(self.epoch)
         if self._feeds_others:
-            relay = self.neighbours is not None
+            relay = self.neighbors is not None
             self.master = ObserverMaster(state, self.epoch, self._ask, self.reports, relay=relay)
             delivered = state.positions.delivered
             self.master.proposed([txn for txn in self._under_way if txn[0] > delivered])
@@ -179,7 +181,7 @@ class Learner(CatchUp):
         if self.over is not None:
             return
         self.state.out.append(ReconfigCommitted(zxid, leader))
-        if self.state.settings.reconfig_enabled and self.phase is Phase.BROADCAST:
+        if self.state.settings.reconfig_enabled and self.phase is LearnerPhase.BROADCAST:
             self._reconfigured(zxid, leader)
 
     def _reconfigured(self, zxid: int, leader: int) -> None:
@@ -194,7 +196,7 @@ class Learner(CatchUp):
             self._lose("the new configuration changes the leader or this server's role")
 
     def appended(self) -> None:
-        if self.phase is Phase.BROADCAST:
+        if self.phase is LearnerPhase.BROADCAST:
             self._acknowledge()
             self.state.deliver()
             self._delivered()
@@ -209,7 +211,7 @@ class Learner(CatchUp):
 
     def forward(self, requests: Sequence[tuple[bytes, Authinfo]]) -> None:
         self._must_serve()
-        if self.master is not None and (self.master.links or self.master.owners.known):
+        if self.master is not None and (self.master.handlers or self.master.owners.known):
             requests = self.master.without_moved(requests)
         if requests:
             self._send(*[(Kind.REQUEST, -1, data, authinfo) for data, authinfo in requests])
@@ -226,7 +228,7 @@ class Learner(CatchUp):
         self._send((Kind.REVALIDATE, -1, revalidate(session, timeout_ms), None))
 
     def _must_serve(self) -> None:
-        if self.phase is not Phase.BROADCAST:
+        if self.phase is not LearnerPhase.BROADCAST:
             raise DriverFault("a request before this server serves")
 
     def _sync_answered(self) -> None:
@@ -256,7 +258,7 @@ class Learner(CatchUp):
 
     # ---- sessions and signs of life
 
-    def _reports(self) -> Reports:
+    def _reports(self) -> SessionReports:
         self._must_serve()
         assert self.reports is not None
         return self.reports
@@ -311,11 +313,11 @@ class Learner(CatchUp):
 
     def tick(self) -> None:
         super().tick()
-        if self.neighbours is not None and self.over is None:
-            self.neighbours.tick(() if self.master is None else self.master.relayed())
+        if self.neighbors is not None and self.over is None:
+            self.neighbors.tick(() if self.master is None else self.master.relayed())
             self._choose()
-            self._watch_relay(self.neighbours)
-        if self.phase is not Phase.BROADCAST:
+            self._watch_relay(self.neighbors)
+        if self.phase is not LearnerPhase.BROADCAST:
             return
         if self._probe is not None:
             self._probe.tick()
@@ -396,19 +398,19 @@ class Learner(CatchUp):
 
     # ---- the region
 
-    def neighbour_said(self, sid: int, status: Status | None, *, answered: bool) -> None:
-        if self.neighbours is not None:
-            self.neighbours.heard(sid, status, answered=answered)
+    def neighbor_said(self, sid: int, status: Status | None, *, answered: bool) -> None:
+        if self.neighbors is not None:
+            self.neighbors.heard(sid, status, answered=answered)
             self._choose()
 
-    def _watch_relay(self, neighbours: Neighbours) -> None:
+    def _watch_relay(self, neighbors: Neighbors) -> None:
         """Until the relay's heartbeats begin, its answers to questions take their place. A relay
         that uses the side connection and sends no heartbeats has turned them off."""
         marked = self.reports is not None and self.reports.leader_committed > 0
         if self.over is None and self.heartbeats is None and not marked:
-            silence = neighbours.call_relay(self.heard_ms)
+            silence = neighbors.call_relay(self.heard_ms)
             # The bytes of a snapshot are read by another process, and do not count here.
-            timeouts = RELAY_TIMEOUTS * (2 if self.phase is Phase.RECEIVING else 1)
+            timeouts = RELAY_TIMEOUTS * (2 if self.phase is LearnerPhase.RECEIVING else 1)
             if silence is not None and silence.overdue(self.state.now_ms, timeouts):
                 self.abandon("no answer")
 
@@ -417,8 +419,8 @@ class Learner(CatchUp):
             self.master.pass_on_mark()
 
     def _lose(self, reason: str, *, dead: bool = False) -> None:
-        if self.neighbours is not None and (self.reports is None or self.reports.connecting):
-            self.neighbours.refused()
+        if self.neighbors is not None and (self.reports is None or self.reports.connecting):
+            self.neighbors.refused()
         if self.reports is not None:
             self.state.side_stalls = 0
         super()._lose(reason, dead=dead)

@@ -1,4 +1,4 @@
-"""What has gone wrong between an observer and its neighbours (`neighbours.py`)."""
+"""What has gone wrong between an observer and its neighbors (`neighbors.py`)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 from zkd.base.jute.neighbors import Status
 
 ATTEMPTS: Final = 3
-"""How many attempts of a neighbour to fetch the data are awaited."""
+"""How many attempts of a neighbor to fetch the data are awaited."""
 DOUBLINGS: Final = 6
 """How often the time doubles for which a relay is avoided."""
 
@@ -19,13 +19,13 @@ class Failures:
         self.interrupted = False
         """This server has begun to fetch from the leader, and has not served since."""
         self.left_for: int | None = None
-        """The neighbour for which this server has given up its stream in the last role."""
+        """The neighbor for which this server has given up its stream in the last role."""
         self._attempts: dict[int, list[int]] = {}
         self._avoided: dict[int, tuple[int, int, int]] = {}
         """By relay: its attempt, the number of failures, and until when it is avoided."""
 
     def may_await(self, other: Status) -> bool:
-        """Whether this attempt of a neighbour is among the first since this server last served."""
+        """Whether this attempt of a neighbor is among the first since this server last served."""
         attempts = self._attempts.setdefault(other.sid, [])
         if other.attempt not in attempts and len(attempts) < ATTEMPTS:
             attempts.append(other.attempt)

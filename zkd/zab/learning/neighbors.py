@@ -12,12 +12,12 @@ from collections.abc import Collection
 from typing import Final
 
 from zkd.base.jute.neighbors import ANY_LEADER, Stage, Status
-from zkd.zab.leading.heartbeats import MARGIN, Heartbeats
-from zkd.zab.outputs import AskNeighbour
-from zkd.zab.state import State
+from zkd.zab.heartbeats import MARGIN, Heartbeats
+from zkd.zab.outputs import AskNeighbor
+from zkd.zab.state import PeerState
 
 ANSWER_MS: Final = 250
-"""An observer waits at least this long for a neighbour that does not answer."""
+"""An observer waits at least this long for a neighbor that does not answer."""
 
 
 def rank(status: Status) -> tuple[int, int, int]:
@@ -26,35 +26,35 @@ def rank(status: Status) -> tuple[int, int, int]:
     return status.stage, merit, -status.sid
 
 
-def has_observers(state: State) -> bool:
+def has_observers(state: PeerState) -> bool:
     """Whether this server's region lists another server that is not a voter."""
     return bool(state.settings.region - state.committed_verifier.voters - {state.sid})
 
 
-def without_role(state: State, *, voter: bool) -> Status:
+def without_role(state: PeerState, *, voter: bool) -> Status:
     """The status of a server that looks for a leader. A voter will have a stream anyway, and an
     observer may be able to resume a snapshot: both are worth a short wait."""
     expected = voter or state.failures.interrupted
     return Status(state.sid, Stage.CONNECTING if expected else Stage.NONE, voter=voter)
 
 
-class Neighbours:
+class Neighbors:
     """The other members of a learner's region, during one role; writes to `state.out`."""
 
-    def __init__(self, state: State, leader: int, *, voter: bool) -> None:
+    def __init__(self, state: PeerState, leader: int, *, voter: bool) -> None:
         self.state = state
         self.relay: Status | None = None
-        """The neighbour that feeds this observer."""
+        """The neighbor that feeds this observer."""
         self.outdated = False
-        """A neighbour names another leader for this epoch. An observer master does not say who
+        """A neighbor names another leader for this epoch. An observer master does not say who
         leads, so this observer may remember an earlier leader."""
         stage = Stage.CONNECTING if voter else Stage.ASKING
         self._own = Status(state.sid, stage, leader, 0, state.last_zxid, state.now_ms, voter)
         self._heard: dict[int, tuple[Status, int]] = {}
         self._silent: set[int] = set()
-        """The neighbours that have not answered the first question."""
+        """The neighbors that have not answered the first question."""
         self._reached: set[int] = set()
-        """The neighbours that have answered the last question. Others may only be able to ask."""
+        """The neighbors that have answered the last question. Others may only be able to ask."""
         self._stage_ms = self._ran_ms = self._asked_ms = self._waits_since_ms = state.now_ms
         self._relay_silence: Heartbeats | None = None
         self._relay_heard_ms = 0
@@ -113,7 +113,7 @@ class Neighbours:
     def _ask(self, fed: Collection[int | None]) -> list[int]:
         self._asked_ms = self.state.now_ms
         sids, own = sorted(sid for sid in self._members() if sid not in fed), self.status()
-        self.state.out.extend(AskNeighbour(sid, own) for sid in sids)
+        self.state.out.extend(AskNeighbor(sid, own) for sid in sids)
         return sids
 
     def tick(self, fed: Collection[int | None]) -> None:
@@ -138,11 +138,11 @@ class Neighbours:
             silence.heard(state.now_ms)
         if not self._relay_asked and silence.silent_ms(state.now_ms) >= timeout_ms // MARGIN:
             self._relay_asked = True
-            state.out.append(AskNeighbour(relay.sid, self.status()))
+            state.out.append(AskNeighbor(relay.sid, self.status()))
         return silence
 
     def heard(self, sid: int, status: Status | None, *, answered: bool) -> None:
-        """A neighbour has asked or answered. None: it could not be asked."""
+        """A neighbor has asked or answered. None: it could not be asked."""
         if answered and self.relay is not None and sid == self.relay.sid:
             self._relay_asked = False
             if status is not None and self._relay_silence is not None:
@@ -161,7 +161,7 @@ class Neighbours:
             self.outdated = self._own.stage == Stage.SERVING and status.epoch == self._own.epoch
 
     def _candidates(self) -> list[Status]:
-        """The neighbours that feed the region or are about to, the highest rank first."""
+        """The neighbors that feed the region or are about to, the highest rank first."""
         state = self.state
         since_ms = state.now_ms - state.settings.tick_ms - ANSWER_MS
         found = [
@@ -201,7 +201,7 @@ class Neighbours:
         return other.stage == Stage.FETCHING and self.state.failures.may_await(other)
 
     def better(self) -> int | None:
-        """The neighbour for which this observer is to give up its own stream, if there is one."""
+        """The neighbor for which this observer is to give up its own stream, if there is one."""
         own = self.status()
         if own.voter or own.stage < Stage.CONNECTING:
             return None

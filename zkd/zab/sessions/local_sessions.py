@@ -28,7 +28,7 @@ _EPHEMERAL: Final = (1, 3)
 """Flags of EPHEMERAL and EPHEMERAL_SEQUENTIAL."""
 
 
-class Verdict(Enum):
+class UpgradeDecision(Enum):
     """What a request of a session needs before it goes on."""
 
     PASS = auto()
@@ -74,11 +74,11 @@ class LocalSessions:
 
     # ---- upgrading
 
-    def judge(self, session: int, op: int, body: bytes) -> Verdict:
+    def judge(self, session: int, op: int, body: bytes) -> UpgradeDecision:
         """May this request (what follows its RequestHeader) of the session go on?"""
         if session not in self.tracker or not makes_ephemeral(op, body):
-            return Verdict.PASS
-        return Verdict.UPGRADE if self.may_upgrade else Verdict.REFUSE
+            return UpgradeDecision.PASS
+        return UpgradeDecision.UPGRADE if self.may_upgrade else UpgradeDecision.REFUSE
 
     def upgrade(self, session: int) -> int:
         """It is local no more; its timeout in ms, for the createSession. KeyError if it was not."""

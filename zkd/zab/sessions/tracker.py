@@ -84,7 +84,7 @@ def _keyed(key: bytes) -> tuple[Any, Any]:
     return inner, hashlib.sha256(bytes(byte ^ 0x5C for byte in block))
 
 
-class Session:
+class TrackedSession:
     """One session. `owner` is opaque: whoever's connection the session is on, None for nobody."""
 
     __slots__ = ("closing", "expiry", "filed", "id", "owner", "timeout_ms")
@@ -107,8 +107,8 @@ class SessionTracker:
         self.now_ms = now_ms
         """The latest time that was given to `create` or `expire`."""
         self.given_back_ms = 0
-        self._sessions: dict[int, Session] = {}
-        self._buckets: dict[int, list[Session]] = {}
+        self._sessions: dict[int, TrackedSession] = {}
+        self._buckets: dict[int, list[TrackedSession]] = {}
         self._next = self._bucket(now_ms)
         for session, timeout_ms in (sessions or {}).items():
             self.create(session, timeout_ms, now_ms)
@@ -132,7 +132,7 @@ class SessionTracker:
         self.now_ms = max(self.now_ms, now_ms)
         found = self._sessions.get(session)
         if found is None:
-            found = self._sessions[session] = Session(session, timeout_ms, owner)
+            found = self._sessions[session] = TrackedSession(session, timeout_ms, owner)
         else:
             found.timeout_ms = timeout_ms
             found.closing = False
@@ -190,7 +190,7 @@ class SessionTracker:
         """The server was stalled for so long: every expiry moves by as much."""
         self.given_back_ms += stall_ms
 
-    def _file(self, session: Session) -> None:
+    def _file(self, session: TrackedSession) -> None:
         session.filed = session.expiry
         self._buckets.setdefault(session.expiry, []).append(session)
 

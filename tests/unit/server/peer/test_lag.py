@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from zkd.server.peer.member.lag import Behind, LagMonitor, behind
 from zkd.server.peer.member.retry_delay import FIRST_S, RetryDelay
-from zkd.zab.leading.learner_link import LearnerLink
+from zkd.zab.leading.learner_handler import LearnerHandler
 
 
-def link(conn: int, sid: int | None, sent: int, acked: int, since_ms: int | None) -> LearnerLink:
-    made = LearnerLink(conn, 0, 0)
+def link(conn: int, sid: int | None, sent: int, acked: int, since_ms: int | None) -> LearnerHandler:
+    made = LearnerHandler(conn, 0, 0)
     made.sid, made.sent, made.acked = sid, sent, acked
     if since_ms is not None:
         made.oldest = (acked + 1, since_ms)

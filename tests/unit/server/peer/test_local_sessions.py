@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness import wire
 from zkd.base.jute.protocol import Op
-from zkd.zab.sessions.local_sessions import LocalSessions, Verdict, makes_ephemeral
+from zkd.zab.sessions.local_sessions import LocalSessions, UpgradeDecision, makes_ephemeral
 
 TICK = 100
 EPHEMERAL = wire.create("/e", b"", wire.OPEN, 1)
@@ -36,17 +36,17 @@ def test_which_requests_need_a_session_of_the_ensemble(
 
 
 def test_an_ephemeral_upgrades_once_or_is_refused() -> None:
-    for allowed, verdict in ((True, Verdict.UPGRADE), (False, Verdict.REFUSE)):
+    for allowed, verdict in ((True, UpgradeDecision.UPGRADE), (False, UpgradeDecision.REFUSE)):
         local = LocalSessions(TICK, upgrading=allowed)
         local.create(7, 1000, 0)
-        assert local.judge(7, Op.CREATE, PLAIN) is Verdict.PASS
-        assert local.judge(8, Op.CREATE, EPHEMERAL) is Verdict.PASS, "not a local one"
+        assert local.judge(7, Op.CREATE, PLAIN) is UpgradeDecision.PASS
+        assert local.judge(8, Op.CREATE, EPHEMERAL) is UpgradeDecision.PASS, "not a local one"
         assert local.judge(7, Op.CREATE, EPHEMERAL) is verdict
     local = LocalSessions(TICK, upgrading=True)
     local.create(7, 1000, 0)
     assert local.upgrade(7) == 1000
     assert 7 not in local
-    assert local.judge(7, Op.CREATE, EPHEMERAL) is Verdict.PASS
+    assert local.judge(7, Op.CREATE, EPHEMERAL) is UpgradeDecision.PASS
     assert local.expired(10_000) == []
     local.committed(7)
     with pytest.raises(KeyError):

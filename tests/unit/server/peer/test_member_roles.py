@@ -24,7 +24,7 @@ from zkd.telemetry import logs
 from zkd.tree.prepare import LONG_CHANGES
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.leading.heartbeats import OPENING
+from zkd.zab.heartbeats import OPENING
 
 NODE = wire.create("/a", b"1", wire.OPEN, 0)
 EPHEMERAL = wire.create("/e", b"1", wire.OPEN, 1)

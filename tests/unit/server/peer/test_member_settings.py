@@ -12,7 +12,7 @@ from zkd.config.derived import storage_settings
 from zkd.server.peer.member import settings
 from zkd.server.peer.wire.sockets import PLAIN
 from zkd.telemetry import logs
-from zkd.zab.leading.synchronize import Limits
+from zkd.zab.leading.synchronize import DiffLimits
 
 
 def member(folder: Path, sid: int = 1, **keys: str) -> Config:
@@ -28,14 +28,14 @@ def member(folder: Path, sid: int = 1, **keys: str) -> Config:
 
 def test_when_a_learner_gets_a_snapshot(tmp_path: Path) -> None:
     core = settings.core_settings(member(tmp_path))
-    assert core.sync_limits == Limits(500, 0.33, 16 << 20)
+    assert core.sync_limits == DiffLimits(500, 0.33, 16 << 20)
     without_wait = settings.core_settings(member(tmp_path, **{"election.wait": "0"}))
-    assert without_wait.sync_limits == Limits(500, 0.33)
+    assert without_wait.sync_limits == DiffLimits(500, 0.33)
     assert (core.snap_syncs_max, core.diff_syncs_max) == (10, 100)
     keys = {"commitLogCount": "9000", "snapshotSizeFactor": "-1"}
     limits = {"leader.maxConcurrentSnapSyncs": "2", "leader.maxConcurrentDiffSyncs": "7"}
     core = settings.core_settings(member(tmp_path, **keys, **limits))
-    assert core.sync_limits == Limits(9000, -1.0)
+    assert core.sync_limits == DiffLimits(9000, -1.0)
     assert (core.snap_syncs_max, core.diff_syncs_max) == (2, 7)
     fewer = settings.core_settings(member(tmp_path, commitLogCount="3"))
     assert fewer.sync_limits.commit_log_count == 500

@@ -10,7 +10,7 @@ from tests.faults.zab.rows import rows, z
 from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member import status
 from zkd.telemetry.metrics.registry import Metrics
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 
 MEMBERS = membership(3, 1)
 
@@ -73,7 +73,7 @@ def test_a_follower_says_how_far_it_is_and_how_it_came_there() -> None:
 
 
 def test_a_follower_that_serves_observers_counts_them() -> None:
-    settings = Settings(tick_ms=1000, observer_master=True)
+    settings = ZabSettings(tick_ms=1000, observer_master=True)
     hand = Hand(1, rows("1:1-2"), accepted=1, current=1, members=MEMBERS, settings=settings)
     hand.learn(3)
     hand.packets(1, leader_info(2))

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.telemetry.logs import Log
     from zkd.zab.outputs import SaveIdentity, Stranger
-    from zkd.zab.peer import Peer
+    from zkd.zab.peer import QuorumPeer
 
 REPORTED_MAX: Final = 100
 """The number of strangers that are logged: any host that reaches the election port can be one."""
@@ -62,7 +62,7 @@ class Belonging:
                 mend=_mend(output.sid, output.theirs, output.ours),
             )
 
-    def watch(self, core: Peer | None, now: float) -> None:
+    def watch(self, core: QuorumPeer | None, now: float) -> None:
         """Log a wait for certain servers, once."""
         wait = "" if core is None or core.serving else _waits_for(core)
         if wait != self._wait:
@@ -72,15 +72,15 @@ class Belonging:
             self._log.warning("member.waits", reason=wait)
 
 
-def reason(core: Peer) -> str:
+def reason(core: QuorumPeer) -> str:
     """Why a server does not serve, with the remedy; empty if no rule holds it back."""
     own = core.state.identity
     if core.serving or own is None:
         return ""
-    strangers = core.election.claims.strangers(own)
+    strangers = core.election.identities.strangers(own)
     if not strangers:
         return _waits_for(core)
-    sid = core.election.claims.successor(own) or min(strangers)
+    sid = core.election.identities.successor(own) or min(strangers)
     theirs = strangers[sid]
     return (
         f"the data of server {core.state.sid} belongs to ensemble {own}, but the data of server "
@@ -106,7 +106,7 @@ def _mend(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
     return mend
 
 
-def _waits_for(core: Peer) -> str:
+def _waits_for(core: QuorumPeer) -> str:
     role = core.role
     awaited = role.awaited() if isinstance(role, Leader) else core.election.awaited()
     if awaited:

@@ -8,7 +8,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from zkd.base.bus.messages import ConfirmedMessage, ConfirmMessage
-from zkd.zab.inputs import Report
+from zkd.zab.inputs import ReportSessions
 
 if TYPE_CHECKING:
     from zkd.server.peer.frontends import FrontEnds
@@ -42,7 +42,7 @@ class Confirmations:
         for session, password, timeout_ms in message.returning:
             self._sessions.returning(session, password, timeout_ms, now)
         self._launches.append(message.launch)
-        self._driver.feed(Report(message.asked_ms))
+        self._driver.feed(ReportSessions(message.asked_ms))
 
     def confirmed(self, output: Confirmed) -> None:
         """The core answers in the order of the reports."""

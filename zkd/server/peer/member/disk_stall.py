@@ -1,16 +1,16 @@
-"""Reports that a member has stepped down because of its disk (`zkd/zab/disk_watch.py`)."""
+"""Reports that a member has stepped down because of its disk (`zkd/zab/state.py`)."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zkd.zab.disk_watch import REASON
+from zkd.zab.state import DISK_STALLED
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from zkd.telemetry.logs import Log
-    from zkd.zab.peer import Peer
+    from zkd.zab.peer import QuorumPeer
 
 
 class DiskStall:
@@ -24,9 +24,9 @@ class DiskStall:
     @property
     def reason(self) -> str:
         """Why this server does not serve; empty if its disk is not the cause."""
-        return "" if self._since is None else REASON
+        return "" if self._since is None else DISK_STALLED
 
-    def look(self, core: Peer | None, now: float) -> None:
+    def look(self, core: QuorumPeer | None, now: float) -> None:
         """Compare with the core. Without a core storage is restarting, and a stall continues."""
         if core is None:
             return

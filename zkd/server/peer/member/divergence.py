@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.validator import Validator
     from zkd.telemetry.logs import Log
     from zkd.tree.apply import Applied
-    from zkd.zab.peer import Peer
+    from zkd.zab.peer import QuorumPeer
 
 OPEN_NAME = "diverged.json"
 WITH_A_PATH = frozenset({fx.CREATED, fx.DELETED, fx.CHANGED, fx.ACL, fx.STAT})
@@ -111,7 +111,7 @@ class Divergence:
         self._loop.call_soon(self._leave, core, role, applied.zxid, here)
         return True
 
-    def _leave(self, core: Peer, role: Learner, zxid: int, digest: int) -> None:
+    def _leave(self, core: QuorumPeer, role: Learner, zxid: int, digest: int) -> None:
         """Notify the leader, and restart the core. The role may have ended, but the disk stays
         fenced as long as the core lives."""
         if self._driver.core is not core:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.zab import inputs as i
 
 if TYPE_CHECKING:
-    from zkd.zab.peer import Peer
+    from zkd.zab.peer import QuorumPeer
 
 LATE_S: Final = 0.05
 """A tick that comes later than this lets the sockets be read first."""
@@ -25,8 +25,8 @@ OF_A_ROLE: Final = (
     i.Forward,
     i.Revalidate,
     i.Sync,
-    i.Report,
-    i.NeighbourAnswered,
+    i.ReportSessions,
+    i.NeighborAnswered,
 )
 """Inputs that mean nothing once the role is over."""
 
@@ -45,7 +45,7 @@ class Driver:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self.core: Peer | None = None
+        self.core: QuorumPeer | None = None
         """None until storage has begun an incarnation."""
         self.stepping = False
         """Outputs of a step are being carried out."""
@@ -72,7 +72,7 @@ class Driver:
         self._settled = settled
         self._delivered = delivered
 
-    def begin(self, core: Peer) -> None:
+    def begin(self, core: QuorumPeer) -> None:
         """Drive this core from now on."""
         self.core = core
 

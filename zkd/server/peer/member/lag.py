@@ -15,11 +15,11 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from zkd.storage.txnlog.log import count_between
-from zkd.zab.leading.learner_link import relayed
+from zkd.zab.leading.learner_handler import relayed
 
 if TYPE_CHECKING:
     from zkd.telemetry.metrics.registry import Metrics
-    from zkd.zab.leading.learner_link import LearnerLink
+    from zkd.zab.leading.learner_handler import LearnerHandler
 
 IN_TIME_MS: Final = 1000
 
@@ -37,7 +37,7 @@ class Behind:
 
 
 def behind(
-    links: Iterable[LearnerLink], queued: Callable[[int], int], now_ms: int, committed: int = 0
+    links: Iterable[LearnerHandler], queued: Callable[[int], int], now_ms: int, committed: int = 0
 ) -> list[Behind]:
     """All learners. `queued`: bytes that wait for a connection's peer to read. An observer
     acknowledges nothing: it counts as up to date while it answers PINGs within a second. One that

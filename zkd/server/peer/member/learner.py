@@ -36,8 +36,8 @@ from zkd.server.peer.role import Role
 from zkd.tree import effects as fx
 from zkd.tree import screen
 from zkd.zab.inputs import Forward, Revalidate, Sync
+from zkd.zab.learning.reports import SYNC_REQUEST
 from zkd.zab.outputs import Revalidated, Synced, Touched
-from zkd.zab.sessions.reports import SYNC_REQUEST
 from zkd.zab.sessions.resumption import has_moved
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base.bus.messages import NEW_SESSION, REATTACH, CloseConnMessage
 from zkd.base.jute.protocol import Op
 from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.zab.sessions.local_sessions import Verdict
+from zkd.zab.sessions.local_sessions import UpgradeDecision
 
 if TYPE_CHECKING:
     from zkd.server.peer.frontends import FrontEnds
@@ -61,10 +61,10 @@ class LocalClients:
             elif op == Op.CLOSE_SESSION:
                 left.append((number, xid, END, None))
             else:
-                verdict = local.judge(session, op, payload) if op > 0 else Verdict.PASS
-                if verdict is Verdict.UPGRADE:
+                verdict = local.judge(session, op, payload) if op > 0 else UpgradeDecision.PASS
+                if verdict is UpgradeDecision.UPGRADE:
                     left.append((number, 0, UPGRADE, local.upgrade(session)))
-                if verdict is Verdict.REFUSE:
+                if verdict is UpgradeDecision.REFUSE:
                     left.append((number, xid, REFUSE, None))
                 else:
                     left.append(item)

@@ -47,9 +47,8 @@ from zkd.zab import identities
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import Notification, ServerState
-from zkd.zab.leading.establish import Establishing
 from zkd.zab.leading.leader import Leader
-from zkd.zab.leading.learner_link import LinkPhase, relayed
+from zkd.zab.leading.learner_handler import HandlerPhase, relayed
 from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
@@ -61,7 +60,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.sessions import MemberSessions
     from zkd.telemetry.logs import Log
     from zkd.tree.settings import TreeSettings
-    from zkd.zab.peer import Peer
+    from zkd.zab.peer import QuorumPeer
 
 LOOK_AT_LEARNERS_S = 0.25
 PART_WITHIN_S = 0.5
@@ -258,9 +257,9 @@ class Network:
         core = self._driver.core
         if core is None or not isinstance(core.role, Leader):
             return
-        link = core.role.links.get(number)
+        link = core.role.handlers.get(number)
         if link is not None and link.sid is not None and not link.observer:
-            followers = sum(not one.observer for one in core.role.links.values())
+            followers = sum(not one.observer for one in core.role.handlers.values())
             self._metrics.latencies.acknowledged(link.sid, packets, followers)
 
     def _tell_way(self, packets: list[Packet]) -> None:
@@ -385,7 +384,7 @@ class Network:
         if core is None or not isinstance(core.role, Leader):
             return []
         now_ms = int(monotonic() * 1000)
-        return lag.behind(core.role.links.values(), self._queued, now_ms, core.role.committed)
+        return lag.behind(core.role.handlers.values(), self._queued, now_ms, core.role.committed)
 
     def in_step(self) -> set[int]:
         """The followers of this leader that are up to date and acknowledge within a tick."""
@@ -394,8 +393,8 @@ class Network:
             return set()
         live = [
             link
-            for link in core.role.links.values()
-            if link.phase is LinkPhase.LIVE and not link.observer
+            for link in core.role.handlers.values()
+            if link.phase is HandlerPhase.LIVE and not link.observer
         ]
         found = lag.behind(live, self._queued, int(monotonic() * 1000))
         prompt = {one.sid for one in found if one.waiting_ms <= self._config.tick_time}
@@ -408,8 +407,8 @@ class Network:
     def _waiting(self) -> Iterator[tuple[int, int]]:
         """Learners, and how much waits for each to read."""
         core = self._driver.core
-        if core is not None and isinstance(core.role, Establishing):
-            for conn, one in core.role.links.items():
+        if core is not None and isinstance(core.role, Leader):
+            for conn, one in core.role.handlers.items():
                 if one.sid is not None and conn in self.links:
                     yield one.sid, self.links[conn].queued_items
 
@@ -439,8 +438,8 @@ class Network:
         if core is None or not isinstance(core.role, Leader):
             self._joined = set()
             return
-        links = core.role.links.values()
-        live = {one.sid for one in links if one.sid is not None and one.phase is LinkPhase.LIVE}
+        links = core.role.handlers.values()
+        live = {one.sid for one in links if one.sid is not None and one.phase is HandlerPhase.LIVE}
         live.update(relayed(links))
         for sid in sorted(self._joined - live):
             logs.note("warning", "member.left", sid=sid)
@@ -469,7 +468,7 @@ class Network:
     def meet_neighbours(self) -> None:
         """Open the quorum port to the region, if the role that has begun has neighbours."""
         role = self._driver.core.role if self._driver.core is not None else None
-        if isinstance(role, Learner) and role.neighbours is not None:
+        if isinstance(role, Learner) and role.neighbors is not None:
             self.relay_port.open(self._listening)
 
     def open_quorum_port(self, output: o.OpenQuorumPort) -> None:
@@ -601,8 +600,8 @@ class Network:
         role = self._driver.core.role if self._driver.core is not None else None
         if not isinstance(role, Learner) or role.master is None or conn not in self.links:
             return False
-        link = role.master.links.get(conn)
-        return link is not None and link.phase is LinkPhase.READY
+        link = role.master.handlers.get(conn)
+        return link is not None and link.phase is HandlerPhase.READY
 
     def proposals(self, output: o.SendProposals) -> None:
         self._send(output.conns, quorum.encode_proposals(output.txns), len(output.txns))
@@ -651,7 +650,7 @@ class Network:
             await sink.drained()
             progress.written()
             if self.links.get(conn) is link:
-                self._driver.feed(i.Sent(conn))
+                self._driver.feed(i.AllSent(conn))
 
         link.produce(written)
 
@@ -659,7 +658,7 @@ class Network:
         """How many learners are being brought up to date so."""
         core = self._driver.core
         role = core.role if core is not None else None
-        links = role.links.values() if isinstance(role, Establishing) else ()
+        links = role.handlers.values() if isinstance(role, Leader) else ()
         return sum(link.sync == kind for link in links)
 
     def snapshot(self, output: o.SendSnapshot) -> None:
@@ -700,7 +699,7 @@ class Network:
             self.spawn(self._receive(link, output.conn, output.zxid, self._role, asked_by))
 
     async def _receive(
-        self, link: Link, conn: int, zxid: int, role: int, asked_by: Peer | None
+        self, link: Link, conn: int, zxid: int, role: int, asked_by: QuorumPeer | None
     ) -> None:
         config = self._config
         folders = config.data_dir, config.data_log_dir

@@ -79,7 +79,7 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.learning.freshness import Freshness
-from zkd.zab.peer import Peer
+from zkd.zab.peer import QuorumPeer
 
 if TYPE_CHECKING:
     from zkd.server.child import Child
@@ -349,7 +349,7 @@ class MemberProcess:
             self._history = LogHistory(self.config)
         known = self.configurations
         configured = known.committed, known.seen, known.lists
-        core = Peer(found, self.core_settings, self._history, *configured)
+        core = QuorumPeer(found, self.core_settings, self._history, *configured)
         core.state.freshness = self.freshness
         self.driver.begin(core)
         self.log.info(
@@ -408,8 +408,8 @@ class MemberProcess:
             o.Connect: network.connect,
             o.ConnectSide: network.connect_side,
             o.OpenQuorumPort: network.open_quorum_port,
-            o.AskNeighbour: network.relay_port.ask,
-            o.AnswerNeighbour: network.relay_port.answer,
+            o.AskNeighbor: network.relay_port.ask,
+            o.AnswerNeighbor: network.relay_port.answer,
             o.Moved: self._moved,
             o.Close: lambda output: network.close(output, logged=self.refusal.repeats),
             o.SendPackets: network.packets,

@@ -43,7 +43,7 @@ LEADS_WITHIN_S: Final = 0.5
 
 
 class RelayPort:
-    """Carries out `AskNeighbour` and `AnswerNeighbour`, and admits the connections of the port."""
+    """Carries out `AskNeighbor` and `AnswerNeighbor`, and admits the connections of the port."""
 
     def __init__(
         self,
@@ -179,15 +179,15 @@ class RelayPort:
         tag = next(self._tags)
         self._askers[tag] = link
         link.ended.add_done_callback(lambda _: self._askers.pop(tag, None))
-        self._driver.feed(i.NeighbourAsks(tag, status))
+        self._driver.feed(i.NeighborAsks(tag, status))
 
-    def answer(self, output: o.AnswerNeighbour) -> None:
+    def answer(self, output: o.AnswerNeighbor) -> None:
         link = self._askers.get(output.tag)
         if link is not None:
             link.put(encode(Kind.NEIGHBOUR, 0, output.status.encode()))
             link.close("answered")
 
-    def ask(self, output: o.AskNeighbour) -> None:
+    def ask(self, output: o.AskNeighbor) -> None:
         task = self._spawn(self._ask(output.sid, output.status))
         self._questions.add(task)
         task.add_done_callback(self._questions.discard)
@@ -217,7 +217,7 @@ class RelayPort:
             logs.get("peer").debug("region.no_answer", sid=sid, reason=str(e) or "it timed out")
         if events.status is not None and events.status.sid == sid:
             status = events.status
-        self._driver.feed(i.NeighbourAnswered(sid, status))
+        self._driver.feed(i.NeighborAnswered(sid, status))
 
     def role_over(self) -> None:
         """Drop the questions of the role."""

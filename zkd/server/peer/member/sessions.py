@@ -2,7 +2,7 @@
 
 A leader tracks every session of the ensemble; an owner is a connection here, or a learner. A
 learner tracks nothing: it reports to the leader whom it has heard of
-(`zkd/zab/sessions/reports.py`). Local sessions outlive elections. Source:
+(`zkd/zab/learning/reports.py`). Local sessions outlive elections. Source:
 `LeaderSessionTracker.java`, `LearnerSessionTracker.java`, `LearnerHandler.java` of Apache
 ZooKeeper; docs/development/quorum-protocol.md 9.
 """

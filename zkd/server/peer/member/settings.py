@@ -20,9 +20,8 @@ from zkd.server.peer.wire.remote import RemoteSettings
 from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
 from zkd.storage.identity import new_id
 from zkd.telemetry import logs
-from zkd.zab.electing import election
-from zkd.zab.leading.synchronize import Limits
-from zkd.zab.settings import Settings, Standing
+from zkd.zab.leading.synchronize import DiffLimits
+from zkd.zab.settings import ElectionSettings, StoredState, ZabSettings
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -38,17 +37,17 @@ CONNECT_S_MAX: Final = 130.0
 """After this Linux gives up a connection that is not answered: the limit with cnxTimeout=0."""
 
 
-def sync_limits(config: Config) -> Limits:
+def sync_limits(config: Config) -> DiffLimits:
     """When a learner gets a snapshot. Limits that an operator has changed apply as they are."""
-    limits = Limits(config.commit_log_count, config.snapshot_size_factor)
-    keeps_connections = config.election_wait > 0 and limits == Limits()
-    return Limits(least_bytes=DIFF_BYTES) if keeps_connections else limits
+    limits = DiffLimits(config.commit_log_count, config.snapshot_size_factor)
+    keeps_connections = config.election_wait > 0 and limits == DiffLimits()
+    return DiffLimits(least_bytes=DIFF_BYTES) if keeps_connections else limits
 
 
-def core_settings(config: Config) -> Settings:
+def core_settings(config: Config) -> ZabSettings:
     """The numbers of the core."""
     wait_ms = config.leader_max_time_to_wait_for_epoch
-    return Settings(
+    return ZabSettings(
         tick_ms=config.tick_time,
         init_limit=config.init_limit,
         sync_limit=config.sync_limit,
@@ -64,7 +63,7 @@ def core_settings(config: Config) -> Settings:
         side_connections=True,
         heartbeat_timeout_ms=config.heartbeat_timeout,
         observer_delay_ms=config.observer_election_delay,
-        election=election.ElectionSettings(
+        election=ElectionSettings(
             brief_ms=BRIEF_FINALIZE_MS,
             founding_ms=2 * config.tick_time,
             min_interval_ms=config.fastleader_min_notification_interval,
@@ -98,14 +97,14 @@ def standing_of(
     sound: bool = True,
     doubts: int | None = None,
     identity: EnsembleIdentity | None = None,
-) -> Standing:
+) -> StoredState:
     """What the disk says. A database that came from elsewhere may bring no epochs: they are those
     of its last zxid then, as for Apache ZooKeeper (QuorumPeer.loadDataBase)."""
     assert config.my_id is not None
     logged = max(durable, committed)
     current = max(current, logged >> 32)
     epochs = max(accepted, current), current
-    return Standing(
+    return StoredState(
         config.my_id, *epochs, logged, committed, trusted, sound, doubts, identity, new_id()
     )
 

@@ -13,19 +13,16 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.driver import now_ms
 from zkd.zab.electing.votes import ServerState
-from zkd.zab.leading import establish
-from zkd.zab.leading.establish import Establishing
 from zkd.zab.leading.leader import Leader
-from zkd.zab.leading.learner_link import FORWARDING, relayed
-from zkd.zab.learning import catch_up
+from zkd.zab.leading.learner_handler import FORWARDING, relayed
 from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
     from zkd.server.peer.wire.link import Link
     from zkd.telemetry.metrics.registry import Metrics
-    from zkd.zab.leading.learner_link import LearnerLink
+    from zkd.zab.leading.learner_handler import LearnerHandler
     from zkd.zab.learning.freshness import Freshness
-    from zkd.zab.peer import Peer
+    from zkd.zab.peer import QuorumPeer
 
 READ_ONLY: Final = "read-only"
 _MODES: Final = {
@@ -34,20 +31,15 @@ _MODES: Final = {
     ServerState.OBSERVING: "observer",
     ServerState.LOOKING: "looking",
 }
-_DISCOVERY: Final = (
-    establish.Phase.DISCOVERY, establish.Phase.PROMISING, establish.Phase.EPOCH_ACK,
-    catch_up.Phase.CHOOSING,
-    catch_up.Phase.CONNECTING, catch_up.Phase.DISCOVERY, catch_up.Phase.PROMISING,
-)  # fmt: skip
 _HEADS: Final = {Kind.DIFF: "diff", Kind.TRUNC: "trunc", Kind.SNAP: "snap"}
 
 
-def mode(core: Peer, *, read_only: bool = False) -> str:
+def mode(core: QuorumPeer, *, read_only: bool = False) -> str:
     """leader, follower, observer, read-only; looking while none of them (nobody is served then)."""
     return READ_ONLY if read_only else _MODES[core.server_state]
 
 
-def detailed_state(core: Peer) -> str:
+def detailed_state(core: QuorumPeer) -> str:
     """`peer_state` of mntr: "leading - broadcast", "following - synchronization - diff"."""
     parts = [core.server_state.name.lower()]
     role = core.role
@@ -55,13 +47,13 @@ def detailed_state(core: Peer) -> str:
         if core.serving:
             parts.append("broadcast")
         else:
-            parts.append("discovery" if role.phase in _DISCOVERY else "synchronization")
+            parts.append("discovery" if role.in_discovery else "synchronization")
     if isinstance(role, Learner) and role.head is not None and not core.serving:
         parts.append(_HEADS.get(role.head, ""))
     return " - ".join(part for part in parts if part)
 
 
-def statistics(core: Peer, *, read_only: bool = False) -> dict[str, Any]:
+def statistics(core: QuorumPeer, *, read_only: bool = False) -> dict[str, Any]:
     """The parts of what the peer answers that an ensemble adds (status/answers.py, `Peer`)."""
     answer: dict[str, Any] = {
         "mode": mode(core, read_only=read_only),
@@ -82,27 +74,27 @@ def statistics(core: Peer, *, read_only: bool = False) -> dict[str, Any]:
     return answer
 
 
-def behind_ms(core: Peer | None) -> int:
+def behind_ms(core: QuorumPeer | None) -> int:
     """How long this server is known to have lacked something that its leader has sent."""
     role = core.role if core is not None else None
     return role.reports.behind_ms() if isinstance(role, Learner) and role.reports else 0
 
 
-def data_age_s(freshness: Freshness, core: Peer | None) -> float | None:
+def data_age_s(freshness: Freshness, core: QuorumPeer | None) -> float | None:
     """The time since this server last knew that it had everything that the leader had committed;
     None if it has not known that since the peer process started."""
     fresh_ms = freshness.fresh_ms(0 if core is None else core.state.positions.delivered)
     return None if fresh_ms is None else max(0, now_ms() - fresh_ms) / 1000
 
 
-def leader_of(core: Peer) -> int | None:
+def leader_of(core: QuorumPeer) -> int | None:
     """The id of who leads; None while that is open."""
     if isinstance(core.role, Leader):
         return core.state.sid
     return core.role.leader if core.role is not None else None
 
 
-def ensemble(core: Peer, links: Mapping[int, Link], *, forget: bool) -> dict[str, Any]:
+def ensemble(core: QuorumPeer, links: Mapping[int, Link], *, forget: bool) -> dict[str, Any]:
     """What the admin server tells of an ensemble: the configuration in force, and the observers
     that this server brings up to date (`LearnerHandler.getLearnerHandlerInfo`). `forget`: begin to
     count their packets anew."""
@@ -133,19 +125,19 @@ def ensemble(core: Peer, links: Mapping[int, Link], *, forget: bool) -> dict[str
 class Followers:
     """The learners of a core that leads, or follows and serves observers."""
 
-    def __init__(self, core: Peer) -> None:
+    def __init__(self, core: QuorumPeer) -> None:
         self._core = core
 
-    def links(self) -> list[LearnerLink]:
+    def links(self) -> list[LearnerHandler]:
         """All connections of learners."""
         role = self._core.role
         if isinstance(role, Leader):
-            return list(role.links.values())
+            return list(role.handlers.values())
         if role is not None and role.master is not None:
-            return list(role.master.links.values())
+            return list(role.master.handlers.values())
         return []
 
-    def _synced(self, *, observers: bool) -> list[LearnerLink]:
+    def _synced(self, *, observers: bool) -> list[LearnerHandler]:
         """Those that are sent what is proposed, or what is committed."""
         return [
             link for link in self.links() if link.phase in FORWARDING and link.observer is observers
@@ -154,7 +146,7 @@ class Followers:
     @property
     def learners(self) -> int | None:
         """All connections, whatever they are at."""
-        return len(self.links()) if isinstance(self._core.role, Establishing) else None
+        return len(self.links()) if isinstance(self._core.role, Leader) else None
 
     @property
     def synced_followers(self) -> int | None:
@@ -183,7 +175,7 @@ class Followers:
         return role.pending_syncs if isinstance(role, Leader) else None
 
 
-def _leader_timeout_s(core: Peer | None) -> float | None:
+def _leader_timeout_s(core: QuorumPeer | None) -> float | None:
     """After how much silence this learner suspects its leader; None if it does not serve as one."""
     if core is None or not core.serving or not isinstance(core.role, Learner):
         return None
@@ -192,12 +184,12 @@ def _leader_timeout_s(core: Peer | None) -> float | None:
 
 
 def register(
-    metrics: Metrics, core: Callable[[], Peer | None], led_ms: Callable[[], int | None]
+    metrics: Metrics, core: Callable[[], QuorumPeer | None], led_ms: Callable[[], int | None]
 ) -> None:
     """Have `metrics` show all of this. `core`: the present one, if any; `led_ms`: how long this
     server has led, None if it does not. The sizes of proposals are fed by whoever proposes."""
 
-    def of(read: Callable[[Peer], int | None]) -> Callable[[], int | None]:
+    def of(read: Callable[[QuorumPeer], int | None]) -> Callable[[], int | None]:
         return lambda: read(present) if (present := core()) is not None else None
 
     metrics.gauge("learners", of(lambda peer: Followers(peer).learners))

@@ -27,7 +27,7 @@ from zkd.base.jute.neighbors import delay, read_delay
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, Packet, request
 from zkd.zab.outputs import Confirmed, ConnectSide, SendPackets, SendPing
-from zkd.zab.state import State
+from zkd.zab.state import PeerState
 from zkd.zab.zxid import counter_of
 
 SYNC_REQUEST: Final = request(0, 0, Op.SYNC, b"\0\0\0\1/")
@@ -35,12 +35,12 @@ SYNC_REQUEST: Final = request(0, 0, Op.SYNC, b"\0\0\0\1/")
 SYNC: Final[Packet] = (Kind.REQUEST, -1, SYNC_REQUEST, None)
 
 
-class Reports:
+class SessionReports:
     """The reports of a learner that serves; writes to `state.out`."""
 
     def __init__(
         self,
-        state: State,
+        state: PeerState,
         conn: int,
         offer: bytes | None,
         sync: Callable[[Packet], None],

@@ -22,11 +22,11 @@ from typing import Final
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.quorum import Kind, name
 from zkd.zab.faults import PeerFault
-from zkd.zab.leading.heartbeats import Heartbeats
+from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.zxid import text
 
 
-class LinkPhase(enum.Enum):
+class HandlerPhase(enum.Enum):
     INFO = enum.auto()  # FOLLOWERINFO or OBSERVERINFO is to come
     EPOCH = enum.auto()  # waits until the epoch is decided and promised
     ACK_EPOCH = enum.auto()  # LEADERINFO is sent, ACKEPOCH is to come
@@ -37,12 +37,14 @@ class LinkPhase(enum.Enum):
     LIVE = enum.auto()  # UPTODATE is queued
 
 
-REPLY_DUE = frozenset({LinkPhase.INFO, LinkPhase.ACK_EPOCH, LinkPhase.SYNC, LinkPhase.LIVE})
-FORWARDING: Final = (LinkPhase.SYNC, LinkPhase.SYNCED, LinkPhase.LIVE)
+REPLY_DUE = frozenset(
+    {HandlerPhase.INFO, HandlerPhase.ACK_EPOCH, HandlerPhase.SYNC, HandlerPhase.LIVE}
+)
+FORWARDING: Final = (HandlerPhase.SYNC, HandlerPhase.SYNCED, HandlerPhase.LIVE)
 """Live proposals and commits are queued, and pings."""
 
 
-class LearnerLink:
+class LearnerHandler:
     """One learner, as its leader or observer master sees it through its connection."""
 
     __slots__ = (
@@ -84,7 +86,7 @@ class LearnerLink:
         """It has never taken part in an epoch."""
         self.identity: EnsembleIdentity | None = None
         """The identity of its data when it connected; None if it knows no identities."""
-        self.phase = LinkPhase.INFO
+        self.phase = HandlerPhase.INFO
         self.reply_ms: int | None = reply_ms
         self.synced_ms = synced_ms
         self.heard_ms: int | None = None
@@ -112,7 +114,7 @@ class LearnerLink:
         self.oldest: tuple[int, int] | None = None  # zxid, time
         self.newest: tuple[int, int] | None = None
 
-    def enter(self, phase: LinkPhase, now_ms: int, within_ms: int = 0) -> None:
+    def enter(self, phase: HandlerPhase, now_ms: int, within_ms: int = 0) -> None:
         """Go on to a phase; if it waits for an answer, that is due within this time."""
         self.phase = phase
         self.reply_ms = now_ms + within_ms if phase in REPLY_DUE else None
@@ -120,15 +122,15 @@ class LearnerLink:
     def all_sent(self, now_ms: int, init_ms: int) -> None:
         """All that was queued is written: the time for the learner's answer begins."""
         self.sending = False
-        if self.phase is LinkPhase.SYNC:
-            self.enter(LinkPhase.SYNC, now_ms, init_ms)
+        if self.phase is HandlerPhase.SYNC:
+            self.enter(HandlerPhase.SYNC, now_ms, init_ms)
 
     def progresses(self, now_ms: int, init_ms: int) -> bool:
         """The learner has taken more of its snapshot or history, so the time for its answer begins
         again. False if it is not being brought up to date."""
-        if self.phase is LinkPhase.SYNC:
-            self.enter(LinkPhase.SYNC, now_ms, init_ms)
-        return self.phase is LinkPhase.SYNC
+        if self.phase is HandlerPhase.SYNC:
+            self.enter(HandlerPhase.SYNC, now_ms, init_ms)
+        return self.phase is HandlerPhase.SYNC
 
     def sent_upto(self, zxid: int, now_ms: int) -> None:
         """Proposals up to this one are queued."""
@@ -157,7 +159,7 @@ class LearnerLink:
 
     def pinged(self, question: int, now_ms: int, committed: int) -> None:
         """PING is queued. Behind UPTODATE a learner answers each of them, in their order."""
-        if self.phase is LinkPhase.LIVE:
+        if self.phase is HandlerPhase.LIVE:
             self.asked.append((question, now_ms, committed))
 
     def pings_back(self) -> None:
@@ -172,7 +174,7 @@ class LearnerLink:
         """Has a proposal waited longer than syncLimit for its ack?"""
         return self.oldest is not None and now_ms - self.oldest[1] > sync_ms
 
-    def begins_sync(self, kind: int, others: Iterable[LearnerLink], limit: int) -> None:
+    def begins_sync(self, kind: int, others: Iterable[LearnerHandler], limit: int) -> None:
         """The learner is to get a snapshot, or rows. Followers get them whatever is under way."""
         self.sync = Kind.SNAP if kind == Kind.SNAP else Kind.DIFF
         under_way = sum(other.sync == self.sync for other in others if other is not self)
@@ -183,7 +185,7 @@ class LearnerLink:
         return self.reply_ms is not None and not self.sending and now_ms > self.reply_ms
 
 
-def relayed(links: Iterable[LearnerLink]) -> dict[int, LearnerLink]:
+def relayed(links: Iterable[LearnerHandler]) -> dict[int, LearnerHandler]:
     """The observers that are connected only through a relay, each with the relay's link."""
     known = list(links)
     direct = {link.sid for link in known}

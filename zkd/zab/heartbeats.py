@@ -17,7 +17,7 @@ from typing import Final
 
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.quorum import Kind, Packet, beat, read_beat
-from zkd.zab.settings import Settings
+from zkd.zab.settings import ZabSettings
 
 MARGIN: Final = 4
 REMEMBERED_MS: Final = 30_000
@@ -31,7 +31,7 @@ OPENING: Final[Packet] = (Kind.BEAT, 0, None, None)
 class Heartbeats:
     """One end of the heartbeats. It exists from the first BEAT of the other end."""
 
-    def __init__(self, settings: Settings, now_ms: int) -> None:
+    def __init__(self, settings: ZabSettings, now_ms: int) -> None:
         self._settings = settings
         self._period_ms = settings.period_ms
         self._ticked_ms = now_ms
