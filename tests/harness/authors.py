@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from tests.harness import wire
 from tests.harness.waiting import until
-from zkd.cli.history.changes import history
+from zkd.cli.history import history
 from zkd.ops.archive.history import ArchiveHistory
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.timeline import timelines

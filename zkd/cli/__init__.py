@@ -27,7 +27,7 @@ PIPE_CLOSED = 141
 """The exit status of a program that was ended by SIGPIPE, as shells report it."""
 NOT_FOR_ALL = 0o002
 """Bits of the umask: no command makes a file or directory that every user may write to."""
-_SCRIPTS = {"zkServer.sh": "zkd.cli.scripts.server", "zkCli.sh": "zkd.cli.scripts.client"}
+_SCRIPTS = {"zkServer.sh": "zkd.cli.zkserver_script", "zkCli.sh": "zkd.cli.zkcli_script"}
 """The commands that the scripts in conf/bin run, and their modules."""
 _MAY_HIDE = re.compile(r"^-a$|^--(set|put|get|list|delete|ask|run|.*auth)\b|://")
 """Arguments that can come with a secret. Other commands start without loading the table of keys."""

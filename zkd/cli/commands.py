@@ -41,15 +41,13 @@ TABLE = {
     ),
     "reload": Entry("reload", "reload", "Reload a server (used by systemctl reload)."),
     "container": Entry(
-        "container.command", "container", "Run a server configured by environment variables."
+        "container", "container", "Run a server configured by environment variables."
     ),
     "config": Entry("config", "config", "Check and explain a configuration file."),
     "status": Entry("status", "status", "Show the state of running servers."),
-    "top": Entry("diagnosis.top", "top", "Show a live view of a server."),
-    "timeline": Entry(
-        "diagnosis.timeline", "timeline", "Show elections, crashes, expirations and stalls."
-    ),
-    "locks": Entry("diagnosis.locks", "locks", "Show the holders and waiters of a lock."),
+    "top": Entry("top", "top", "Show a live view of a server."),
+    "timeline": Entry("timeline", "timeline", "Show elections, crashes, expirations and stalls."),
+    "locks": Entry("locks", "locks", "Show the holders and waiters of a lock."),
     "shell": Entry("shell", "shell", "Read and change znodes, like zkCli."),
     "subtree": Entry("subtree", "subtree", "Export a subtree to a file, or import one."),
     "cp": Entry("subtree", "cp", "Copy znodes within an ensemble."),
@@ -58,13 +56,13 @@ TABLE = {
     "tenants": Entry("tenants", "tenants", "Show each tenant's usage and limits."),
     "requests": Entry("requests", "requests", "Show a server's recent requests."),
     "log": Entry("log", "log", "Inspect a transaction log."),
-    "history": Entry("history.changes", "history", "List who changed a znode, and when."),
+    "history": Entry("history", "history", "List who changed a znode, and when."),
     "history callers": Entry(
-        "history.changes", "callers", "Answer a `zkd history` query from another member."
+        "history", "callers", "Answer a `zkd history` query from another member."
     ),
-    "show": Entry("history.trees", "show", "Show a znode as it was at a point in time."),
-    "diff": Entry("history.trees", "diff", "Compare the tree at two points in time."),
-    "sql": Entry("sql.command", "sql", "Query znodes, sessions and history with SQL."),
+    "show": Entry("past_trees", "show", "Show a znode as it was at a point in time."),
+    "diff": Entry("past_trees", "diff", "Compare the tree at two points in time."),
+    "sql": Entry("sql", "sql", "Query znodes, sessions and history with SQL."),
     "shed": Entry("sessions", "shed", "Move some of a server's clients to other servers."),
     "ensemble": Entry(
         "ensemble.command", "ensemble", "Create, inspect, restart or change an ensemble."
@@ -73,9 +71,9 @@ TABLE = {
     "snapshot": Entry("snapshot", "snapshot", "Take a snapshot of a server's tree."),
     "snapshot dump": Entry("snapshot_contents", "dump", "Print the znodes of a snapshot."),
     "snapshot compare": Entry("snapshot_contents", "compare", "Compare two snapshots."),
-    "backup": Entry("backup.command", "backup", "Back up a server, once or continuously."),
-    "backup list": Entry("backup.command", "listing", "Show what a backup can restore."),
-    "backup verify": Entry("backup.verify", "verify", "Verify a backup by restoring it."),
+    "backup": Entry("backup", "backup", "Back up a server, once or continuously."),
+    "backup list": Entry("backup", "listing", "Show what a backup can restore."),
+    "backup verify": Entry("backup", "verify", "Verify a backup by restoring it."),
     "restore": Entry("restore", "restore", "Restore the tree or a subtree to a point in time."),
     "import": Entry("apache_import", "import_", "Import Apache ZooKeeper data directories."),
     "export": Entry("apache_export", "export", "Export data in Apache ZooKeeper's format."),

@@ -15,14 +15,12 @@ from zkd.base.jute.changes import TxnChange
 from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Op
 from zkd.cli import options
-from zkd.cli.rows import RowPrinter
+from zkd.cli.tables import RowPrinter
 from zkd.cli.znodes import data_text
 from zkd.ops.archive.history import time_text
 from zkd.ops.client.target import Target
 from zkd.ops.client.text import data_object
-from zkd.ops.diagnosis.log_files import opened_log
-from zkd.ops.diagnosis.log_statistics import LogStatistics
-from zkd.ops.diagnosis.transactions import Selection, Transaction
+from zkd.ops.diagnosis.transactions import LogStatistics, Selection, Transaction, opened_log
 from zkd.storage.txnlog.scan import Fault
 from zkd.tree.paths import is_below
 

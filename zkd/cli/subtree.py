@@ -17,7 +17,7 @@ from zkd.ops.client.access import connected, longest_request
 from zkd.ops.client.requests import REQUEST_MAX
 from zkd.ops.client.subtree import exporting, importing
 from zkd.ops.client.subtree.counters import STEPS_MAX
-from zkd.ops.client.subtree.stored import names_files, stored_subtree, znode_of
+from zkd.ops.client.subtree.exporting import names_files, stored_subtree, znode_of
 from zkd.ops.client.subtree.usage import Usages
 from zkd.ops.client.subtree.writing import Writer
 from zkd.ops.client.target import Target

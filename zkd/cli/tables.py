@@ -1,26 +1,32 @@
 """Prints tables of untrusted text, for terminals and for grep.
 
 `plain` makes such text safe: escape sequences, line breaks, markup and emoji codes have no effect.
-`show` never truncates: a pipe gets one line per row, however wide.
+`show` never truncates: a pipe gets one line per row, however wide. rich is slow to import, so only
+the functions that use it import it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
-from rich.cells import cell_len
-from rich.console import Console
-from rich.table import Table
-from rich.text import Text
+import click
 
 from zkd.base.escape import printable
 from zkd.cli import terminal
+
+if TYPE_CHECKING:
+    from rich.console import Console
+    from rich.table import Table
+    from rich.text import Text
 
 _ANY_WIDTH = 100_000
 
 
 def plain(value: object, style: str = "") -> Text:
     """The value's text on one line, with escapes for what is not printable."""
+    from rich.text import Text
+
     return Text(printable(str(value)), style=style)
 
 
@@ -36,6 +42,9 @@ def show(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
 
     The lines are made here: rich takes half a millisecond for each row of a table.
     """
+    from rich.console import Console
+    from rich.text import Text
+
     lines = [list(titles), *([printable(str(cell)) for cell in row] for row in rows)]
     widths = [max(map(_width, column)) for column in zip(*lines, strict=True)]
     room = terminal.columns()
@@ -54,4 +63,42 @@ def _padded(text: str, size: int) -> str:
 
 def _width(text: str) -> int:
     """The columns of a terminal that the text takes."""
-    return len(text) if text.isascii() else cell_len(text)
+    if text.isascii():
+        return len(text)
+    from rich.cells import cell_len
+
+    return cell_len(text)
+
+
+# -- tables that are printed row by row, before the widths of later rows are known -----------------
+
+
+class RowPrinter:
+    """Prints rows that have the columns Time, Zxid and Op, and last the column Path.
+
+    `line` is the format of a row. A terminal with fewer than `columns` columns gets each row in
+    several lines, with the titles beside the values. A pipe always gets one line for each row.
+    """
+
+    def __init__(self, line: str, titles: Sequence[str], columns: int) -> None:
+        self._line, self._titles, self._columns = line, titles, columns
+        self._room = terminal.columns()
+
+    def print_titles(self) -> None:
+        """Print the line of titles, unless the titles stand beside the values."""
+        if self._room is None or self._room >= self._columns:
+            click.echo(click.style(self._line.format(*self._titles), bold=True))
+
+    def print_row(self, *cells: str) -> None:
+        """Print one row. The cells must be printable."""
+        line, room = self._line.format(*cells).rstrip(), self._room
+        if room is not None and room < self._columns:
+            fields = dict(zip(self._titles, cells, strict=True))
+            head = [fields.pop(title) for title in ("Time", "Zxid", "Op", "Path")]
+            known = (pair for pair in fields.items() if pair[1] != "-")
+            rest = terminal.record((), known, room - terminal.INDENT).split("\n")
+            below = (" " * terminal.INDENT + one.lstrip() for one in rest)
+            line = "\n".join((terminal.record(filter(None, head), (), room), *below))
+        elif room is not None and terminal.width(line) > room:
+            line = terminal.record((line.removesuffix(cells[-1]).rstrip(), cells[-1]), (), room)
+        print(line)

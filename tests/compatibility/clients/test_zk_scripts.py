@@ -29,7 +29,7 @@ from tests.integration.security.test_file_ownership import NOBODY, as_nobody
 from zkd.base.errors import OperatorError
 from zkd.ops.client.access import Access
 from zkd.ops.client.java_client import JavaClient
-from zkd.ops.container.java_flags import read_flags
+from zkd.ops.container.variables import read_flags
 from zkd.ops.local import daemon
 
 BIN = Path(__file__).parents[3] / "conf" / "bin"

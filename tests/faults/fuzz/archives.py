@@ -35,8 +35,7 @@ from zkd.ops.archive.timeline import Timeline
 from zkd.ops.backup import status
 from zkd.ops.backup.state import BackupState
 from zkd.plugins.formats import ZkdFormat
-from zkd.server.admin.console.sample_file import FILE_NAME, SampleFile
-from zkd.server.admin.console.sample_store import FIELDS, Sample, SampleStore
+from zkd.server.admin.console.samples import FIELDS, FILE_NAME, Sample, SampleFile, SampleStore
 from zkd.storage.treefile import schema, sums
 from zkd.telemetry.logs import event_file
 from zkd.telemetry.status.events import read_events

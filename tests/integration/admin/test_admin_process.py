@@ -21,8 +21,7 @@ from tests.harness.servers import free_port
 from tests.harness.waiting import quickest, until
 from tests.harness.words import complete
 from zkd.server.admin.metrics import Starts
-from zkd.server.admin.observed_log import ObservedLog
-from zkd.server.admin.observers import BATCH_BYTES, LogPurged
+from zkd.server.admin.observers import BATCH_BYTES, LogPurged, ObservedLog
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.telemetry.status.health import lag

@@ -22,7 +22,7 @@ from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import complete
 from zkd.server.admin.web.commands import BY_NAME
-from zkd.server.admin.web.ports import OF_ONE_ADDRESS_MAX
+from zkd.server.admin.web.server import OF_ONE_ADDRESS_MAX
 from zkd.testing import ensemble, server
 from zkd.testing.throwaway import Server
 

@@ -12,12 +12,12 @@ from tests.harness.waiting import WITHIN_S, until
 from zkd import testing
 from zkd.config import load
 from zkd.ops.archive.callers import Caller
-from zkd.ops.diagnosis.member_reports import problems_in
+from zkd.ops.diagnosis.checkup import problems_in
 from zkd.ops.local import authors, views
 from zkd.ops.local.member_shapes import BY_ARGUMENTS, SHAPES
 from zkd.ops.local.members import Replies, Silence, ask, checked
 from zkd.ops.local.processes import folder_of_server
-from zkd.server.admin.console import backup_routes, ensemble_routes, tenant_routes
+from zkd.server.admin.console import ensemble_routes
 from zkd.server.admin.member_answers import TOPICS
 from zkd.telemetry.status.connections import ORDERS, Paging
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms
@@ -80,7 +80,7 @@ def read_contacts(asker: views.Ask, *_: int) -> None:
 
 def read_backups(asker: views.Ask, *_: int) -> None:
     for answer in asker("backups", {}).answers.values():
-        backup_routes.shown(answer, shows_errors=False)
+        ensemble_routes.shown_backups(answer, shows_errors=False)
 
 
 def read_page(asker: views.Ask, *_: int) -> None:
@@ -103,7 +103,7 @@ READERS: dict[str, Callable[[views.Ask, int, int], object]] = {
     "session_page": read_page,
     "events": read_events,
     "id": lambda asker, *_: asker("id", {}),
-    "tenants": lambda asker, *_: tenant_routes.joined(asker("tenants", {}).answers),
+    "tenants": lambda asker, *_: ensemble_routes.joined_tenants(asker("tenants", {}).answers),
     "connections": lambda asker, _, session: views.connections(asker, [session], watch_paths=9),
     "top": lambda asker, *_: views.load(asker, 20, with_events=True),
     "slow_requests": lambda asker, *_: views.slow_requests(asker, 20),

@@ -15,9 +15,8 @@ from tests.harness.waiting import until
 from tests.unit.cli.test_status import NOT_ALLOWED, SRVR, answering
 from zkd.ops.client.access import Access
 from zkd.ops.client.server_status import ServerStatus
-from zkd.ops.ensemble import stop_watch
-from zkd.ops.ensemble.rolling import failure_of
-from zkd.ops.ensemble.stop_watch import StopWatch
+from zkd.ops.ensemble import rolling
+from zkd.ops.ensemble.rolling import StopWatch, failure_of
 
 
 def runs(pid: int) -> bool:
@@ -99,6 +98,6 @@ def test_after_a_silence_the_uptime_decides_or_else_the_packets(
     with answering({"srvr": SRVR, "mntr": mntr}) as address:
         watch = watch_of(address)
         with monkeypatch.context() as patch:
-            patch.setattr(stop_watch, "ask", time_out)
+            patch.setattr(rolling, "ask", time_out)
             assert not watch.has_stopped()
         assert watch.has_stopped() is restarted

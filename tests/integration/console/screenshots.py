@@ -31,8 +31,7 @@ from tests.harness.servers import free_port
 from tests.integration.console.browser import Tab, chromium
 from tests.integration.console.shop import CONFIG, Shop
 from zkd import testing
-from zkd.server.admin.console.sample_file import SampleFile
-from zkd.server.admin.console.sample_store import FIELDS, GAP_MS, MINUTE_MS, SampleStore
+from zkd.server.admin.console.samples import FIELDS, GAP_MS, MINUTE_MS, SampleFile, SampleStore
 
 SETTINGS = {**ON, "console.write": "true", "slow.request.ms": 100, "tickTime": 1000}
 SETTINGS |= {"tenant.shop.paths": "/shop", "tenant.shop.znodes": 50_000}

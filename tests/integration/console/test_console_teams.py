@@ -12,7 +12,7 @@ from kazoo.security import ACL, make_acl, make_digest_acl, make_digest_acl_crede
 
 from tests.harness.admin import ON, Api, port_of
 from tests.harness.waiting import until
-from zkd.server.admin.console import homes
+from zkd.server.admin.console import visibility
 from zkd.storage.treefile.reader import open_tree
 from zkd.testing import Server, server
 
@@ -88,10 +88,10 @@ def test_a_large_directory_does_not_hide_the_homes_beside_it(
         batch.create(f"/queue/{number}", acl=acl(f"user{number}"))
     batch.commit()
     until(lambda: api["ops"].get("/search", q="/queue/99")["matches"])
-    monkeypatch.setattr(homes, "CHILDREN_STEP", 5)
-    monkeypatch.setattr(homes, "BORDERS_MAX", 40)
+    monkeypatch.setattr(visibility, "CHILDREN_STEP", 5)
+    monkeypatch.setattr(visibility, "BORDERS_MAX", 40)
     with closing(open_tree(running.data_dir, running.data_dir, cache_bytes=1 << 20)) as reader:
-        borders = homes.find_borders(reader)
+        borders = visibility.find_borders(reader)
     assert not borders.is_complete
     assert "/teams/b/lent" in {path for own in borders.paths.values() for path in own}
 

@@ -23,8 +23,7 @@ from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
 from zkd.config.properties import parse
-from zkd.server.admin.console.sample_file import SampleFile
-from zkd.server.admin.console.sample_store import FIELDS, MINUTE_MS, SampleStore
+from zkd.server.admin.console.samples import FIELDS, MINUTE_MS, SampleFile, SampleStore
 
 pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
 

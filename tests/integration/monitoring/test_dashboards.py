@@ -21,7 +21,7 @@ from tests.harness.ensemble import Ensemble, member
 from tests.harness.monitoring import CONF, Prometheus, exporting
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
-from zkd.server.admin.memory_watch import MemoryWatch
+from zkd.server.admin.metrics import MemoryWatch
 
 FILES = sorted((CONF / "grafana" / "dashboards").glob("*.json"))
 DASHBOARDS = {file.stem: json.loads(file.read_text()) for file in FILES}

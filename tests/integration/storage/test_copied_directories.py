@@ -16,7 +16,7 @@ from zkd import cli, testing
 from zkd import config as configuration
 from zkd.ops.client.target import Target
 from zkd.ops.container import health
-from zkd.ops.local import own_port
+from zkd.ops.local import listeners
 from zkd.testing.throwaway import Server, ServerFailed
 
 
@@ -39,7 +39,7 @@ def _original() -> Iterator[Server]:
 @pytest.fixture(name="copy")
 def _copy(original: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The zoo.cfg of a copy, with the original's port. `copytree` would fail at a socket."""
-    monkeypatch.setattr(own_port, "STARTS_WITHIN_S", 0.0)
+    monkeypatch.setattr(listeners, "STARTS_WITHIN_S", 0.0)
     with still(original):  # a temporary file must not vanish during the copy
         shutil.copytree(original.data_dir, tmp_path / "copy")
     return config_file(tmp_path / "copy.cfg", tmp_path / "copy", original.port)

@@ -16,8 +16,8 @@ from zkd.base.sasl import users
 from zkd.config import load
 from zkd.config.tls import authority
 from zkd.config.tls.examine import names_of
-from zkd.ops.ensemble.secured import old_data, starting, texts
-from zkd.ops.local.own_address import findings
+from zkd.ops.diagnosis.config_check import loopback_findings
+from zkd.ops.ensemble.secured import installation, old_data, texts
 
 
 @pytest.fixture
@@ -248,7 +248,7 @@ def test_a_link_that_appears_during_the_installation_is_not_followed(
     target.mkdir() if name == "data" else shutil.copy("main/ca.pem", target)
     is_root = os.geteuid() == 0
     user = pwd.getpwnam("nobody") if is_root else pwd.getpwuid(os.geteuid())
-    monkeypatch.setattr(starting, "service_user", lambda create: user)
+    monkeypatch.setattr(installation, "service_user", lambda create: user)
 
     def after_the_check(member):
         Path(name).symlink_to(target)
@@ -272,7 +272,7 @@ def test_an_own_link_is_followed(run, member):
 
 
 def test_a_data_directory_with_unrelated_files_is_not_taken_over(run, tmp_path, monkeypatch):
-    monkeypatch.setattr(starting, "service_user", lambda create: pwd.getpwuid(os.geteuid()))
+    monkeypatch.setattr(installation, "service_user", lambda create: pwd.getpwuid(os.geteuid()))
     run("create", "main", "zk1", "--config-dir", tmp_path / "etc", "--data-dir", tmp_path / "data")
     member = "main/zk1"
     Path("data/lost+found").mkdir(parents=True)
@@ -322,5 +322,5 @@ def test_an_own_name_on_loopback_is_warned_of(run, tmp_path, own, other, setting
     assert texts.values(Path("main/zk1/zoo.cfg").read_text())["quorumListenOnAllIPs"] == "true"
     overrides = {"dataDir": str(tmp_path / "main/zk1"), "quorumListenOnAllIPs": setting}
     config = load("main/zk1/zoo.cfg", overrides)
-    found = list(findings(config, lambda host: [own if host == "zk1" else other]))
+    found = list(loopback_findings(config, lambda host: [own if host == "zk1" else other]))
     assert [one.key for one in found] == ["server.1"] * warns

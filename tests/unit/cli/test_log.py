@@ -311,7 +311,7 @@ def test_a_torn_tail_of_apache_zookeeper(
 def test_stats(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkd.ops.diagnosis.log_statistics.HELD", 7)
+    monkeypatch.setattr("zkd.ops.diagnosis.transactions.HELD", 7)
     log = LogWriter(tmp_path / "transactions.db", cache_bytes=1 << 20)
     rows = [(n, create(n, f"/{n % 20 if n % 2 else 'often'}", b"", n % 3)) for n in range(1, 101)]
     refused = txn.TxnHeader(5, 1, 101, TIME_MS + 101_000, Op.ERROR)

@@ -13,7 +13,7 @@ from zkd.base.sasl.gss import Login
 from zkd.base.sasl.java_properties import JAAS_FILE
 from zkd.base.sasl.logins import Logins
 from zkd.config.redaction import HIDDEN, shown
-from zkd.ops.container import dropped, variables
+from zkd.ops.container import files, variables
 
 
 def loaded(folder: Path, options: str, lines: str, overrides: dict[str, str]) -> config.Config:
@@ -68,9 +68,9 @@ def test_a_slash_does_not_cut_a_password_that_java_refuses(tmp_path: Path) -> No
 
 def test_a_property_in_unread_flags_requests_no_protection() -> None:
     flags = {"KAFKA_OPTS": f"-D{JAAS_FILE}=/conf/jaas -Dfile.encoding=UTF-8"}
-    dropped.refuse_requests(flags, {JAAS_FILE: "/conf/jaas"})
+    files.refuse_requests(flags, {JAAS_FILE: "/conf/jaas"})
     with pytest.raises(OperatorError, match="protection"):
-        dropped.refuse_requests(flags, {})
+        files.refuse_requests(flags, {})
 
 
 def test_javas_forms_of_keytab_and_principal(tmp_path: Path) -> None:

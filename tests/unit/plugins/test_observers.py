@@ -14,8 +14,7 @@ from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import Faults, Provenance
 from zkd.plugins.loader import Loaded
-from zkd.server.admin.cursors import Cursor, CursorFile
-from zkd.server.admin.observers import LogPurged, ObserverRunner
+from zkd.server.admin.observers import Cursor, CursorFile, LogPurged, ObserverRunner
 
 DEADLINE_S = 20.0
 MODULE = "zkd.server.admin.observers"

@@ -13,7 +13,7 @@ from zkd.cli import options
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership
 from zkd.config.tls.sets import sets_of
 from zkd.ops.client.target import Target
-from zkd.ops.ensemble import changes, first_configuration
+from zkd.ops.ensemble import changes
 from zkd.ops.ensemble.changes import MembershipChange, Place
 from zkd.ops.ensemble.member import Member
 from zkd.ops.ensemble.reconfigure import (
@@ -144,11 +144,11 @@ def _join(
     if file is None:
         _run(make, target, plan, as_json, allow_plain)
         return
-    source = first_configuration.source_for(file, target.server)
+    source = changes.source_for(file, target.server)
     change = plain_change(make, members_of(target.server, target), target, allow_plain=allow_plain)
     if change.successor is None:
         line = change.joining[0]
-        first_configuration.write(file, source, change.before, line)
+        changes.write_first_configuration(file, source, change.before, line)
         click.echo(printable(f"wrote {file}: start server {line.id} with it, then add it"))
         stores = sets_of(target.config) if target.config is not None else []
         for path in dict.fromkeys(one.settings.key_store_location for one in stores):
@@ -158,7 +158,7 @@ def _join(
     if plan:
         return
     line, place = change.successor
-    first_configuration.write(file, source, change.after, line)
+    changes.write_first_configuration(file, source, change.after, line)
     words = ["zkd", "ensemble", "add", f"{line.id}={line}", *target.options()]
     words += [ALLOW_PLAIN] if allow_plain else []
     for name, value in (("--group", place.group), ("--weight", place.weight)):

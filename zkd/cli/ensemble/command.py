@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from zkd.cli import options
@@ -9,8 +11,10 @@ from zkd.cli.ensemble.change import add, demote, promote, remove, replace
 from zkd.cli.ensemble.create import create, install
 from zkd.cli.ensemble.recover import fork, recover
 from zkd.cli.ensemble.restart import restart, upgrade
-from zkd.cli.ensemble.table import as_object, print_table
+from zkd.ops.client.addresses import DEFAULT_PORT
 from zkd.ops.client.target import Target
+from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import survey
 
 
@@ -60,3 +64,147 @@ for command in (
     create, install, restart, upgrade, add, remove, replace, promote, demote, recover, fork,
 ):  # fmt: skip
     ensemble.add_command(command)
+
+
+# -- the table of members --------------------------------------------------------------------------
+
+_UNITS = "KMGT"
+TITLES = ("", "Server", "Role", "Zxid", "Lag", "Epoch", "ms", "Version", "Clients", "Disk")
+"""The first column has the number of the member; `ms` is its average latency."""
+FEED_TITLES = ("Region", "From", "Age")
+"""Further columns, if the ensemble has regions or an observer is cut off. `From` is the member that
+feeds this member, and `Age` the age of its data."""
+_NUMBERS = frozenset({"", "Lag", "Epoch", "ms", "Clients", "Disk", "From", "Age"})
+
+TWO_LEADERS = (
+    "there are several leaders, and their data may differ: stop the leaders whose configuration "
+    "lists other members"
+)
+
+
+def row(member: Member) -> list[str]:
+    """Return a member's cells; a cell is empty if the member does not report its value."""
+    facts = member.status.facts
+    latency = facts.get("latency_avg_ms")
+    return [
+        _text(member.id),
+        member.status.server.removesuffix(f":{DEFAULT_PORT}"),
+        member.mode or _silence(member),
+        _text(facts.get("zxid", facts.get("logged_zxid"))),
+        _text(member.lag),
+        _text(member.epoch),
+        "" if latency is None else f"{latency:.1f}",
+        member.version,
+        _text(facts.get("connections")),
+        "" if member.disk_bytes is None else short_size(member.disk_bytes),
+    ]
+
+
+def feed_row(member: Member) -> list[str]:
+    """Return a member's cells below `FEED_TITLES`."""
+    facts = member.status.facts
+    age_s = facts.get("data_age_seconds")
+    age = "" if age_s is None else f"{age_s:.1f}s"
+    return [_text(facts.get("region")), _text(facts.get("fed_by")), age]
+
+
+def _text(value: object) -> str:
+    return "" if value is None else str(value)
+
+
+def _silence(member: Member) -> str:
+    """Return the text that replaces the role of a member that does not serve."""
+    if member.status.other_id is not None:
+        return "not queried"
+    return "waiting" if member.waits else "no response"
+
+
+def short_size(count: int) -> str:
+    """Bytes as `ls -h` writes them: 512, 4.1M, 31G."""
+    value, unit = float(count), ""
+    for larger in _UNITS:
+        if value < 1000:
+            break
+        value, unit = value / 1024, larger
+    return f"{value:.0f}{unit}" if value >= 10 or not unit else f"{value:.1f}{unit}"
+
+
+def remarks(ensemble: Ensemble) -> list[str]:
+    """Return the problems of single members, then the number of members that may be lost."""
+    found = [
+        f"{one.name}: {text}"
+        for one in ensemble.members
+        for text in filter(None, (one.status.error, *one.status.facts.get("problems", ())))
+    ]
+    if not ensemble.current:
+        found.append(
+            "no server reported the membership: these members are from the configuration file"
+            if ensemble.membership.servers
+            else "no server reported the other members: specify the CONFIG of a member"
+        )
+    if len(ensemble.leaders) > 1:
+        found.append(f"{TWO_LEADERS}: {', '.join(one.name for one in ensemble.leaders)}")
+    if ensemble.membership.servers:
+        found.append(summary(ensemble))
+    return found
+
+
+def summary(ensemble: Ensemble) -> str:
+    """The voters that serve, and how many of them may be lost."""
+    usable = ensemble.usable()
+    voters = [line.id for line in ensemble.membership.voters()]
+    serving = len(usable.intersection(voters))
+    strength = strength_of(ensemble.membership, usable)
+    if strength.spare < 0 and (witness := _witness(ensemble)) is not None:
+        return (
+            f"{serving} of {len(voters)} voters respond and are serving. Server {witness.id} is "
+            "serving, so a quorum exists, but this command did not reach all of it"
+        )
+    return f"{serving} of {len(voters)} voters are serving: {strength.lost}"
+
+
+def _witness(ensemble: Ensemble) -> Member | None:
+    """A member that accepts writes, which it does only while its leader has a quorum."""
+    return next((one for one in ensemble.members if one.status.usable), None)
+
+
+def as_object(ensemble: Ensemble) -> dict[str, Any]:
+    """Return the object of `zkd ensemble status --json`."""
+    spare = strength_of(ensemble.membership, ensemble.usable()).spare
+    return {
+        "version": f"{ensemble.membership.version:x}",
+        "current": ensemble.current,
+        "may_be_lost": max(0, spare) if ensemble.membership.servers else 0,
+        "quorum": _witness(ensemble) is not None
+        if ensemble.membership.servers
+        else ensemble.members[0].status.usable,
+        "members": [one.as_object() for one in ensemble.members],
+    }
+
+
+def print_table(ensemble: Ensemble) -> None:
+    """Print the members and the remarks. Only a terminal gets long names folded."""
+    from rich.console import Console
+    from rich.table import Table
+
+    from zkd.cli.tables import plain, width_of
+
+    console = Console(highlight=False)
+    table = Table(box=None, padding=(0, 1, 0, 0), header_style="bold")
+    has_feeds = any(
+        "region" in one.status.facts or (one.waits and not one.votes) for one in ensemble.members
+    )
+    for title in (*TITLES, *FEED_TITLES) if has_feeds else TITLES:
+        table.add_column(
+            title,
+            justify="right" if title in _NUMBERS else "left",
+            overflow="fold",
+            no_wrap=title != "Server",
+        )
+    for one in ensemble.members:
+        table.add_row(*map(plain, row(one) + (feed_row(one) if has_feeds else [])))
+    if not console.is_terminal:
+        console.width = width_of(console, table)
+    console.print(table)
+    for text in remarks(ensemble):
+        console.print(plain(text), soft_wrap=True)

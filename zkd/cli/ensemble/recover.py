@@ -20,7 +20,7 @@ from zkd.config import Config
 from zkd.ops.archive.recording import seal_history
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble import recovery
-from zkd.ops.ensemble.losses import Held, Losses
+from zkd.ops.ensemble.recovery import Held, Losses
 from zkd.ops.local.server_files import require_folders
 from zkd.storage.snapshots.separation import fork as fork_data
 

@@ -144,7 +144,7 @@ class Access:
 
     def _own_address(self) -> tuple[str, int]:
         """The client port of the server of the CONFIG."""
-        from zkd.ops.local.own_port import require_own
+        from zkd.ops.local.listeners import require_own
 
         config = self.config
         assert config is not None

@@ -19,9 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 from zkd.base.system import network
 from zkd.ops.client.addresses import address_of, split
-from zkd.ops.client.own_answers import knows_info, parse_feed
 from zkd.ops.client.tls import Tls, WrongHost
-from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, values_in
+from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_feed, values_in
 from zkd.telemetry.status.problems import Problem, Symptoms, problems
 
 if TYPE_CHECKING:

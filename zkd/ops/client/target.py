@@ -112,7 +112,7 @@ class Target(Access):
 
     def _address_of(self, config: Config) -> str:
         """The client port of the server that runs on the data directory of `config`."""
-        from zkd.ops.local.own_port import require_own
+        from zkd.ops.local.listeners import require_own
 
         stated = holder.whereabouts(_sockets_of(config))
         host, port = stated.tls if self._wants_tls(self._profile) else stated.plain

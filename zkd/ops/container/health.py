@@ -11,7 +11,7 @@ from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.ops.client.addresses import ANY_HOST, joined
 from zkd.ops.client.words import ask
-from zkd.ops.local.own_port import is_abandoned
+from zkd.ops.local.listeners import is_abandoned
 
 if TYPE_CHECKING:
     from zkd.ops.client.tls import Tls

@@ -6,9 +6,11 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
 import shutil
 import socket
 import stat
+import subprocess
 import tarfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -32,12 +34,12 @@ from zkd.config import Config, exposures
 from zkd.config.loader import examine
 from zkd.config.redaction import Redactor
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis import log_ends
 from zkd.ops.diagnosis.checkup import file_object, wrong_permissions
 from zkd.ops.diagnosis.requests import rows_of
 from zkd.ops.local.processes import answers_at, folder_of_server
 from zkd.telemetry.logs.event_file import FILE_NAME
 from zkd.telemetry.logs.format import stamp
+from zkd.telemetry.logs.settings import read_settings
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.metrics.render import mntr_lines
 from zkd.telemetry.status import four_letter_words
@@ -221,11 +223,11 @@ def _add_timeline(contents: Contents, path: Path) -> None:
 
 
 def _add_logs(contents: Contents, config: Config, pid: int | None, more: Sequence[Path]) -> None:
-    paths = [*log_ends.log_files(config, pid), *more]
+    paths = [*log_files(config, pid), *more]
     _add_log_files(contents, paths)
-    if unit := log_ends.unit_of(config, pid):
+    if unit := unit_of(config, pid):
         with contents.part("logs/journal.txt"):
-            contents.add("logs/journal.txt", log_ends.end_of_journal(unit))
+            contents.add("logs/journal.txt", end_of_journal(unit))
     elif not paths:
         contents.lacks(
             "logs", "the server has no log file and no service; specify a file with --log"
@@ -235,7 +237,7 @@ def _add_logs(contents: Contents, config: Config, pid: int | None, more: Sequenc
 def _add_log_files(contents: Contents, paths: Sequence[Path]) -> None:
     for number, path in enumerate(dict.fromkeys(path.resolve() for path in paths), 1):
         with contents.part(f"logs/{number}-{path.name}"):
-            contents.add(f"logs/{number}-{path.name}", log_ends.end_of_file(path))
+            contents.add(f"logs/{number}-{path.name}", end_of_file(path))
 
 
 def _listing(config: Config) -> Iterator[str]:
@@ -286,3 +288,72 @@ def _pack(output: BinaryIO, folder: str, files: Mapping[str, str]) -> None:
             member.size, member.mode, member.mtime = len(data), 0o600, int(time.time())
             archive.addfile(member, io.BytesIO(data))
     output.flush()
+
+
+# -- the end of a server's log, in its files or in systemd's journal -------------------------------
+
+BYTES_MAX: Final = 4 << 20
+JOURNAL_LINES: Final = 20_000
+JOURNAL_WAIT_S: Final = 20
+SERVICES: Final = Path("/etc/zkd")
+"""Where the units of systemd/ have their configurations."""
+
+
+def log_files(config: Config, pid: int | None) -> Iterator[Path]:
+    """The files that `log.config` names, and the file that is standard error of process `pid`."""
+    if config.log_config is not None:
+        with suppress(OperatorError):
+            for output in read_settings(config.log_config).outputs:
+                if output.to == "file":
+                    path = Path(output.path.replace("{server}", config.name))
+                    yield (Path(f"/proc/{pid}/cwd") / path).resolve() if pid else path
+    if pid is not None:
+        with suppress(OSError):
+            if (path := Path(f"/proc/{pid}/fd/2").readlink()).is_file():
+                yield path
+
+
+def end_of_file(path: Path) -> str:
+    """The last lines of a log, also from the rotated file before it. Raises OSError."""
+    end = _last_bytes(path, BYTES_MAX)
+    with suppress(OSError):
+        if path.stat().st_size < BYTES_MAX:
+            end = _last_bytes(Path(f"{path}.1"), BYTES_MAX - len(end)) + end
+    return end.decode("utf-8", "replace")
+
+
+def unit_of(config: Config, pid: int | None) -> str | None:
+    """The service of zkd in which process `pid` runs, or else the one that has this CONFIG."""
+    if pid is not None:
+        with suppress(OSError):
+            groups = Path(f"/proc/{pid}/cgroup").read_text()
+            match = re.search(r"/(zkd[^/\n]*\.service)$", groups, re.MULTILINE)
+            return match[1] if match else None
+    source = config.source.absolute() if config.source is not None else None
+    if source is None or source.parent != SERVICES:
+        return None
+    return "zkd.service" if source.stem == "zoo" else f"zkd@{source.stem}.service"
+
+
+def end_of_journal(unit: str) -> str:
+    """The last lines of a unit in the journal. Raises OSError with the reason if there are none."""
+    command = ["journalctl", f"--unit={unit}", f"--lines={JOURNAL_LINES}", "--utc", "--quiet"]
+    command += ["--no-pager", "--all", "--output=short-iso-precise"]
+    try:
+        done = subprocess.run(command, capture_output=True, timeout=JOURNAL_WAIT_S, check=False)
+    except subprocess.TimeoutExpired:
+        raise OSError(f"journalctl did not respond within {JOURNAL_WAIT_S} s") from None
+    if not done.stdout:
+        said = done.stderr.decode("utf-8", "replace").strip()
+        raise OSError(said or f"the journal has no entries for {unit} that this user can read")
+    return done.stdout.decode("utf-8", "replace")
+
+
+def _last_bytes(path: Path, count: int) -> bytes:
+    """Return a file's last whole lines: the rest of a line may be the rest of a secret."""
+    if path.exists() and not path.is_file():
+        raise OSError(f"{path} is not a regular file")
+    with path.open("rb") as file:
+        start = file.seek(max(0, file.seek(0, os.SEEK_END) - count))
+        data = file.read(count)
+    return data.partition(b"\n")[2] if start else data

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from statistics import median
 
+from zkd.base.addresses import parse_ip
 from zkd.base.errors import OperatorError
 from zkd.base.system import network
 from zkd.base.system.cgroup import ControlGroup
 from zkd.config import Config, Examination, Finding, Level, examine, memory
 from zkd.config.advice import Measured, advise
 from zkd.config.servers import ServerLine
-from zkd.ops.diagnosis import strictness
-from zkd.ops.local import own_address
+from zkd.config.tls.sets import Set, sets_of
 from zkd.ops.local.service_files import closed_files
 from zkd.plugins.checking import check_plugins, with_contradictions
 from zkd.plugins.loader import check_required
@@ -55,8 +57,8 @@ def _findings(config: Config, files: Iterable[tuple[str, Path]]) -> Iterator[Fin
     yield from memory.findings(config, ControlGroup().memory())
     for one in closed_files(config, files):
         yield Finding(Level.ERROR, "permissions", one.what, str(one.path), one.command)
-    yield from own_address.findings(config)
-    yield from strictness.findings(config)
+    yield from loopback_findings(config)
+    yield from strictness_findings(config)
 
 
 def _measure(config: Config) -> Measured:
@@ -82,3 +84,88 @@ def _connect_ms(host: str, port: int) -> float:
     began = time.perf_counter()
     with network.connect(host, port, _TIMEOUT_S):
         return (time.perf_counter() - began) * 1000
+
+
+# -- a member that the others cannot reach ---------------------------------------------------------
+
+
+def addresses_of(host: str) -> list[str]:
+    """The IP addresses of a host on this machine; none if the name is unknown."""
+    try:
+        return [place.host for place in network.resolve(host)]
+    except OSError:
+        return []
+
+
+def loopback_findings(
+    config: Config, look_up: Callable[[str], list[str]] = addresses_of
+) -> Iterator[Finding]:
+    """A warning if the own server line resolves to loopback, and another line does not."""
+    own = None if config.my_id is None else config.servers.get(config.my_id)
+    if own is None or not config.distributed or config.quorum_listen_on_all_ips:
+        return
+    found = [address for place in own.addresses for address in look_up(place.host)]
+    if not found or not all(map(_is_loopback, found)):
+        return
+    hosts = (place.host for line in config.servers.values() for place in line.addresses)
+    if any(not _is_loopback(address) for host in hosts for address in look_up(host)):
+        key, host = f"server.{own.id}", own.addresses[0].host
+        what = (
+            f"{key}: {host} resolves to the loopback address {found[0]} on this machine, so the "
+            "other members cannot connect to this server"
+        )
+        mend = "set quorumListenOnAllIPs=true, or correct the address in this line or /etc/hosts"
+        yield Finding(Level.WARNING, key, what, str(config.source or ""), mend)
+
+
+def _is_loopback(address: str) -> bool:
+    return ipaddress.ip_address(address).is_loopback
+
+
+# -- what Apache ZooKeeper accepts and zkd refuses on purpose --------------------------------------
+# These are the faults with which a server starts and then refuses its peers. What ends the start,
+# such as a weak key of its own or a JAAS file that everyone can read, is left to the loaders.
+
+
+def strictness_findings(config: Config) -> Iterator[Finding]:
+    """The findings about host names in certificates, and about weak or expired CAs."""
+    for one in sets_of(config):
+        with suppress(OperatorError, ValueError):
+            yield from _names(config, one)
+        with suppress(OperatorError, ValueError):
+            yield from _anchors(one)
+
+
+def _names(config: Config, one: Set) -> Iterator[Finding]:
+    """Apache ZooKeeper 3.9 compares no host names between servers unless `fips-mode` is false."""
+    from zkd.config.tls import examine, stores  # cryptography is slow to import
+
+    store = stores.key_store(one.settings, one.prefix)
+    if store is None or not one.hosts or len(config.servers) < 2:
+        return
+    lines = (line for sid, line in config.servers.items() if sid != config.my_id)
+    others = [address.host for line in lines for address in line.addresses]
+    # Behind NAT, only a member's own file has its private address.
+    may_be_private = all(map(parse_ip, one.hosts)) and not any(map(parse_ip, others))
+    level = Level.ERROR if config.ssl_quorum and not may_be_private else Level.WARNING
+    for own in examine.certificates(stores.read_identity(store)[0])[:1]:
+        for found in examine.misnamed(own, store.path, one):
+            what = f"other members cannot connect to server.{config.my_id} with TLS: {found.what}"
+            yield Finding(level, f"{store.key}.location", what, found.where, found.mend)
+
+
+def _anchors(one: Set) -> Iterator[Finding]:
+    """Java ignores the dates of a trusted certificate, and accepts RSA 1024 and SHA-1."""
+    from zkd.config.tls import authority, examine
+
+    path, key = one.settings.trust_store_location, f"{one.prefix}trustStore.location"
+    if path is None:
+        return
+    trusted = examine.anchors(one.settings, one.prefix)
+    for found in examine.weak_anchors(trusted, path):
+        yield Finding(Level.WARNING, key, found.what, found.where, found.mend)
+    now = authority.now()
+    if expired := [ca for ca in trusted if ca.not_valid_after_utc <= now]:
+        what = f"zkd refuses the peers of an expired CA: {examine.subjects(expired)}"
+        mend = "renew or remove the certificate; no setting relaxes this"
+        yield Finding(Level.WARNING, key, what, str(path), mend)

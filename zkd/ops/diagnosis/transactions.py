@@ -8,23 +8,34 @@ from __future__ import annotations
 
 import math
 import os
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator
-from contextlib import closing
-from dataclasses import dataclass, replace
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any, Final
 
+import apsw
+
+from zkd.base.errors import OperatorError
 from zkd.base.jute.changes import TxnChange, changes, refusal
 from zkd.base.jute.codec import Malformed
-from zkd.base.jute.names import OP_LABELS, OP_NAMES, UNKNOWN_LABEL, UNKNOWN_NAME
+from zkd.base.jute.names import OP_LABELS, OP_NAMES, UNKNOWN_LABEL, UNKNOWN_NAME, op_name
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.txn import HEADER, HEADER_BYTES, TxnHeader, decode
-from zkd.ops.archive.history import Moment
+from zkd.ops.archive.history import Moment, time_text
+from zkd.ops.client.target import Target
 from zkd.ops.client.text import code_name
-from zkd.storage.files import LOG_NAME
+from zkd.ops.local.server_files import is_binary
+from zkd.storage.apache.log_file import FOLDER, LOG_MAGIC, log_files
+from zkd.storage.apache.snapshot_file import SNAPSHOT_MAGIC
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.files import LOG_NAME, find_log
+from zkd.storage.snapshots.recognition import SQLITE_MAGIC
 from zkd.storage.treefile.schema import unsigned
+from zkd.storage.treefile.stored_settings import log_dir_of
 from zkd.storage.txnlog.log import ALL_ZXIDS, MAX_ZXID, LogReader
-from zkd.storage.txnlog.scan import Row, ScannedLog, Tell
+from zkd.storage.txnlog.scan import ApacheLog, Row, ScannedLog, Tell, ZkdLog
 from zkd.tree.paths import is_below
 
 
@@ -138,3 +149,149 @@ def newest(log_dir: Path, committed: int, below: str | None = None) -> Iterator[
 def _needle(path: str | None) -> bytes:
     """Return the bytes that every transaction at or below a path contains."""
     return os.fsencode((path or "").rstrip("/"))
+
+
+# -- opening the log of zkd or Apache ZooKeeper that a command refers to ---------------------------
+
+
+@contextmanager
+def opened_log(target: Target) -> Iterator[ScannedLog]:
+    """Open the log file that a target names, the log in its directory, or the log of its server.
+    No file is created or changed. Raises OperatorError."""
+    try:
+        with leaving_no_trace(), closing(_opened(target)) as log:
+            yield log
+    except (apsw.Error, UnicodeDecodeError) as error:
+        raise OperatorError(
+            f"the log cannot be read: {error}", str(target.path or ""), "see `zkd check`"
+        ) from error
+
+
+def _opened(target: Target) -> ScannedLog:
+    given = target.path
+    if given is not None and given.is_dir():
+        return _in_directory(target.log_dir or given)
+    if given is not None and given.is_file():
+        with given.open("rb") as file:
+            head = file.read(len(SQLITE_MAGIC))
+        if head.startswith(SQLITE_MAGIC):
+            return ZkdLog(given)
+        if head.startswith(LOG_MAGIC):
+            return ApacheLog([given])
+        if head.startswith(SNAPSHOT_MAGIC):
+            raise OperatorError(
+                "this is a snapshot, not a log", str(given), f"see `zkd snapshot dump {given}`"
+            )
+        if is_binary(given):
+            raise OperatorError(
+                "this is neither a transaction log nor a configuration",
+                str(given),
+                f"specify the server's CONFIG, its {LOG_NAME}, or an Apache ZooKeeper log.* file",
+            )
+    return _in_directory(target.files.data_log_dir)
+
+
+def _in_directory(directory: Path) -> ScannedLog:
+    for place in (directory, log_dir_of(directory)):
+        if (path := find_log(place)).exists():
+            return ZkdLog(path)
+    for place in (directory / FOLDER, directory):
+        if files := log_files(place, ALL_ZXIDS):
+            return ApacheLog(files)
+    raise OperatorError(
+        f"there is no transaction log: neither {LOG_NAME} nor {FOLDER}/log.*",
+        str(directory),
+        "specify the server's CONFIG, its dataLogDir, or a log file",
+    )
+
+
+# -- counts by operation, path and session, in constant memory -------------------------------------
+
+TOP: Final = 10
+HELD: Final = 10_000
+"""The number of paths or sessions that are counted in memory before they go into a file."""
+
+
+class Tally:
+    """Counts any number of names exactly: what does not fit into memory is in a temporary file."""
+
+    def __init__(self) -> None:
+        self._db = apsw.Connection("")
+        self._db.execute("CREATE TABLE seen(name TEXT PRIMARY KEY, n INTEGER) WITHOUT ROWID")
+        self._held: Counter[str] = Counter()
+
+    def add(self, name: str) -> None:
+        self._held[name] += 1
+        if len(self._held) >= HELD:
+            self._store()
+
+    def _store(self) -> None:
+        with self._db:
+            self._db.executemany(
+                "INSERT INTO seen VALUES(?, ?) ON CONFLICT(name) DO UPDATE SET n = n + excluded.n",
+                self._held.items(),
+            )
+        self._held.clear()
+
+    def top(self) -> list[tuple[str, int]]:
+        """Return the most frequent names with their counts."""
+        self._store()
+        sql = "SELECT name, n FROM seen ORDER BY n DESC, name LIMIT ?"
+        rows: list[Any] = self._db.execute(sql, (TOP,)).fetchall()
+        return rows
+
+
+@dataclass(slots=True)
+class LogStatistics:
+    """The counts of the transactions that were added. `operations` counts by label."""
+
+    first: Transaction | None = None
+    last: Transaction | None = None
+    transactions: int = 0
+    bytes: int = 0
+    operations: Counter[str] = field(default_factory=Counter)
+    errors: Counter[str] = field(default_factory=Counter)
+    paths: Tally = field(default_factory=Tally)
+    sessions: Tally = field(default_factory=Tally)
+
+    def add(self, one: Transaction, below: str | None) -> None:
+        """Count a transaction. Of its paths, only those at or below `below` are counted."""
+        self.first = self.first or one
+        self.last = one
+        self.transactions += 1
+        self.bytes += one.size
+        self.operations[one.label] += 1
+        if one.error:
+            self.errors[one.result] += 1
+            return
+        self.sessions.add(hex(one.session))
+        for change in one.changes:
+            if change.type != Op.CHECK and (below is None or is_below(change.path, below)):
+                self.paths.add(change.path)
+
+    def as_object(self) -> dict[str, Any]:
+        """Return the counts as `zkd log stats --json` prints them."""
+        seconds = 0.0
+        if self.first and self.last:
+            seconds = (self.last.header.time_ms - self.first.header.time_ms) / 1000
+        by_name: Counter[str] = Counter()
+        for label, count in self.operations.items():
+            by_name[op_name(label)] += count
+        return {
+            "first": _end(self.first),
+            "last": _end(self.last),
+            "transactions": self.transactions,
+            "bytes": self.bytes,
+            "per_second": round(self.transactions / seconds, 3) if seconds > 0 else None,
+            "operations": dict(self.operations.most_common()),
+            "by_operation": dict(by_name.most_common()),
+            "errors": dict(self.errors.most_common()),
+            "paths": [{"path": name, "writes": n} for name, n in self.paths.top()],
+            "sessions": [{"session": name, "writes": n} for name, n in self.sessions.top()],
+        }
+
+
+def _end(one: Transaction | None) -> dict[str, str] | None:
+    if one is None:
+        return None
+    return {"zxid": hex(one.header.zxid), "time": time_text(one.header.time_ms)}

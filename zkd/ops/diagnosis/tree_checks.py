@@ -16,9 +16,8 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.ops.client.access import Access, session
 from zkd.ops.client.addresses import address_of, joined
-from zkd.ops.client.own_answers import knows_info
 from zkd.ops.client.tls import Tls
-from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, values_in
+from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, values_in
 from zkd.storage.treefile.schema import unsigned
 
 KEPT_EVERY: Final = 128

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 import apsw
 
@@ -21,13 +22,79 @@ from zkd.ops.archive.recording import seal_history
 from zkd.ops.client.access import Access
 from zkd.ops.client.server_status import inquire
 from zkd.ops.ensemble.joiner import OPEN, reach
-from zkd.ops.ensemble.losses import Held, Losses, refusals
 from zkd.ops.local.server_files import require_folders
 from zkd.storage.files import DirectoryLock, find_log
 from zkd.storage.snapshots.renewal import Renewal
 from zkd.storage.snapshots.separation import recovered
 from zkd.storage.treefile.stored_settings import log_dir_of
 from zkd.storage.txnlog.log import LogReader
+from zkd.zab.quorum import verifier_of
+
+# -- the rules: whether the ensemble may be recovered from one server ------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class Held:
+    """The last transaction that a server has on its disk. `time_s`: when it was made, if that is
+    known. `place`: the server's dataDir or address."""
+
+    place: str
+    epoch: int
+    zxid: int
+    time_s: float | None = None
+
+    def as_object(self) -> dict[str, Any]:
+        return {
+            "place": self.place,
+            "epoch": self.epoch,
+            "zxid": f"0x{self.zxid:x}",
+            "time": self.time_s,
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class Losses:
+    """What a recovery on `server` gives up. `others`: the other old members. `held`: the data that
+    are left, the server's own first. `refused`: the reasons against the recovery."""
+
+    server: int
+    others: list[int]
+    running: list[int]
+    held: list[Held]
+    refused: list[str]
+
+    def as_object(self) -> dict[str, Any]:
+        return {
+            "server": self.server,
+            "members": sorted([self.server, *self.others]),
+            "running": self.running,
+            "held": [one.as_object() for one in self.held],
+            "refused": self.refused,
+        }
+
+
+def refusals(
+    old: Membership, sid: int, running: Collection[int], own: Held, others: Collection[Held]
+) -> Iterator[str]:
+    """Why server `sid` must not begin a new ensemble, each reason a sentence with the way out.
+    `running`: the other members that run."""
+    together = {sid, *running}
+    if verifier_of(old).contains_quorum(together):
+        names = ", ".join(map(str, sorted(together)))
+        yield (
+            f"servers {names} are a majority of the old ensemble, so no recovery is needed. Start "
+            "this server, and run `zkd ensemble` if they do not start serving. If one of them is "
+            "empty, stop it and run this command again"
+        )
+    for one in others:
+        if (one.epoch, one.zxid) > (own.epoch, own.zxid):  # an election would prefer it
+            yield (
+                f"{one.place} has newer transactions, up to 0x{one.zxid:x} in epoch {one.epoch}: "
+                "run this command on that server instead"
+            )
+
+
+# -- the recovery ----------------------------------------------------------------------------------
 
 BACKUP = ".before-recovery"
 _ALONE = "standaloneEnabled"

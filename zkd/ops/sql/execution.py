@@ -23,17 +23,20 @@ from zkd.ops.local import views as member_views
 from zkd.ops.local.histories import history_store
 from zkd.ops.local.processes import ask, folder_of_server, recent_callers
 from zkd.ops.sql import history, sessions, znodes
-from zkd.ops.sql.limits import (
+from zkd.ops.sql.query import (
     MEMORY_BYTES,
     PROCESS_BYTES,
+    SEE_VIEWS,
     VALUE_BYTES,
+    WHERE,
+    Query,
+    Row,
     TimeIsUp,
     memory_limit,
     time_limit,
 )
-from zkd.ops.sql.query import SEE_VIEWS, WHERE, Query, Row
 from zkd.ops.sql.tables import Rows, View
-from zkd.ops.sql.tree import TreeIndex
+from zkd.ops.sql.znodes import TreeIndex
 from zkd.storage.database import leaving_no_trace
 from zkd.tree.settings import TreeSettings
 

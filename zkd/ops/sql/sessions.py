@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from zkd.ops.archive.callers import Callers
 from zkd.ops.sql.conditions import Condition, equal_number
 from zkd.ops.sql.tables import HEX, INTEGER, TEXT, TIME, Column, View, time_of
-from zkd.ops.sql.tree import TreeIndex
+from zkd.ops.sql.znodes import TreeIndex
 
 
 class Session(NamedTuple):

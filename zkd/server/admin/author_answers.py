@@ -19,7 +19,7 @@ from zkd.ops.archive.server import FEW_CALLERS
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.local.processes import living
 from zkd.server.admin.author_collector import next_stored
-from zkd.server.admin.member_state import MemberState
+from zkd.server.admin.member_reports import MemberState
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
 

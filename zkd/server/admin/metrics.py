@@ -10,22 +10,25 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-from collections.abc import Callable, Sequence
+import re
+import threading
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.escape import printable
+from zkd.base.system.cgroup import ControlGroup
 from zkd.base.system.files import replace_bytes
+from zkd.config.memory import ENOUGH, LOW
 from zkd.ops.backup import status as backup_status
 from zkd.ops.backup.destination import state_of
 from zkd.plugins.api import MetricFamily
 from zkd.plugins.provider_metrics import families_in
-from zkd.server.admin.memory_watch import MemoryWatch
 from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.registry import Dump, Metrics, merge, resident_bytes
 from zkd.telemetry.metrics.render import families
-from zkd.telemetry.metrics.table import BY_NAME
+from zkd.telemetry.metrics.table import BY_NAME, HISTOGRAMS, SUMMARIES, SUMMARY_SETS, Kind
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -144,3 +147,124 @@ def as_families(
             same = samples.keys() == family.samples.keys()
             found.append(family if same else replace(family, samples=samples))
     return found
+
+
+# -- counters that do not fall when a process is silent or restarts --------------------------------
+# A server's counter is the sum of the counters of its processes. If a process times out or
+# restarts, the sum would fall. A monitoring system would take that for a reset, and `rate()` would
+# show the whole total as a spike.
+#
+# A process that does not respond therefore counts with its last reported values, and the sums of a
+# dead process are kept. They are lost if the admin process itself restarts.
+
+GROWING: Final = {Kind.COUNTER, Kind.COUNTER_SET, *HISTOGRAMS, *SUMMARIES, *SUMMARY_SETS}
+
+
+class CounterTotals:
+    """Adds what ended processes had counted to what the present ones count. For any thread."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._last: dict[str, tuple[int, Dump]] = {}
+        """Process -> its pid, and what has grown there so far."""
+        self._left: Dump = {}
+
+    def complete(self, answers: Mapping[str, Mapping[str, Any]]) -> list[Dump]:
+        """The dumps in these answers of processes, and what is missing in their sums."""
+        dumps: list[Dump] = [answer.get("metrics", {}) for answer in answers.values()]
+        with self._lock:
+            for (name, answer), dump in zip(answers.items(), dumps, strict=True):
+                pid, before = answer.get("pid", 0), self._last.get(name)
+                if before is not None and before[0] != pid:
+                    self._left = merge((self._left, before[1]))
+                self._last[name] = pid, _sums(dump)
+            silent = [dump for name, (_, dump) in self._last.items() if name not in answers]
+            return [*dumps, *silent, self._left]
+
+
+def _sums(dump: Dump) -> Dump:
+    """What grows, without the samples of summaries: quantiles come from live processes."""
+    found = {}
+    for name, value in dump.items():
+        kind = BY_NAME[name].kind if name in BY_NAME else None
+        if kind in SUMMARIES:
+            value = (*value[:4], ())
+        elif kind in SUMMARY_SETS:
+            value = {key: (*one[:4], ()) for key, one in value.items()}
+        if kind in GROWING:
+            found[name] = value
+    return found
+
+
+# -- pressure, swap and the cgroup's memory --------------------------------------------------------
+
+LOOK_EVERY_S: Final = 2.0
+SWAPPED_BYTES: Final = 16 << 20
+"""The log warns from this much swap on, and again each time the amount has doubled."""
+
+
+class MemoryWatch:
+    """Reads what the kernel reports about one server. For the main thread of the admin process."""
+
+    def __init__(self, log: Log, supervisor: int, proc: Path = Path("/proc")) -> None:
+        """`supervisor`: its pid. `proc`: where procfs is mounted."""
+        self._log = log
+        self._supervisor = supervisor
+        self._proc = proc
+        self._group = ControlGroup(proc)
+        self._next = 0.0
+        self._is_low = False
+        self._swap_warning = SWAPPED_BYTES
+
+    def dump(self) -> Dump:
+        """The metrics by name, without those that the kernel does not have."""
+        group = self._group
+        memory = group.memory()
+        values = {
+            "zkd_pressure_some_seconds_total": group.pressure("some") or None,
+            "zkd_pressure_full_seconds_total": group.pressure("full") or None,
+            "zkd_memory_limit_bytes": memory.limit if memory else None,
+            "zkd_memory_used_bytes": memory.used if memory else group.used(),
+            "zkd_oom_kills_total": group.oom_kills(),
+            "zkd_swap_bytes": self._swap_bytes(),
+        }
+        return {name: value for name, value in values.items() if value is not None}
+
+    def look(self, now: float) -> None:
+        """Log what has changed, at most every LOOK_EVERY_S. `now` is of the monotonic clock."""
+        if now < self._next:
+            return
+        self._next = now + LOOK_EVERY_S
+        self._look_at_limit()
+        self._look_at_swap()
+
+    def _look_at_limit(self) -> None:
+        memory = self._group.memory()
+        if memory is not None and memory.share >= LOW and not self._is_low:
+            self._is_low = True
+            mend = "raise the memory limit of the cgroup, or lower cache.bytes"
+            self._log.warning("memory.low", used=memory.used, limit=memory.limit, mend=mend)
+        elif self._is_low and (memory is None or memory.share < ENOUGH):
+            self._is_low = False
+            self._log.info("memory.enough")
+
+    def _look_at_swap(self) -> None:
+        swapped = self._swap_bytes() or 0
+        if swapped >= self._swap_warning:
+            self._swap_warning = 2 * swapped
+            mend = "free memory on this machine, or set MemorySwapMax=0 in the systemd unit"
+            self._log.warning("memory.swapped", bytes=swapped, mend=mend)
+        elif swapped < SWAPPED_BYTES // 2:
+            self._swap_warning = SWAPPED_BYTES
+
+    def _swap_bytes(self) -> int | None:
+        """The swap of the supervisor and its children; None if the kernel reports none."""
+        pids = [str(self._supervisor)]
+        with contextlib.suppress(OSError):
+            pids += (self._proc / pids[0] / "task" / pids[0] / "children").read_text().split()
+        kilobytes: list[bytes] = []
+        for pid in pids:
+            with contextlib.suppress(OSError):
+                status = (self._proc / pid / "status").read_bytes()
+                kilobytes += re.findall(rb"^VmSwap:\s+(\d+) kB", status, re.MULTILINE)
+        return sum(map(int, kilobytes)) * 1024 if kilobytes else None

@@ -13,20 +13,67 @@ cannot be decoded, `on_gap` reports it to the observer, which continues behind t
 
 from __future__ import annotations
 
+import json
 import logging
 import threading
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+import apsw
+
+from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
+from zkd.base.system.files import replace_bytes
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily, Page
 from zkd.plugins.families import is_sound
 from zkd.plugins.guard import Faults, Late, Provenance, run_limited
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.commits import decode
-from zkd.server.admin.cursors import Cursor, CursorFile
+from zkd.storage.errors import LogCorrupt
+from zkd.storage.files import LOG_NAME
+from zkd.storage.repair.presence import Identity, identity
+from zkd.storage.txnlog.log import LogReader
+from zkd.telemetry import logs
+
+# -- the cursor: the position of an observer in the log, in a file of its own ----------------------
+# All transactions up to `Cursor.zxid` have been handled. `history` identifies the history that the
+# zxid belongs to: after a restore, the same zxid can be a different transaction.
+
+
+@dataclass(frozen=True, slots=True)
+class Cursor:
+    zxid: int
+    history: str = ""
+
+
+class CursorFile:
+    """The cursor of one observer. `save` is atomic and durable: write, sync, rename, sync."""
+
+    def __init__(self, directory: Path, name: str) -> None:
+        self.path = directory / f"{name}.cursor"
+
+    def load(self) -> Cursor | None:
+        """None if there is none. Raises ValueError for an invalid file, OSError."""
+        try:
+            text = self.path.read_text("utf-8")
+        except FileNotFoundError:
+            return None
+        try:
+            fields = json.loads(text)
+            return Cursor(int(fields["zxid"], 16), str(fields["history"]))
+        except (TypeError, KeyError, ValueError) as error:
+            raise ValueError(f"{self.path}: invalid cursor: {text[:80]!r}") from error
+
+    def save(self, cursor: Cursor) -> None:
+        """Raises OSError; the old cursor then still stands."""
+        text = json.dumps({"zxid": f"{cursor.zxid:#x}", "history": cursor.history})
+        replace_bytes(self.path, f"{text}\n".encode(), sync="content and name")
+
+
+# -- the observers ---------------------------------------------------------------------------------
 
 log = logging.getLogger("zkd.admin.observers")
 
@@ -348,3 +395,66 @@ class _Task:
             except OSError as error:
                 self._report("cursor", "cannot save its cursor", error)
         self._saved_at = time.monotonic()
+
+
+# -- reading the log -------------------------------------------------------------------------------
+# An error about purged rows becomes LogPurged. Other errors propagate, and the runner retries
+# later. The file is opened on first use, and again after an error.
+
+
+class ObservedLog:
+    """Reads the log in `folder`. For one thread at a time."""
+
+    def __init__(self, folder: Path) -> None:
+        self._path = folder / LOG_NAME
+        self._reader: LogReader | None = None
+        self._identity: Identity | None = None
+        """Which file is open."""
+
+    def history(self) -> str | None:
+        """What names the history that zxids belong to: the log's id, and how often its end was
+        given up; None if it cannot be read."""
+        try:
+            meta = self._open().meta()
+            return meta.id.hex() + (f"-{meta.losses}" if meta.losses else "")
+        except (apsw.Error, OperatorError) as error:
+            logs.get("admin").warning("log.unreadable", file=str(self._path), error=str(error))
+            self.close()
+            return None
+
+    def read(self, after: int, limit: int) -> list[tuple[int, bytes]]:
+        """At most `limit` rows (zxid, body) above `after`, not many more bytes than BATCH_BYTES.
+        Raises LogPurged, apsw.Error, OperatorError."""
+        rows: list[tuple[int, bytes]] = []
+        size = 0
+        try:
+            for row in self._open().read(after):
+                rows.append(row)
+                size += len(row[1])
+                if len(rows) >= limit or size >= BATCH_BYTES:
+                    break
+        except LogCorrupt as error:
+            meta = self._open().meta()
+            if meta.purged_to <= error.good:
+                raise
+            if not rows:
+                # A snapshot starts a new chain of checksums; a purge continues the chain.
+                raise LogPurged(meta.purged_to, by_snapshot=meta.chain_base == 0) from None
+        except BaseException:
+            self.close()
+            raise
+        return rows
+
+    def _open(self) -> LogReader:
+        if self._reader is not None and identity(self._path) != self._identity:
+            self.close()  # the file was removed, and storage has written another one
+        if self._reader is None:
+            self._reader = LogReader(self._path)
+            self._identity = identity(self._path)
+        return self._reader
+
+    def close(self) -> None:
+        """Until the next use."""
+        if self._reader is not None:
+            self._reader.close()
+            self._reader = None

@@ -36,18 +36,16 @@ from zkd.base.bus.queries import AskMembers, Query, Reply, Statistics, unpack
 from zkd.ops.archive.callers import Caller
 from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
-from zkd.server.admin.answering import Answering
 from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.certificates import Certificates
 from zkd.server.admin.console.frontends import FrontEnds
-from zkd.server.admin.counter_totals import CounterTotals
 from zkd.server.admin.event_recorder import EventRecorder
 from zkd.server.admin.exporters import ExporterRunner, access_settings, exporter_settings
 from zkd.server.admin.history import Recorder
-from zkd.server.admin.member_state import MemberState
-from zkd.server.admin.metrics import AdminMetrics, as_families
-from zkd.server.admin.observed_log import ObservedLog
-from zkd.server.admin.observers import ObserverRunner, pages_of
+from zkd.server.admin.member_answers import Answering
+from zkd.server.admin.member_reports import MemberState
+from zkd.server.admin.metrics import AdminMetrics, CounterTotals, as_families
+from zkd.server.admin.observers import ObservedLog, ObserverRunner, pages_of
 from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots

@@ -12,7 +12,7 @@ import pytest
 
 from zkd.base.system.cgroup import ControlGroup, Memory, Resources
 from zkd.config import load, memory
-from zkd.server.admin.memory_watch import MemoryWatch
+from zkd.server.admin.metrics import MemoryWatch
 from zkd.telemetry.metrics.render import families
 
 MIB = 1 << 20

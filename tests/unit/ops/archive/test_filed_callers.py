@@ -18,8 +18,7 @@ from zkd.ops.archive.timeline import put_segment, timelines
 from zkd.ops.local.authors import NOT_RECORDED, callers_of, ranges_of, why_unknown
 from zkd.ops.local.members import Replies, Silence
 from zkd.server.admin import author_answers, callers
-from zkd.server.admin.author_collector import next_stored
-from zkd.server.admin.author_progress import Progress
+from zkd.server.admin.author_collector import Progress, next_stored
 from zkd.server.admin.callers import CallerJournal
 
 

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from zkd.base.errors import OperatorError
-from zkd.cli.backup.verify import verify
+from zkd.cli.backup import verify
 from zkd.config import Config, load
 from zkd.ops.backup import status
 from zkd.ops.backup.destination import CommandStore, configured_store, destination_of

@@ -13,9 +13,9 @@ from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.cli import options
 from zkd.ops.client.access import Access
-from zkd.ops.client.own_answers import knows_info
 from zkd.ops.client.profile import BYTES_MAX, Profile, named_profile, read_profile
 from zkd.ops.client.target import Target
+from zkd.ops.client.words import knows_info
 from zkd.ops.diagnosis.tree_checks import Check, verdict
 
 

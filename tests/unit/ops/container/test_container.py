@@ -13,7 +13,7 @@ from zkd.base.errors import OperatorError
 from zkd.cli import main
 from zkd.config import Config, dynamic_files, keys
 from zkd.config.servers import parse_membership
-from zkd.ops.container import dropped, files, variables
+from zkd.ops.container import files, variables
 
 ROOT = Path(__file__).parents[4]
 THREE = " ".join(f"server.{n}=zk{n}:2888:3888;2181" for n in (1, 2, 3))
@@ -122,8 +122,8 @@ def test_a_mounted_file_wins_and_is_not_changed(start, tmp_path) -> None:
 
 def test_variables_without_effect_are_named() -> None:
     environ = {"ZOO_MY_ID": "1", "ZOO_TICK_TIME": "1", "ZOO_HEAP_SIZE": "1", "ZOO_X": "", "A": "1"}
-    assert dropped.names(environ, mounted=False) == ["ZOO_HEAP_SIZE"]
-    assert dropped.names(environ, mounted=True) == ["ZOO_HEAP_SIZE", "ZOO_TICK_TIME"]
+    assert files.ineffective_variables(environ, mounted=False) == ["ZOO_HEAP_SIZE"]
+    assert files.ineffective_variables(environ, mounted=True) == ["ZOO_HEAP_SIZE", "ZOO_TICK_TIME"]
 
 
 @pytest.mark.parametrize(
@@ -237,7 +237,7 @@ def test_bitnami_gives_any_key_a_variable(start) -> None:
     environ = {"ZOO_CFG_sessionRequireClientSASLAuth": "true", "ZOO_CFG_admin_serverPort": "81"}
     config = start(ZOO_ADMIN_SERVER_PORT_NUMBER="82", **environ)
     assert (config.session_require_client_sasl_auth, config.admin_server_port) == (True, 81)
-    assert dropped.names(environ, mounted=False) == []
+    assert files.ineffective_variables(environ, mounted=False) == []
 
 
 @pytest.mark.parametrize(
@@ -294,7 +294,7 @@ def test_variables_that_ask_for_nothing_are_only_named(start) -> None:
     }
     environ = named | of_kubernetes | {"ALLOW_ANONYMOUS_LOGIN": "yes", "ZOO_ENABLE_AUTH": "no"}
     assert start(**environ).listen_port == 2181
-    assert dropped.names(environ, mounted=False) == sorted(named)
+    assert files.ineffective_variables(environ, mounted=False) == sorted(named)
 
 
 def test_prepare_prints_the_path_of_the_configuration(tmp_path, monkeypatch, capsys) -> None:

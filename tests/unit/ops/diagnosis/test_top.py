@@ -6,7 +6,7 @@ import pytest
 from rich.cells import cell_len
 
 from zkd import config as configuration
-from zkd.cli.diagnosis.screen import screen
+from zkd.cli.top import screen
 from zkd.ops.diagnosis.figures import figures_of
 from zkd.ops.diagnosis.readings import Reading
 from zkd.telemetry.metrics.instruments import Histogram

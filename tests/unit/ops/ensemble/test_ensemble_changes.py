@@ -9,8 +9,7 @@ import pytest
 from zkd.config.servers import OBSERVER, PARTICIPANT, parse_membership, parse_server
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.ensemble import changes
-from zkd.ops.ensemble.changes import MembershipChange, Place
-from zkd.ops.ensemble.first_configuration import for_new_server
+from zkd.ops.ensemble.changes import MembershipChange, Place, for_new_server
 from zkd.ops.ensemble.joiner import CLOSED, OPEN, SILENT, Joiner, Reached, faults
 from zkd.ops.ensemble.member import Member
 

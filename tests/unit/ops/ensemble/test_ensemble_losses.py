@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.ops.ensemble.test_ensemble_members import GROUPS, THREE
 from zkd.config.servers import parse_membership
-from zkd.ops.ensemble.losses import Held, refusals
+from zkd.ops.ensemble.recovery import Held, refusals
 
 OWN = Held("here", 2, 0x200000005)
 

@@ -6,10 +6,10 @@ import re
 
 import pytest
 
-from zkd.cli.ensemble.table import TITLES, as_object, print_table, remarks, row, short_size
+from zkd.cli.ensemble.command import TITLES, as_object, print_table, remarks, row, short_size
 from zkd.config.servers import parse_membership
-from zkd.ops.client.own_answers import parse_feed
 from zkd.ops.client.server_status import ServerStatus, parse_mntr
+from zkd.ops.client.words import parse_feed
 from zkd.ops.ensemble.member import Ensemble, Member, short_version
 from zkd.ops.ensemble.strength import needed, strength_of
 from zkd.telemetry.status.health import lag

@@ -14,8 +14,8 @@ from zkd.config import load
 from zkd.server.admin.web import fields
 from zkd.server.admin.web.commands import COMMANDS
 from zkd.server.admin.web.document import BEGIN, END, markdown
+from zkd.server.admin.web.handlers import client_address
 from zkd.server.admin.web.openapi import description
-from zkd.server.admin.web.proxies import client_address
 from zkd.telemetry.status import health
 from zkd.telemetry.status.answers import Gathered
 

@@ -11,7 +11,8 @@ import pytest
 
 from zkd.ops.archive.packing import packed
 from zkd.ops.local.members import Replies, Silence
-from zkd.server.admin.console import backup_routes, members, series, tenant_routes, values
+from zkd.server.admin.console import ensemble_routes, members, values
+from zkd.server.admin.console import samples as sampling
 from zkd.server.admin.console.ensemble_routes import with_own_report
 from zkd.server.admin.console.errors import STATUSES
 from zkd.server.admin.console.routes import PREFIX, ROUTES
@@ -42,7 +43,7 @@ def test_a_restarted_process_adds_nothing_to_the_rates() -> None:
         return {"pid": pid, "writes": [[0, 0, 0, count] + [0] * (len(SECONDS) - 3)], "watches": 2}
 
     before = {"a": answer(1, 100), "b": answer(2, 900)}
-    found = series.sample(before, {"a": answer(1, 300), "b": answer(3, 5)}, 2.0)
+    found = sampling.sample_values(before, {"a": answer(1, 300), "b": answer(3, 5)}, 2.0)
     assert (found["writes_per_s"], found["write_p50_ms"], found["watches"]) == (100, 0.75, 4)
     assert (found["read_p50_ms"], found["sessions"]) == (None, None)
 
@@ -76,10 +77,10 @@ def test_a_members_own_report_completes_what_its_client_port_shows() -> None:
 def test_tenants_have_the_storage_of_the_leader_and_the_load_of_each_member() -> None:
     def row(name: str, number: int, limit: int = 9) -> dict[str, object]:
         used = {"tenant": name, "znodes": number, "bytes": number, "watches": number}
-        return used | dict.fromkeys(tenant_routes.LIMITS, limit)
+        return used | dict.fromkeys(ensemble_routes.LIMITS, limit)
 
     rows = {1: [row("a", 1), row("b", 1), row("c", 1)], 2: [row("a", 2), row("b", 2, limit=5)]}
-    found = tenant_routes.joined({n: {"leads": n == 2, "tenants": rows[n]} for n in rows})
+    found = ensemble_routes.joined_tenants({n: {"leads": n == 2, "tenants": rows[n]} for n in rows})
     assert [(one["znodes"], one["znodes_limit"], one["consistent"]) for one in found] == [
         (2, 9, True), (2, 5, False), (1, 9, False),
     ]  # fmt: skip
@@ -89,11 +90,13 @@ def test_tenants_have_the_storage_of_the_leader_and_the_load_of_each_member() ->
 def test_the_error_of_a_backup_is_not_for_every_caller() -> None:
     failed = {"good_ms": 0, "failed": True, "error": "/secret differs"}
     answer = {"time_ms": 27 * 3_600_000, "backup": failed, "verification": failed}
-    assert "secret" not in str(backup_routes.shown(answer, shows_errors=False))
-    assert backup_routes.shown(answer, shows_errors=True)["backup"] == failed | {"old": True}
+    assert "secret" not in str(ensemble_routes.shown_backups(answer, shows_errors=False))
+    assert ensemble_routes.shown_backups(answer, shows_errors=True)["backup"] == failed | {
+        "old": True
+    }
 
 
 def test_a_rate_is_typical_only_if_several_samples_have_it() -> None:
     samples = [{"write_p95_ms": value} for value in (900, None, 2, 3)]
-    assert series.typical(samples, "write_p95_ms") == 3
-    assert series.typical(samples[:3], "write_p95_ms") is None
+    assert sampling.typical(samples, "write_p95_ms") == 3
+    assert sampling.typical(samples[:3], "write_p95_ms") is None

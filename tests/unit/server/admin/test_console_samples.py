@@ -10,14 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from zkd.server.admin.console import sample_file, series
-from zkd.server.admin.console.sample_file import FILE_BYTES_MAX, FILE_NAME, SampleFile
-from zkd.server.admin.console.sample_store import (
+from zkd.server.admin.console import samples
+from zkd.server.admin.console.samples import (
     DAY_MINUTES,
     FIELDS,
+    FILE_BYTES_MAX,
+    FILE_NAME,
     MINUTE_MS,
     PEAKS_MAX,
     Sample,
+    SampleFile,
     SampleStore,
 )
 
@@ -43,7 +45,7 @@ class Run:
 
 
 def test_the_store_has_every_field_of_a_sample() -> None:
-    assert (*series.sample({}, {}, 1.0), "memory_bytes") == FIELDS
+    assert (*samples.sample_values({}, {}, 1.0), "memory_bytes") == FIELDS
 
 
 def test_a_minute_keeps_its_peak(tmp_path: Path) -> None:
@@ -133,7 +135,7 @@ def test_what_could_not_be_written_is_written_later(
     run.measure(55)
     (folder / FILE_NAME).rmdir()
     with monkeypatch.context() as patch:
-        patch.setattr(sample_file, "FREE_BYTES_MIN", shutil.disk_usage(folder).total + 1)
+        patch.setattr(samples, "FREE_BYTES_MIN", shutil.disk_usage(folder).total + 1)
         run.measure(60)
     assert list(folder.iterdir()) == []
     run.measure(65)

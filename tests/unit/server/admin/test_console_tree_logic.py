@@ -8,7 +8,7 @@ import pytest
 
 from zkd.server.admin.console import acl_edits, values
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.orders import Child, Order
+from zkd.server.admin.console.tree_routes import Child, Order
 from zkd.tree import stat as stats
 
 ONE, TWO = "A" * 27 + "=", "B" * 27 + "="

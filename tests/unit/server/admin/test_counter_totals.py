@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from zkd.plugins.api import HistogramValue, SummaryValue
-from zkd.server.admin.counter_totals import CounterTotals
+from zkd.server.admin.metrics import CounterTotals
 from zkd.telemetry.metrics.registry import Metrics, merge
 from zkd.telemetry.metrics.render import families
 from zkd_metrics_statsd import StatsdExporter

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from zkd.config import load
-from zkd.server.admin.member_facts import console_url
+from zkd.server.admin.member_reports import console_url
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from zkd import cli
-from zkd.cli.diagnosis.timeline import as_markdown
+from zkd.cli.timeline import as_markdown
 from zkd.ops.diagnosis.events import merged
 from zkd.telemetry.logs import event_file
 from zkd.telemetry.logs.event_feed import KINDS, Feed

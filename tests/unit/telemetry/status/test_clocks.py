@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from zkd.ops.local.members import Replies
-from zkd.server.admin.console import reports
 from zkd.server.admin.console.ensemble_routes import UNKNOWN, with_own_report
+from zkd.server.admin.console.members import Reports
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms
 from zkd.telemetry.status.problems import Symptoms, problems
 
@@ -43,5 +43,5 @@ def test_an_outage_begins_by_the_own_clock(monkeypatch: pytest.MonkeyPatch, ahea
     own = Contacts(NOW_MS, followed={2: NOW_MS})
     leader = Contacts(NOW_MS + ahead_ms, lost={3: NOW_MS + ahead_ms - 60_000})
     replies = Replies(1, {1: own.as_object(), 2: leader.as_object()})
-    monkeypatch.setattr(reports, "ask", lambda *_, **__: replies)
-    assert absent_since_ms(3, reports.Reports(Path).contacts()) == NOW_MS - 60_000
+    monkeypatch.setattr("zkd.ops.local.members.ask", lambda *_, **__: replies)
+    assert absent_since_ms(3, Reports(Path).contacts()) == NOW_MS - 60_000

@@ -7,20 +7,27 @@ from __future__ import annotations
 
 import os
 import pwd
+import shlex
 import subprocess
+import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any, Final
 
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
+from zkd.base.installation import shipped
+from zkd.base.jute.protocol import CreateMode, Err, Perm
+from zkd.base.jute.records import ACL, Id
 from zkd.base.sasl import users
-from zkd.base.system import rights
+from zkd.base.system import rights, shell
 from zkd.base.system.files import make_durable
-from zkd.base.system.ownership import adopt, give_to_owner
+from zkd.base.system.ownership import ROOT, adopt, give_to_owner
+from zkd.base.system.service_user import SERVICE_NAME
 from zkd.config import Config
 from zkd.config.risks import grade, risks
 from zkd.config.servers import ServerLine
@@ -28,12 +35,14 @@ from zkd.config.tls.examine import share_a_ca
 from zkd.ops.client.access import Access, session
 from zkd.ops.client.addresses import joined
 from zkd.ops.client.server_status import inquire
+from zkd.ops.client.session import Client, ZkError
 from zkd.ops.ensemble.member import Member
-from zkd.ops.ensemble.secured import member_files, names, old_data, starting
+from zkd.ops.ensemble.secured import member_files, names, old_data
 from zkd.ops.ensemble.secured.directory import read_text, reporting
-from zkd.ops.ensemble.secured.handover import make_directory, pinned
+from zkd.ops.ensemble.secured.handover import make_directory, pinned, set_access
 from zkd.ops.ensemble.secured.member_files import MemberFiles
-from zkd.ops.local import listeners
+from zkd.ops.ensemble.secured.names import OPERATOR
+from zkd.ops.local import listeners, units
 from zkd.ops.local.first_directories import put_data_aside
 from zkd.plugins.checking import check_plugins, with_contradictions
 from zkd.storage.files import is_locked
@@ -69,19 +78,19 @@ def install(
     member = member_files.read(directory)
     shares_machine = names.is_loopback(member.host)
     if start is None:
-        start = "systemd" if starting.has_systemd() and not shares_machine else "background"
-    elif start == "systemd" and not starting.has_systemd():
+        start = "systemd" if has_systemd() and not shares_machine else "background"
+    elif start == "systemd" and not has_systemd():
         raise OperatorError("--start systemd requires root and a machine that runs systemd")
     by_systemd = start == "systemd"
     _refuse_unwritable(member)
     with reporting(directory):
         _refuse_links(member)
         own_user = shares_machine and not by_systemd
-        if by_systemd or not (own_user or starting.service_user(create=False) is None):
+        if by_systemd or not (own_user or service_user(create=False) is None):
             old_data.refuse_unrelated(member)
         for text in _clear(member, empty=empty, by_systemd=by_systemd):
             say(text)
-        user = None if own_user else starting.service_user(create=by_systemd)
+        user = None if own_user else service_user(create=by_systemd)
         is_update = member_files.is_installed(member)
         _prepare_data(member, user)
         for text in member_files.put(
@@ -96,10 +105,10 @@ def install(
             say("the server is already running")
         elif by_systemd:
             assert user is not None
-            say(f"the service {starting.start_service(member.config, user)} is running")
+            say(f"the service {start_service(member.config, user)} is running")
         elif start == "background":
-            log = member.data_dir / starting.LOG_NAME
-            process = starting.start_process(member.config, log, user)
+            log = member.data_dir / LOG_NAME
+            process = start_process(member.config, log, user)
             say(f"started process {process.pid}, which will not survive a reboot; its log is {log}")
         runs = start != "no" or is_locked(member.data_dir)
     if not runs:
@@ -130,7 +139,7 @@ def _clear(member: MemberFiles, *, empty: bool, by_systemd: bool) -> Iterator[st
     if not empty:
         old_data.refuse_used(member)
     if by_systemd:
-        starting.stop_service(member.config)
+        stop_service(member.config)
     if old_data.has_data(member):
         with rights.private():
             moved = put_data_aside(member.data_dir, member.log_dir)
@@ -163,7 +172,6 @@ def _finish(
 ) -> bool:
     """Wait for the server, and set the first ACLs if a quorum runs. Returns whether it serves."""
     from zkd.ops.client.session import ZkError
-    from zkd.ops.ensemble.secured import acls
 
     access = _operator(member.config_dir)
     line = config.membership.servers.get(member.id) or member.members.servers[member.id]
@@ -175,7 +183,7 @@ def _finish(
     end = time.monotonic() + wait_s
     while not (own := asked(line)).status.usable:
         if process is not None and process.poll() is not None:
-            log = member.data_dir / starting.LOG_NAME
+            log = member.data_dir / LOG_NAME
             last = " ".join(read_text(log).splitlines()[-2:])
             raise OperatorError(f"the server exited: {last}", str(log))
         if own.waits:
@@ -200,7 +208,7 @@ def _finish(
     logins = users.read(member.config_dir / names.USERS_FILE).groups["clients"]
     try:
         with session(own.status.server, access) as client:
-            for text in acls.set_first(client, logins):
+            for text in set_first_acls(client, logins):
                 say(text)
     except ZkError as error:
         what = f"the ACLs could not be set: {error}"
@@ -225,3 +233,116 @@ def _advice(host: str) -> str:
     if not is_here:
         return f"{host} is not an address of this machine: is this another member's directory?"
     return "see the server's log, then run this command again"
+
+
+# -- the first ACLs: the operator owns the root, and each user owns /NAME --------------------------
+
+_ANYONE: Final = Id("world", "anyone")
+_FRESH: Final = {
+    "/zookeeper/config": Perm.READ,
+    "/zookeeper/quota": Perm.ALL,
+    "/zookeeper": Perm.ALL,
+    "/": Perm.ALL,
+}
+"""What world:anyone may do in a new tree."""
+_CLOSED: Final = [ACL(Perm.ALL, Id("sasl", OPERATOR)), ACL(Perm.READ, _ANYONE)]
+
+
+def set_first_acls(client: Client, users: Iterable[str]) -> Iterator[str]:
+    """Close the system znodes, create the users' znodes, and say what was done.
+
+    An ACL that somebody has set stays. Several members may do this at once. Raises ZkError."""
+    for path, permissions in _FRESH.items():
+        acl, stat = client.get_acl(path)
+        if stat.aversion <= 0 and acl == [ACL(permissions, _ANYONE)]:
+            try:
+                client.set_acl(path, _CLOSED, stat.aversion)
+            except ZkError as error:
+                if error.code != Err.BAD_VERSION:
+                    raise
+            else:
+                yield f"only {OPERATOR} may change {path}"
+    for user in users:
+        if user == OPERATOR or "/" in user or client.exists(f"/{user}") is not None:
+            continue
+        try:
+            client.create(f"/{user}", b"", [ACL(Perm.ALL, Id("sasl", user))], CreateMode.PERSISTENT)
+        except ZkError as error:
+            if error.code != Err.NODE_EXISTS:
+                raise
+        else:
+            yield f"created /{user} for user {user}"
+
+
+# -- starting the server, with systemd or as a background process ----------------------------------
+
+LOG_NAME: Final = "zkd.log"
+
+
+def has_systemd() -> bool:
+    """Whether this process can manage services; the test is that of sd_booted(3)."""
+    return os.geteuid() == ROOT and Path("/run/systemd/system").is_dir()
+
+
+def service_user(*, create: bool) -> pwd.struct_passwd | None:
+    """The user `zkd`, if root runs this command and the user exists or shall be created."""
+    if os.geteuid() != ROOT:
+        return None
+    try:
+        return pwd.getpwnam(SERVICE_NAME)
+    except KeyError:
+        if not create:
+            return None
+    _run(shlex.join(["systemd-sysusers", str(shipped("systemd") / "zkd.sysusers")]))
+    return service_user(create=False)
+
+
+def stop_service(config: Path) -> None:
+    """Stop the service of a configuration, if there is one."""
+    name = units.Service(config, Path(), ()).name
+    subprocess.run(["systemctl", "stop", name], capture_output=True, check=False)
+
+
+def start_service(config: Path, user: pwd.struct_passwd) -> str:
+    """Install, enable and start the units of a configuration, and return the service's name."""
+    service = units.plan(config, None, Path("/"))
+    service.write(Path("/"))
+    subprocess.run(["systemctl", "reset-failed", service.name], capture_output=True, check=False)
+    # The operator's commands in `next_steps` would follow the links of the server's user.
+    set_access(config, 0o640, group=user.pw_gid)
+    for directory in filter(None, (*service.data, service.backup_folder)):
+        make_directory(directory, user)
+    for directory in service.data:
+        give_to_owner(directory)
+    for step in (*service.user_steps(), *service.starting_steps()):
+        _run(step, f"see `journalctl -u {service.name}`, then run this command again")
+    return service.name
+
+
+def start_process(
+    config: Path, log: Path, user: pwd.struct_passwd | None
+) -> subprocess.Popen[bytes]:
+    """Start a server that outlives this command and its terminal. Raises OSError."""
+    as_user: dict[str, Any] = {}
+    with pinned(log.parent) as same:
+        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW
+        descriptor = os.open(same / log.name, flags, 0o600)
+    with os.fdopen(descriptor, "ab") as output:
+        if user is not None:
+            os.fchown(descriptor, user.pw_uid, user.pw_gid)
+            as_user = {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
+        return subprocess.Popen(
+            [sys.executable, "-m", "zkd", "serve", str(config)],
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            cwd="/",
+            start_new_session=True,
+            **as_user,
+        )
+
+
+def _run(command: str, mend: str = "") -> None:
+    status, output = shell.run(command)
+    if status != 0:
+        raise OperatorError(f"this command failed: {' '.join(output.split())}", command, mend)

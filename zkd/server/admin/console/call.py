@@ -8,13 +8,17 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import wrap_long
 from zkd.base.jute.protocol import Perm
 from zkd.config.gate import Denied, Requester
+from zkd.ops.local import views
+from zkd.ops.local.members import Replies
 from zkd.plugins.api import Identity, Origin
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import Znode
 from zkd.server.admin.console.state import Console
+from zkd.server.admin.console.values import Json
 from zkd.telemetry.status.connections import user_in
 from zkd.tree.paths import ROOT, is_valid, parent_and_name
 
@@ -128,3 +132,37 @@ class Call:
             "user": user_in(own),
             "identities": [{"scheme": scheme, "id": name} for scheme, name in names],
         }
+
+
+# -- the members that a route asks -----------------------------------------------------------------
+
+
+def this_member(call: Call) -> views.Ask:
+    """Ask only this server, in the calling thread."""
+    own_id, own = call.config.my_id or 0, call.console.site.views
+    return lambda topic, asked: Replies(own_id, {own_id: getattr(own, topic)(asked)})
+
+
+def all_members(call: Call) -> views.Ask:
+    """Ask all members."""
+
+    def ask(topic: str, asked: Mapping[str, Any]) -> Replies:
+        try:
+            return views.all_members(call.console.site.runtime_dir())(topic, asked)
+        except OperatorError as error:
+            raise ApiError("unavailable", f"The members cannot be asked: {error.what}.") from None
+
+    return ask if call.config.distributed else this_member(call)
+
+
+def chosen_members(call: Call) -> views.Ask:
+    """Ask the members that the argument `members` chooses. The default is this server, because
+    programs add up the responses of all members."""
+    if call.text("members") not in ("", "this", "all"):
+        raise ApiError("bad_request", "`members` must be `this` or `all`.")
+    return all_members(call) if call.text("members") == "all" else this_member(call)
+
+
+def member_fields(call: Call, replies: Replies) -> Json:
+    """The fields `standalone` and `silent_members`."""
+    return {"standalone": not call.config.distributed, "silent_members": replies.silent_json()}

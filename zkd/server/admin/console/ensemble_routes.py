@@ -8,26 +8,27 @@ import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.addresses import WILDCARDS
+from zkd.base.installation import manual
 from zkd.base.units import hexadecimal
+from zkd.config.gate import Need, meets
 from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membership
 from zkd.ops.local import views
 from zkd.ops.local.member_shapes import LOAD
 from zkd.ops.local.members import Replies
-from zkd.server.admin.console import series
-from zkd.server.admin.console.asking import chosen_members, member_fields
-from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.call import Call, chosen_members, member_fields
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.runbooks import runbooks
+from zkd.server.admin.console.samples import typical
 from zkd.server.admin.console.values import Json
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms, contacts_in
 from zkd.telemetry.status.environment import full_version
 from zkd.telemetry.status.events import text_without_paths
 from zkd.telemetry.status.health import FEED, lag
-from zkd.telemetry.status.problems import RATE_LIMITS, Symptoms, problems
+from zkd.telemetry.status.problems import BACKUP_OLD_S, RATE_LIMITS, Symptoms, problems
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -50,7 +51,7 @@ def overview(call: Call) -> Json:
     peer: Mapping[str, Any] = state.peer or {}
     members, replies = _members(call, state, metrics)
     samples = console.monitor.samples(minutes=1)
-    rates = {name: series.typical(samples, name) for name, *_ in RATE_LIMITS}
+    rates = {name: typical(samples, name) for name, *_ in RATE_LIMITS}
     absent = [one for one in members if one["serving"] is False or one["role"] == "read-only"]
     events = console.events.get(OUTAGE_EVENTS_EVERY_S if absent else PROBLEM_EVENTS_EVERY_S)
     if absent and call.config.distributed:
@@ -233,3 +234,80 @@ def runbook(call: Call) -> Json:
     if found is None:
         raise ApiError("not_found", "There is no such runbook.")
     return found
+
+
+@cache
+def runbooks() -> dict[str, dict[str, str]]:
+    """The name, the title and the Markdown of each runbook, by its name."""
+    found = {}
+    for path in sorted(manual().glob("runbooks/*.md")):
+        text = path.read_text("utf-8")
+        title = text.partition("\n")[0].lstrip("# ")
+        found[path.stem] = {"name": path.stem, "title": title, "markdown": text}
+    return found
+
+
+# -- backups, snapshots and history ----------------------------------------------------------------
+
+
+def backups(call: Call) -> Json:
+    """What each member knows of its backups, its snapshots and its history."""
+    replies = call.console.reports.get("backups")
+    shows_errors = meets(call.config, Need.SNAPSHOT, call.caller)
+    return {
+        "members": [
+            {"id": sid} | shown_backups(answer, shows_errors=shows_errors)
+            for sid, answer in replies.answers.items()
+        ],
+        "silent_members": replies.silent_json(),
+    }
+
+
+def shown_backups(answer: Json, *, shows_errors: bool) -> Json:
+    """Return a member's answer for one caller. An error can name znodes and quote the output of a
+    command, so it is only for callers who may download the whole tree."""
+    found = dict(answer)
+    if backup := found["backup"]:
+        good_ms = backup["good_ms"]
+        is_old = good_ms is not None and answer["time_ms"] - good_ms > BACKUP_OLD_S * 1000
+        found["backup"] = backup | {"old": is_old}
+    for name in ("backup", "verification"):
+        if found[name] and not shows_errors:
+            found[name] = found[name] | {"error": None}
+    return found
+
+
+# -- tenants ---------------------------------------------------------------------------------------
+
+LIMITS: Final = ("requests_limit", "znodes_limit", "bytes_limit", "watches_limit")
+OF_TREE: Final = ("znodes", "znodes_limit", "bytes", "bytes_limit")
+
+
+def tenants(call: Call) -> Json:
+    """Each tenant's usage and limits, on every member."""
+    replies = call.console.reports.get("tenants")
+    return {"tenants": joined_tenants(replies.answers), "silent_members": replies.silent_json()}
+
+
+def joined_tenants(answers: Mapping[int, Any]) -> list[Json]:
+    """Join the members' rows by tenant. Znodes and bytes are those of the leader, which enforces
+    their limits. If the leader lacks the tenant, they are those of the first member that has it."""
+    by_name: dict[str, dict[int, Json]] = {}
+    for sid, answer in sorted(answers.items()):
+        for row in answer["tenants"]:
+            by_name.setdefault(row["tenant"], {})[sid] = row
+    found = []
+    for name, rows in sorted(by_name.items()):
+        first = rows[min(rows, key=lambda sid: not answers[sid]["leads"])]
+        limits = {tuple(row[limit] for limit in LIMITS) for row in rows.values()}
+        found.append(
+            {"tenant": name}
+            | {field: first[field] for field in OF_TREE}
+            | {"consistent": len(limits) == 1 and len(rows) == len(answers)}
+            | {"members": [_of_member(sid, row) for sid, row in rows.items()]}
+        )
+    return found
+
+
+def _of_member(sid: int, row: Json) -> Json:
+    return {"id": sid} | {name: row[name] for name in row if name not in ("tenant", *OF_TREE)}

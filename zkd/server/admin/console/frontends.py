@@ -10,8 +10,7 @@ from zkd.base.bus.queries import Children, ConsoleQuery, Sessions, Znodes
 from zkd.config.gate import Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.homes import Homes
-from zkd.server.admin.console.visibility import Visibility, above
+from zkd.server.admin.console.visibility import Homes, Visibility, above
 from zkd.server.admin.console.visibility import Znode as Znode
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.tree.paths import ROOT, is_valid

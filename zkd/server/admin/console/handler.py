@@ -7,6 +7,7 @@ one. Everything that may block runs in a thread.
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import html
 import json
 import math
@@ -14,20 +15,20 @@ import re
 import secrets
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, Final
 
-from tornado.web import stream_request_body
+from tornado.web import HTTPError, stream_request_body
 
 from zkd.base.jute.codec import wrap_long
 from zkd.config.gate import CONSOLE_WRITES, Denied, Need, Requester
 from zkd.ops.client.explanation import operation_needing
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.files import ConsoleHandler
 from zkd.server.admin.console.routes import LOGIN, LOGOUT, PREFIX, REDIRECT, Route
 from zkd.server.admin.console.state import THREADS, Console
 from zkd.server.admin.console.values import Json
-from zkd.server.admin.web.handlers import json_of
+from zkd.server.admin.web.handlers import Handler, json_of
 from zkd.server.admin.web.logins import Cookies, Login
 from zkd.server.admin.web.redirects import (
     BEGIN_PATH,
@@ -38,6 +39,78 @@ from zkd.server.admin.web.redirects import (
 )
 from zkd.server.admin.web.schemes import Credentials
 from zkd.server.admin.web.trail import Done
+
+# -- the files of the page, served at /console/ with a strict Content-Security-Policy --------------
+
+STATIC: Final = Path(__file__).parent / "static"
+POLICY: Final = (
+    "default-src 'self'; img-src 'self' data:; object-src 'none'; base-uri 'none'; "
+    "form-action 'self'; frame-src 'none'; frame-ancestors 'none'"
+)
+TYPES: Final = {
+    ".html": "text/html; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".mjs": "text/javascript; charset=utf-8",
+    ".css": "text/css; charset=utf-8",
+    ".json": "application/json",
+    ".txt": "text/plain; charset=utf-8",
+    ".svg": "image/svg+xml",
+    ".png": "image/png",
+    ".ico": "image/x-icon",
+    ".woff2": "font/woff2",
+}
+"""The content type for each suffix. Files with other suffixes are not served."""
+
+
+def read_file(name: str) -> tuple[bytes, str] | None:
+    """The content and the type of a file below STATIC; None if there is no such file."""
+    for path in STATIC.rglob("*"):  # so that the name from the request never becomes a path
+        if path.relative_to(STATIC).as_posix() == name and path.suffix in TYPES and path.is_file():
+            return path.read_bytes(), TYPES[path.suffix]
+    return None
+
+
+class ConsoleHandler(Handler):
+    """The base of the console's handlers, which adds the security headers."""
+
+    def set_default_headers(self) -> None:
+        super().set_default_headers()
+        self.set_header("Content-Security-Policy", POLICY)
+        self.set_header("X-Frame-Options", "DENY")
+        self.set_header("Referrer-Policy", "same-origin")
+        self.set_header("Cross-Origin-Resource-Policy", "same-origin")
+        self.set_header("Cross-Origin-Opener-Policy", "same-origin")
+
+
+class FileHandler(ConsoleHandler):
+    """Serves one file. Browsers keep it, and ask by its ETag whether it has changed."""
+
+    async def get(self, file: str) -> None:
+        found = await asyncio.to_thread(read_file, file or "index.html")
+        if found is None:
+            raise HTTPError(404)
+        content, content_type = found
+        self.set_header("Content-Type", content_type)
+        self.set_header("Cache-Control", "no-cache")
+        self.set_header("Etag", f'"{hashlib.sha256(content).hexdigest()[:32]}"')
+        if self.check_etag_header():
+            self.set_status(304)
+        else:
+            self.write(content)
+
+    head = get
+
+
+class EntranceHandler(ConsoleHandler):
+    """Redirects to /console/."""
+
+    def get(self) -> None:
+        self.redirect("console/")  # relative, for a proxy that serves the port below a prefix
+
+    head = get
+
+
+# -- the API ---------------------------------------------------------------------------------------
 
 BODY_BYTES: Final = 16 << 10
 """The longest body, not counting the data of a znode."""

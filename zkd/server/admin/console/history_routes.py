@@ -10,6 +10,7 @@ znode was created, because whoever creates a znode chooses its ACL.
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from typing import Final
 
 from zkd.base.bus.queries import Applied
@@ -19,11 +20,12 @@ from zkd.base.omitted import is_omitted, placeholder, size_of
 from zkd.base.units import hexadecimal
 from zkd.config.gate import UNKNOWN, Denied, letters
 from zkd.config.omission import Omission
-from zkd.ops.archive.changes import HistoryEntry
+from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
 from zkd.server.admin.console import past, past_acls, values
 from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.change_runs import DELETE, Entry, Page, Position
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import DEPTH_MAX, Znode
 from zkd.server.admin.console.values import Json
@@ -285,3 +287,111 @@ def _deleted_hidden(call: Call) -> Denied:
 def committed(call: Call) -> int:
     """The last zxid that clients of this server can see."""
     return int(max(call.console.frontends.ask_all(Applied())))
+
+
+# -- the changes of a subtree ----------------------------------------------------------------------
+# An entry names only znodes that the caller could have found by listing from the requested path,
+# under the rules of history_routes.py. Its counts include all znodes, as getAllChildrenNumber does.
+
+PAGE_WITHIN_S: Final = 2.0
+PAGE_CHANGES: Final = 20_000
+"""A page begins no further entry after this time, or with this many changes."""
+DELETION_WITHIN_S: Final = 7.0
+DELETION_CHANGES: Final = 200_000
+"""The limits of the search for the beginning of a deletion."""
+ACLS_WITHIN_S: Final = 5.0
+NAMES_MAX: Final = 10
+
+
+def subtree_changes(call: Call) -> Json:
+    """A page of the changes of a subtree, grouped, the newest first."""
+    path, limit = call.path(), call.number("limit", 30, 1, 100)
+    if call.text("op") not in ("", DELETE):
+        raise ApiError("bad_request", "`op` must be delete, or be left out.")
+    cursors, cursor = call.console.change_cursors, call.text("cursor")
+    position = cursors.place(cursor) if cursor else Position(MAX_ZXID, {})
+    _, after = allowed(call, path)
+    page = Page(position, limit, only_deletions=bool(call.text("op")))
+    with past.opened(call.config, committed(call)) as timeline:
+        _fill(timeline, page, path, after, position.upto)
+        earlier = past.earlier_changes(timeline)
+    shows_deleted = sees_deleted(call, path, or_below=True)
+    names, has_gaps = _names(call, path, page.entries, shows_deleted=shows_deleted)
+    shown = [(entry, own) for entry, own in zip(page.entries, names, strict=True) if own]
+    senders = authors(call, [entry.newest for entry, _ in shown])
+    following = page.following()
+    return {
+        "path": path,
+        "next": None if following is None else cursors.add(following),
+        "shows_deleted": shows_deleted,
+        "unknown_acls": has_gaps,
+        "earlier_changes": earlier,
+        "changes": [_fields(*one) | author for one, author in zip(shown, senders, strict=True)],
+    }
+
+
+def _fill(timeline: ServerTimeline, page: Page, path: str, after: int, upto: int) -> None:
+    began = time.monotonic()
+    for part in past.parts(timeline, after, upto):
+        page.add(list(ChangeFinder(path, recursive=True).changes(part))[::-1], part.first_ms)
+        passed, has_more = time.monotonic() - began, part.after > after
+        if has_more and (passed > DELETION_WITHIN_S or page.count > DELETION_CHANGES):
+            page.give_up(part.after)
+        elif has_more and (passed > PAGE_WITHIN_S or page.count > PAGE_CHANGES):
+            page.close(part.after)
+        if page.is_done:
+            return
+
+
+def _names(
+    call: Call, top: str, entries: list[Entry], *, shows_deleted: bool
+) -> tuple[list[list[str]], bool]:
+    """For each entry, the paths among its first tops that the caller may see; and whether an ACL
+    that was needed for this is unknown."""
+    tops = [entry.tops()[:NAMES_MAX] for entry in entries]
+    if call.caller.may_read_everything():
+        return tops, False
+    tops = [[path for path in own if path.count("/") <= DEPTH_MAX] for own in tops]
+    places = {place for own in tops for path in own for place in _up_to(top, path)}
+    nodes, deadline = call.console.frontends.znodes(places), time.monotonic() + ACLS_WITHIN_S
+    with past_acls.opened_acls(call.config, committed(call), places, deadline) as acls:
+
+        def may_read(path: str, zxid: int) -> bool:
+            node = nodes.get(path)
+            if not shows_deleted and (node is None or Stat.from_bytes(node.stat).czxid > zxid):
+                return False
+            then = acls.then(path, zxid, node)
+            return call.caller.may_read(then, acls.last(path, zxid, then), path=path)
+
+        def may_see(entry: Entry, path: str) -> bool:
+            zxid = entry.zxids[path] - (entry.newest.op == DELETE)
+            return all(may_read(place, zxid) for place in _up_to(top, path))
+
+        pairs = zip(entries, tops, strict=True)
+        return [[path for path in own if may_see(one, path)] for one, own in pairs], acls.has_gaps
+
+
+def _up_to(top: str, path: str) -> Iterator[str]:
+    """A path and the paths above it, up to `top`."""
+    yield path
+    while path != top:
+        path = parent_and_name(path)[0]
+        yield path
+
+
+def _fields(entry: Entry, names: list[str]) -> Json:
+    newest, oldest = entry.newest, entry.oldest
+    return {
+        "op": newest.op,
+        "path": entry.path(),
+        "paths": names,
+        "tops": len(entry.tops()),
+        "znodes": len(entry.zxids),
+        "count": entry.count,
+        "complete": entry.is_complete,
+        "zxid": hexadecimal(newest.zxid),
+        "time_ms": newest.time_ms,
+        "first_zxid": hexadecimal(oldest.zxid),
+        "first_time_ms": oldest.time_ms,
+        "cause": newest.cause,
+    }

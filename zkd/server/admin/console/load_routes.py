@@ -8,9 +8,8 @@ from typing import Final
 from zkd.base.jute.codec import long_at
 from zkd.base.jute.names import op_name
 from zkd.ops.local import views
-from zkd.server.admin.console.asking import chosen_members, member_fields
-from zkd.server.admin.console.call import Call
-from zkd.server.admin.console.sample_store import DAY_MINUTES, RECENT_MINUTES
+from zkd.server.admin.console.call import Call, chosen_members, member_fields
+from zkd.server.admin.console.samples import DAY_MINUTES, RECENT_MINUTES
 from zkd.server.admin.console.values import Json
 from zkd.telemetry.status.top import Row
 from zkd.tree.stat import CZXID

@@ -11,8 +11,7 @@ from zkd.base.jute.codec import int_at, long_at
 from zkd.base.units import hexadecimal
 from zkd.ops.local import views
 from zkd.server.admin.console import scans
-from zkd.server.admin.console.asking import all_members, member_fields, this_member
-from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.call import Call, all_members, member_fields, this_member
 from zkd.server.admin.console.values import Json
 from zkd.storage.treefile.reader import TreeReader
 from zkd.telemetry.status.leaders import DATA_MAX, beside, leader_at, may_lead

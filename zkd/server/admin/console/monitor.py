@@ -11,10 +11,9 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from zkd.base.bus.queries import Statistics
-from zkd.server.admin.console import series
+from zkd.server.admin.console import samples
 from zkd.server.admin.console.cached import Cached
-from zkd.server.admin.console.sample_file import SampleFile
-from zkd.server.admin.console.sample_store import RECENT_MAX, Sample, SampleStore
+from zkd.server.admin.console.samples import RECENT_MAX, Sample, SampleFile, SampleStore
 from zkd.server.admin.web.handlers import Site
 from zkd.telemetry.metrics.registry import Dump, resident_bytes
 from zkd.telemetry.status.answers import Gathered
@@ -34,7 +33,7 @@ class Monitor:
         self._store = SampleStore()
         self._store_lock = threading.Lock()
         self._unsaved: deque[Sample] = deque(maxlen=RECENT_MAX)
-        self._before: tuple[float, series.ByProcess] | None = None
+        self._before: tuple[float, samples.ByProcess] | None = None
         self._series = Cached(self._take_sample)
         self._ending = threading.Event()
 
@@ -87,7 +86,7 @@ class Monitor:
         if self._before is None:
             self._store = SampleStore(self._file.read())
         else:
-            sample = series.sample(self._before[1], answers, now - self._before[0])
+            sample = samples.sample_values(self._before[1], answers, now - self._before[0])
             memory = _resident_bytes([os.getppid(), *(one["pid"] for one in answers.values())])
             with self._store_lock:
                 self._unsaved.append(self._store.record(time_ms, sample | {"memory_bytes": memory}))

@@ -6,24 +6,32 @@ releases have set it back. An ACL that cannot be found in time is UNKNOWN.
 
 from __future__ import annotations
 
+import posixpath
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from zkd.base.jute.codec import int_, string
+from zkd.base.jute.protocol import Op
 from zkd.base.jute.records import Stat
+from zkd.base.jute.txn import HEADER_BYTES
 from zkd.config.gate import UNKNOWN
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.names import SnapshotFile
 from zkd.ops.archive.omitted_files import insert_placeholders
 from zkd.ops.archive.packing import unpacked
+from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import past
 from zkd.server.admin.console.frontends import Znode
 from zkd.storage.treefile.reader import TreeReader
 from zkd.tree import acl as acls
+
+if TYPE_CHECKING:
+    from zkd.config import Config
 
 SEARCH_WITHIN_S: Final = 2.0
 """The limit of a search in one direction."""
@@ -106,3 +114,112 @@ def tree_of(timeline: ServerTimeline, snapshot: SnapshotFile) -> Iterator[TreeRe
         insert_placeholders(copy)
         with closing(TreeReader(copy)) as reader:
             yield reader
+
+
+# -- the ACLs of many znodes -----------------------------------------------------------------------
+# The rules of past_acls.py apply: only transactions and trees are evidence, and an ACL that cannot
+# be found in time is UNKNOWN. The history is read backwards, and only as far as the questions
+# require.
+
+FEW_PATHS: Final = 500
+"""With at most this many paths, only the transactions that contain one of them are decoded."""
+_SET_DATA: Final = int_(Op.SET_DATA)
+
+
+class _Event(NamedTuple):
+    """A create, a setAcl or a delete. The `acl` of a delete is UNKNOWN."""
+
+    zxid: int
+    op: str
+    acl: bytes
+
+
+class SubtreeAcls:
+    """The ACLs that the znodes at some paths have had."""
+
+    def __init__(
+        self, timeline: ServerTimeline, paths: Collection[str], deadline: float, stack: ExitStack
+    ) -> None:
+        self.has_gaps = False
+        """Whether an answer was UNKNOWN."""
+        self._timeline = timeline
+        self._deadline = deadline
+        self._stack = stack
+        self._top = posixpath.commonpath(list(paths) or ["/"])
+        self._needles = [*map(string, paths)] if len(paths) <= FEW_PATHS else [self._top.encode()]
+        self._events: dict[str, list[_Event]] = {path: [] for path in paths}
+        """The events above `_searched`, the newest first."""
+        self._searched = timeline.committed
+        self._parts = past.parts(timeline, 0, timeline.committed)
+        self._trees: dict[SnapshotFile, TreeReader | None] = {}
+
+    def then(self, path: str, zxid: int, now: Znode | None) -> bytes:
+        """The ACL just after `zxid`. `now`: the znode at this path, read before the history."""
+        events = self._events[path]
+        if not self._search_to(zxid):
+            return self._unknown()
+        is_same = now is not None and Stat.from_bytes(now.stat).czxid <= zxid
+        if now is not None and is_same and (not events or events[0].zxid <= zxid):
+            return acls.expand(now.acl)
+        base = next((one for one in reversed(self._timeline.snapshots) if one.zxid <= zxid), None)
+        while not events or events[-1].zxid > zxid:
+            tree = self._tree(base) if base is not None and self._searched <= base.zxid else None
+            if tree is not None:
+                return UNKNOWN if (node := tree.node(path)) is None else acls.expand(node[2])
+            if not self._step():
+                return self._first(path)
+        return next(event.acl for event in events if event.zxid <= zxid)
+
+    def last(self, path: str, zxid: int, then: bytes | None) -> bytes | None:
+        """The last ACL of the znode that had the ACL `then` just after `zxid`."""
+        if not self._search_to(zxid):
+            return self._unknown()
+        for event in reversed(self._events[path]):
+            if event.zxid > zxid:
+                if event.op != "setAcl":
+                    break
+                then = event.acl
+        return then
+
+    def _first(self, path: str) -> bytes:
+        """The ACL of a znode that has no earlier event. Every tree begins with an open root."""
+        return acls.WORLD_ALL if path == "/" and not self._searched else self._unknown()
+
+    def _unknown(self) -> bytes:
+        self.has_gaps = True
+        return UNKNOWN
+
+    def _search_to(self, zxid: int) -> bool:
+        while self._searched > zxid and self._step():
+            pass
+        return self._searched <= zxid
+
+    def _step(self) -> bool:
+        """Read some more transactions. False at a gap, at the beginning and after the deadline."""
+        part = next(self._parts, None) if time.monotonic() < self._deadline else None
+        if part is None:
+            return False
+        bodies = part.containing(self._needles)
+        if wanted := [one for one in bodies if one[HEADER_BYTES - 4 : HEADER_BYTES] != _SET_DATA]:
+            found = ChangeFinder(self._top, recursive=True).changes(Segment.of(part.after, wanted))
+            for change in reversed(list(found)):
+                if change.path in self._events and change.op in ("create", "setAcl", "delete"):
+                    event = _Event(change.zxid, change.op, set_by(change))
+                    self._events[change.path].append(event)
+        self._searched = part.after
+        return True
+
+    def _tree(self, snapshot: SnapshotFile) -> TreeReader | None:
+        if snapshot not in self._trees and time.monotonic() < self._deadline:
+            tree = tree_of(self._timeline, snapshot)
+            self._trees[snapshot] = self._stack.enter_context(tree)
+        return self._trees.get(snapshot)
+
+
+@contextmanager
+def opened_acls(
+    config: Config, committed: int, paths: Collection[str], deadline: float
+) -> Iterator[SubtreeAcls]:
+    """The ACLs of these paths up to the zxid `committed`. Raises ApiError."""
+    with past.opened(config, committed) as timeline, ExitStack() as stack:
+        yield SubtreeAcls(timeline, paths, deadline, stack)

@@ -18,8 +18,7 @@ from zkd.config import Config
 from zkd.ops.local import views
 from zkd.ops.local.trusted import SessionRefused, TrustedSession
 from zkd.server.admin.console import scans
-from zkd.server.admin.console.asking import all_members, chosen_members, member_fields
-from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.call import Call, all_members, chosen_members, member_fields
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.write_routes import refusal

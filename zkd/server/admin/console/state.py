@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+import secrets
+import threading
 import time
-from collections import Counter
+from collections import Counter, OrderedDict
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from zkd.base.jute.codec import long_at
 from zkd.config.derived import tree_settings
-from zkd.server.admin.console import homes, scans
+from zkd.server.admin.console import scans, visibility
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.change_runs import Position
-from zkd.server.admin.console.cursors import Cursors
-from zkd.server.admin.console.members import Members
+from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.members import Members, Reports
 from zkd.server.admin.console.monitor import Monitor
-from zkd.server.admin.console.reports import Reports
 from zkd.server.admin.web.handlers import Site
 from zkd.storage.treefile.schema import join
 from zkd.telemetry.status.events import Event, read_events
@@ -58,9 +59,9 @@ class Console:
         except OSError:
             return []
 
-    def _find_borders(self) -> homes.Borders:
+    def _find_borders(self) -> visibility.Borders:
         with scans.tree_file(self.site.config) as reader:
-            return homes.find_borders(reader)
+            return visibility.find_borders(reader)
 
     def _measure_subtrees(self) -> dict[str, tuple[int, scans.Size]]:
         """The czxids and the sizes of the subtrees below the root, by their paths."""
@@ -73,3 +74,31 @@ class Console:
                 size = scans.size_of(reader, path, stat, (now + end) / 2)
                 found[path] = long_at(stat, CZXID), size
         return found
+
+
+KEPT_MAX: Final = 1000
+Place = TypeVar("Place")
+
+
+class Cursors(Generic[Place]):
+    """The places of the last KEPT_MAX cursors. It is safe for threads."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._places: OrderedDict[str, Place] = OrderedDict()
+
+    def add(self, place: Place) -> str:
+        """A new cursor for a place."""
+        cursor = secrets.token_urlsafe(12)
+        with self._lock:
+            self._places[cursor] = place
+            if len(self._places) > KEPT_MAX:
+                self._places.popitem(last=False)
+        return cursor
+
+    def place(self, cursor: str) -> Place:
+        """The place of a cursor. Raises ApiError if it is not known."""
+        with self._lock:
+            if cursor not in self._places:
+                raise ApiError("bad_request", "This cursor has expired. Start the search again.")
+            return self._places[cursor]

@@ -8,29 +8,44 @@ from __future__ import annotations
 
 import io
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from zkd.base.bus.queries import Applied
+from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import int_at, long_at, wrap_int
 from zkd.base.jute.protocol import Perm
-from zkd.base.units import hexadecimal
+from zkd.base.units import hexadecimal, size
 from zkd.config.omission import Omission
 from zkd.ops.client import requests as rq
-from zkd.ops.client.subtree import exporting, lines, stored, writing
+from zkd.ops.client.subtree import exporting, lines, writing
 from zkd.ops.client.subtree.counters import Tally
+from zkd.ops.local import rewriting
 from zkd.plugins.api import SnapshotNode
-from zkd.server.admin.console import batches, scans, undo_obstacles, values
+from zkd.server.admin.console import (
+    batches,
+    ensemble_routes,
+    history_routes,
+    past,
+    past_acls,
+    restore_plans,
+    scans,
+    tree_routes,
+    values,
+)
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
+from zkd.storage.files import tree_path
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import join
 from zkd.tree import acl as acls
-from zkd.tree import rewrite
+from zkd.tree import ephemeral, rewrite
 from zkd.tree import stat as stats
 from zkd.tree.paths import ROOT, SYSTEM, is_below, is_valid, parent_and_name
+from zkd.tree.stat import CVERSION, data_length, num_children, owner
+from zkd.tree.tenants import TenantIdentities
 
 ZNODES_MAX: Final = 50_000
 COPIED_MAX: Final = 20_000
@@ -62,7 +77,9 @@ def export(call: Call) -> Json:
     found = _read(call, top, ZNODES_MAX, "zkd subtree export", with_data=True)
     masked = set(_masked(call, found.nodes))
     znodes = (
-        stored.znode_of(replace(one, acl=acls.redact(one.acl)) if one.path in masked else one, top)
+        exporting.znode_of(
+            replace(one, acl=acls.redact(one.acl)) if one.path in masked else one, top
+        )
         for one in found.nodes
     )
     count = exporting.export(znodes, top, found.zxid, file, lambda *_: None, refused=found.hidden)
@@ -89,7 +106,7 @@ def deletion(call: Call) -> Json:
         "ephemerals": _some([one.path for one in ephemerals]),
         "sessions": len({stats.owner(one.stat) for one in ephemerals}),
         "forbidden": _some(forbidden),
-        "undo_obstacles": [] if forbidden else undo_obstacles.of(call, found.nodes),
+        "undo_obstacles": [] if forbidden else _undo_obstacles(call, found.nodes),
     }
 
 
@@ -134,7 +151,7 @@ def copy(call: Call) -> Json:
     creations: dict[str, rq.Request] = {}
     omission, tally = Omission(call.config.history_omit), Tally()
     for node in found.nodes:
-        znode = tally.note(stored.znode_of(node, source))
+        znode = tally.note(exporting.znode_of(node, source))
         if znode.kind != lines.EPHEMERAL:
             path = znode.below(top)
             if omission.omits(node.path, node.data) and not omission.covers(path):
@@ -257,3 +274,85 @@ def _doomed(call: Call, top: str) -> tuple[Subtree, list[str]]:
         if not call.caller.may(acl_of[parent_and_name(one.path)[0]], Perm.DELETE, one.path)
     ]
     return found, kept + found.hidden
+
+
+# -- why the caller could not undo a deletion ------------------------------------------------------
+# Whoever may delete a znode also sees it in the history (history_routes.py). The obstacles are the
+# permissions and the limits that a restore needs in addition (restore_plans.py).
+
+
+def _undo_obstacles(call: Call, nodes: Sequence[SnapshotNode]) -> list[str]:
+    """One sentence for each obstacle. `nodes`: a subtree, parents first. Its ephemeral znodes are
+    never restored, and are no obstacle."""
+    lasting = [one for one in nodes if not values.owner_of(one.stat, call.console.settings)]
+    if not lasting:
+        return ["An ephemeral znode is never restored."]
+    found = [*_of_history(call), *_of_znodes(call, lasting), *_of_limits(call, nodes[0].path)]
+    if len(nodes) > (most := call.config.console_restore_znodes):
+        found.append(f"The console restores at most {most:,} znodes (console.restore.znodes).")
+    return found
+
+
+def _of_history(call: Call) -> Iterator[str]:
+    committed = history_routes.committed(call)
+    try:
+        with past.opened(call.config, committed) as timeline:
+            is_recorded = any(span.last >= committed for span in timeline.restorable())
+            tree_bytes = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
+    except ApiError as error:
+        yield str(error)
+        return
+    if not is_recorded:
+        yield "The history of this server does not have the present tree (history.retain)."
+    needs_acls = not call.caller.may_read_everything()
+    most = past_acls.TREE_BYTES_MAX if needs_acls else restore_plans.TREE_BYTES_MAX
+    if tree_bytes > most:
+        yield f"The whole tree exceeds {size(most)}, so the console may not find its earlier state."
+
+
+def _of_znodes(call: Call, nodes: Sequence[SnapshotNode]) -> Iterator[str]:
+    above = parent_and_name(nodes[0].path)[0]
+    holder = call.console.frontends.znode(above)
+    acl_of = {one.path: one.acl for one in nodes} | {above: holder.acl}
+    kind = ephemeral.kind(owner(holder.stat), call.console.settings)
+    if kind in (ephemeral.CONTAINER, ephemeral.TTL) and num_children(holder.stat) == 1:
+        higher = call.console.frontends.znode(parent_and_name(above)[0]).acl
+        if not all(call.caller.may(higher, bit, above) for bit in (Perm.CREATE, Perm.DELETE)):
+            yield f"The server will remove {above} when it is empty, and you may not restore it."
+    for one in nodes:
+        parent = parent_and_name(one.path)[0]
+        if not call.caller.may(acl_of[parent], Perm.CREATE, one.path):
+            yield f"You lack the create permission on {parent}."
+            break
+    omission = Omission(call.config.history_omit)
+    omitted = (one.path for one in nodes if data_length(one.stat) and omission.covers(one.path))
+    if first := next(omitted, None):
+        yield f"The history does not have the value of {first} (history.omit)."
+    if sum(data_length(one.stat) for one in nodes) > restore_plans.PLAN_BYTES_MAX:
+        yield f"The console restores at most {size(restore_plans.PLAN_BYTES_MAX)} of data."
+    if any(int_at(one.stat, CVERSION) != num_children(one.stat) for one in nodes):
+        try:
+            rewriting.Session(call.console.site.runtime_dir()).close()
+        except OperatorError as error:
+            yield batches.counters_refused(error.what)
+
+
+def _of_limits(call: Call, top: str) -> Iterator[str]:
+    """A restore returns to the present usage, so only a limit that is already exceeded stops it."""
+    tenants = call.config.tenants
+    own = TenantIdentities(tenants).tenant_of(call.caller.identities)
+    if own is not None and own.confines and not any(is_below(top, path) for path in own.paths):
+        yield f"Your tenant may not add znodes or data at {top}."
+    pairs = []
+    if call.console.settings.enforce_quota and (quota := tree_routes.nearest_quota(call, top)[0]):
+        pairs += [(quota[f"used_{unit}"], quota[f"hard_{unit}"]) for unit in ("count", "bytes")]
+    if names := {one.name for one in tenants if any(is_below(top, path) for path in one.paths)}:
+        rows = ensemble_routes.joined_tenants(call.console.reports.get("tenants").answers)
+        pairs += [
+            (row[unit], row[f"{unit}_limit"] or None)
+            for row in rows
+            for unit in ("znodes", "bytes")
+            if row["tenant"] in names
+        ]
+    if any(limit is not None and (used or 0) > limit for used, limit in pairs):
+        yield "The usage already exceeds a hard quota or the limit of a tenant."

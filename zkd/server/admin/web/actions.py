@@ -5,15 +5,32 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import json
 import math
+import os
 import time
+import uuid
 from collections.abc import Callable
-from typing import Any, Final
+from functools import partial
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+from tornado.http1connection import HTTP1Connection
+from tornado.iostream import StreamClosedError
+from tornado.web import stream_request_body
 
 from zkd.base.bus import queries
+from zkd.base.bus.queries import Statistics
+from zkd.base.errors import OperatorError
+from zkd.config.gate import Denied
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.answers import AnyCommandHandler
 from zkd.server.admin.web.handlers import json_of
+from zkd.storage.files import pending_restore
+from zkd.storage.snapshots.recognition import HEAD_BYTES, NoSnapshot, recognize
+from zkd.storage.treefile.generation import remove_tree
 
 PERCENTAGE: Final = "percentage"
 
@@ -101,3 +118,233 @@ def _percentage(body: bytes) -> int:
     if not isinstance(percent, int | float) or not 0 <= percent <= 100:
         raise ValueError("Percentage must be between 0 and 100")
     return int(percent)
+
+
+# -- download of a snapshot, and restore -----------------------------------------------------------
+# Headers, fields and status codes are Apache ZooKeeper's.
+# (`Commands.java`: SnapshotCommand, RestoreCommand; `StreamOutputter.java`)
+
+FORMAT: Final = "apache"
+PIECE_BYTES: Final = 256 << 10
+PIECE_WITHIN_S: Final = 60.0
+"""A client that does not take a piece in that time is left."""
+
+SNAPSHOT_MAX: Final = 1 << 40
+UPLOAD_WITHIN_S: Final = 3600.0
+RESTORED_WITHIN_S: Final = 3600.0
+LOOK_EVERY_S: Final = 0.1
+BODY: Final = "the request body"
+
+
+class Snapshot(Action):
+    """Take a snapshot in Apache ZooKeeper's format, and send it (`?streaming=false`: do not)."""
+
+    command = "snapshot"
+
+    def initialize(self, limiter: Limiter, **common: Any) -> None:  # type: ignore[override]
+        super().initialize(**common)
+        self.limiter = limiter
+
+    async def get(self) -> None:
+        if not await self.is_serving():
+            return
+        site = self.site
+        config = site.config
+        if not config.admin_snapshot_enabled:
+            self.say(503, error="Snapshots over HTTP are disabled by admin.snapshot.enabled")
+            return
+        if not config.serialize_last_processed_zxid_enabled:
+            self.say(500, error="This command requires serializeLastProcessedZxid.enabled=true")
+            return
+        if not self.passes(self.limiter, "snapshot_rate_limited_count"):
+            return
+        streaming = self.get_query_argument("streaming", "true").lower() == "true"
+        try:
+            take = partial(site.snapshots.take, FORMAT, by_hand=not streaming)
+            taken = await asyncio.to_thread(take)
+        except OperatorError as error:
+            self.say(500, error=str(error))
+            return
+        path = Path(taken["path"])
+        self.set_header("last_zxid", taken["zxid"])
+        self.set_header("snapshot_size", str(taken["bytes"]))
+        if streaming:
+            await self.send_file(path, taken["bytes"])
+        else:
+            self.say(200)
+
+    async def send_file(self, path: Path, size: int) -> None:
+        """The body, at the pace at which the client reads."""
+        self.report(200, succeeded=True)
+        self.set_header("Content-Type", "application/octet-stream")
+        self.set_header("Content-Length", str(size))
+        self.set_header("Content-Disposition", f'attachment; filename="{path.name}"')
+        try:
+            with path.open("rb") as file:
+                while piece := await asyncio.to_thread(file.read, PIECE_BYTES):
+                    self.write(piece)
+                    async with asyncio.timeout(PIECE_WITHIN_S):
+                        await self.flush()
+            self.finish()
+        except (StreamClosedError, TimeoutError) as error:
+            why = str(error) or "too slow"
+            self.site.log.warning("snapshot.not_sent", client=self.origin.address, reason=why)
+            self.detach().close()
+
+
+@stream_request_body
+class Restore(Action):
+    """Put the snapshot that is sent in the place of the tree. A standalone server begins anew with
+    it; in an ensemble the tree is rewritten, and clients go on."""
+
+    command = "restore"
+
+    def initialize(self, limiter: Limiter, **common: Any) -> None:  # type: ignore[override]
+        super().initialize(**common)
+        self.limiter = limiter
+        self.file: BinaryIO | None = None
+        self.beginning = b""
+        """The first bytes of the body, until they have been looked at."""
+        self.looked = False
+        self.ident = uuid.uuid4().hex
+        self.path = self.site.config.data_dir / f"restore-{self.ident}.tmp"
+
+    async def prepare(self) -> None:
+        """Before the body is read: may it be?"""
+        await super().prepare()
+        if self.caller is None or not await self.is_serving():
+            return
+        config = self.site.config
+        if not config.admin_restore_enabled:
+            self.say(503, error="Restores over HTTP are disabled by admin.restore.enabled")
+        elif self.request.headers.get("Content-Length", "chunked") == "0":
+            self.say(400, error="Request body is required")
+        elif self.passes(self.limiter, "restore_rate_limited_count"):
+            assert isinstance(self.request.connection, HTTP1Connection)
+            self.request.connection.set_max_body_size(SNAPSHOT_MAX)
+            self.request.connection.set_body_timeout(UPLOAD_WITHIN_S)
+            self.file = os.fdopen(
+                os.open(self.path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600), "wb"
+            )
+
+    async def data_received(self, chunk: bytes) -> None:
+        if self.file is None:
+            return
+        if not self.looked:
+            self.beginning += chunk
+            if len(self.beginning) >= HEAD_BYTES and not self._begins_well():
+                with contextlib.suppress(StreamClosedError):
+                    await self.flush()  # a client that listens does not send the rest
+                return
+        with contextlib.suppress(ValueError):  # closed: the client has gone meanwhile
+            await asyncio.to_thread(self.file.write, chunk)
+
+    def _begins_well(self) -> bool:
+        """Whether the body begins as a snapshot does; if not, the answer is written, and what still
+        comes is not kept."""
+        self.looked = True
+        try:
+            recognize(self.beginning[:HEAD_BYTES], BODY)
+        except NoSnapshot as refusal:
+            self._clear()
+            self._refuse_body(refusal)
+            return False
+        finally:
+            self.beginning = b""
+        return True
+
+    def _refuse_body(self, refusal: NoSnapshot) -> None:
+        """Write the answer without ending it: the connection has to stay open until the client has
+        read it, and Tornado ends it when the method returns."""
+        self.limiter.give_back()
+        self.site.count("restore_error_count")
+        self.site.log.warning(
+            "restore.refused", client=self.origin.address, what=refusal.what, mend=refusal.mend
+        )
+        error = f"{refusal.what}; {refusal.mend}"
+        text = json.dumps(commands.answer(self.command, {}, error), indent=2) + "\n"
+        self.set_status(400)
+        self.set_header("Content-Type", "application/json")
+        self.set_header("Content-Length", len(text))
+        self.write(text)
+
+    async def post(self) -> None:
+        if self.file is not None and not self.looked:
+            self._begins_well()
+        file, self.file = self.file, None  # whether the client waits for it or not
+        if file is None:
+            return
+        began = time.monotonic()
+        before: str | None
+        try:
+            await asyncio.to_thread(self._keep, file)
+            await self.admit_again()
+            if self.site.config.distributed:
+                zxid, before = await asyncio.to_thread(
+                    self.site.snapshots.put_back,
+                    self.path,
+                    delete_ephemerals=self._allows("delete_ephemerals"),
+                )
+            else:
+                self.path.rename(pending_restore(self.site.config.data_dir, self.ident))
+                zxid, before = await self._restored()
+        except NoSnapshot as refusal:
+            self._refuse_body(refusal)
+            return
+        except Denied as denied:
+            self.limiter.give_back()
+            self.refuse(denied)
+            return
+        except (OperatorError, OSError, TimeoutError) as error:
+            self.limiter.give_back()
+            self.site.count("restore_error_count")
+            text = str(error).replace(str(self.path), BODY)
+            self.say(500, error=text or "it timed out; see the server's log")
+            return
+        finally:
+            file.close()
+            remove_tree(self.path)
+        seconds = time.monotonic() - began
+        self.site.took("restore_time", seconds)
+        self.site.log.info("restore.by_http", client=self.address(), seconds=round(seconds, 3))
+        self.say(200, last_zxid=zxid, before=before)
+
+    def _keep(self, file: BinaryIO) -> None:
+        """Look whether it is sound before anything is done for it."""
+        file.flush()
+        os.fsync(file.fileno())
+        file.close()
+        self.site.snapshots.verify(self.path, other_ensemble=self._allows("other_ensemble"))
+
+    def _allows(self, parameter: str) -> bool:
+        return self.get_query_argument(parameter, "false").lower() == "true"
+
+    async def _restored(self) -> tuple[int, str | None]:
+        """Have the server begin anew, and wait until it has the tree. The tree's zxid, and the
+        directory with the files that were there before."""
+        self.site.restart()
+        async with asyncio.timeout(RESTORED_WITHIN_S):
+            while True:
+                try:
+                    gathered, _ = await self.site.gather(Statistics())
+                except TimeoutError:  # of this one round
+                    continue
+                restored = (gathered.storage or {}).get("restored", {})
+                if restored.get("ident") == self.ident and commands.is_serving(gathered):
+                    if "error" in restored:
+                        raise OperatorError(restored["error"])
+                    return int(restored["zxid"]), restored["before"]
+                await asyncio.sleep(LOOK_EVERY_S)
+
+    def on_finish(self) -> None:
+        self._clear()
+
+    def on_connection_close(self) -> None:
+        self._clear()
+
+    def _clear(self) -> None:
+        if self.file is not None:  # the body has not come to its end
+            self.limiter.give_back()
+            self.file.close()
+            self.file = None
+            remove_tree(self.path)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.queries import Order, Part, Query, Reset, SetTraceMask, Statistics
 from zkd.config.gate import Need
-from zkd.server.admin.web import ensemble, fields
+from zkd.server.admin.web import fields
 from zkd.server.admin.web.fields import CommandInput, Fields, Refused
 
 if TYPE_CHECKING:
@@ -143,7 +143,7 @@ COMMANDS: Final = (
         ("leader", "lead"),
         "The leader of the ensemble.",
         Need.NUMBERS,
-        ensemble.leader,
+        fields.leader,
         harmless=True,
     ),
     Command(
@@ -165,7 +165,7 @@ COMMANDS: Final = (
         ("observers", "obsr"),
         "The observers that are connected to this server.",
         Need.NUMBERS,
-        ensemble.observers,
+        fields.observers,
         ("ensemble",),
     ),
     Command(
@@ -281,7 +281,7 @@ COMMANDS: Final = (
         ("voting_view",),
         "The voters and their addresses.",
         Need.NUMBERS,
-        ensemble.voting_view,
+        fields.voting_view,
         ("ensemble",),
     ),
     Command(
@@ -309,7 +309,7 @@ COMMANDS: Final = (
         ("zabstate",),
         "The state of this server in the Zab protocol.",
         Need.NUMBERS,
-        ensemble.zabstate,
+        fields.zabstate,
         ("ensemble",),
         serving=False,
         harmless=True,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from tornado.web import HTTPError, RequestHandler, stream_request_body
 
+from zkd.base.addresses import is_within, parse_ip
 from zkd.base.bus.queries import Query
 from zkd.base.bus.questions import ANSWER_LIMIT_S
 from zkd.base.http_guard import HttpRefusal
@@ -31,13 +32,13 @@ from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.web.commands import NOT_SERVING
 from zkd.server.admin.web.guesses import GUESS_EVERY_S
 from zkd.server.admin.web.logins import Login, Logins
-from zkd.server.admin.web.proxies import client_address
 from zkd.server.admin.web.schemes import Credentials, Schemes
 from zkd.server.admin.web.trail import Done, Trail
 from zkd.telemetry.status.answers import Gathered
 
 if TYPE_CHECKING:
     from zkd.config import Config
+    from zkd.config.kinds import Network
     from zkd.telemetry.logs import Log
 
 HSTS: Final = "max-age=86400; includeSubDomains"
@@ -284,3 +285,16 @@ def json_of(body: bytes | bytearray) -> Any:
         return json.loads(body)
     except RecursionError:
         raise ValueError("the value is nested too deeply") from None
+
+
+def client_address(remote: str, forwarded: str | None, trusted: Sequence[Network]) -> str:
+    """Whose request it is: behind trusted proxies the last address of X-Forwarded-For that is not
+    a trusted proxy itself, otherwise whoever has connected. Never what a stranger has written."""
+    address = remote
+    chain = [part.strip() for part in forwarded.split(",")] if forwarded else []
+    while chain and is_within(address, trusted):
+        before = chain.pop()
+        if parse_ip(before.partition("%")[0]) is None:
+            break
+        address = before
+    return address

@@ -18,12 +18,17 @@ from tornado.web import Application, RequestHandler
 from zkd.base import http_guard
 from zkd.base.system.known_names import add_machine_names
 from zkd.config.gate import Need
-from zkd.server.admin.console import files
-from zkd.server.admin.console.handler import ApiHandler, NoApiRouteHandler, ReturnHandler
+from zkd.server.admin.console.handler import (
+    ApiHandler,
+    EntranceHandler,
+    FileHandler,
+    NoApiRouteHandler,
+    ReturnHandler,
+)
 from zkd.server.admin.console.openapi import described_paths
 from zkd.server.admin.console.routes import PREFIX, RETURN, ROUTES
 from zkd.server.admin.console.state import Console
-from zkd.server.admin.web import actions, answers, transfers
+from zkd.server.admin.web import actions, answers
 from zkd.server.admin.web.actions import Limiter
 from zkd.server.admin.web.commands import BY_NAME
 from zkd.server.admin.web.handlers import Handler, NoRouteHandler, RefusalHandler, Route, Site
@@ -32,7 +37,7 @@ from zkd.server.admin.web.pages import PAGES_MAX, PageHandler, page_route
 if TYPE_CHECKING:
     from zkd.config import Config
 
-ACTIONS: Final = {one.command: one for one in (actions.Shed, transfers.Snapshot, transfers.Restore)}
+ACTIONS: Final = {one.command: one for one in (actions.Shed, actions.Snapshot, actions.Restore)}
 
 
 def routes(config: Config, pages: Iterable[str] = ()) -> list[Route]:
@@ -69,8 +74,8 @@ def _own_routes(config: Config) -> Iterator[Route]:
 
 def _console_routes() -> Iterator[Route]:
     for path in ("/", "/console"):
-        yield Route("GET", path, Need.NOTHING, "console", files.EntranceHandler)
-    yield Route("GET", "/console/{file}", Need.NOTHING, "console", files.FileHandler)
+        yield Route("GET", path, Need.NOTHING, "console", EntranceHandler)
+    yield Route("GET", "/console/{file}", Need.NOTHING, "console", FileHandler)
     for one in ROUTES:
         name, changes = f"console_{one.name}", one.method != "GET"
         handler = ReturnHandler if one is RETURN else ApiHandler
@@ -126,8 +131,8 @@ class AdminApplication(Application):
 
         self._arguments: dict[type[Handler], dict[str, Any]] = {
             answers.DescriptionHandler: {"console": described_paths()},
-            transfers.Snapshot: {"limiter": Limiter(snapshot_interval_s)},
-            transfers.Restore: {"limiter": Limiter(interval_s)},
+            actions.Snapshot: {"limiter": Limiter(snapshot_interval_s)},
+            actions.Restore: {"limiter": Limiter(interval_s)},
             PageHandler: {"threads": ThreadPoolExecutor(PAGES_MAX, thread_name_prefix="page")},
             ApiHandler: {"console": console},
         }

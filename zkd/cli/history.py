@@ -13,7 +13,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.jute.names import OP_NAMES, ZNODE_WRITES, op_name
 from zkd.cli import options, terminal
-from zkd.cli.rows import RowPrinter
+from zkd.cli.tables import RowPrinter
 from zkd.cli.znodes import data_fields, data_text
 from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.history import Moment, time_text

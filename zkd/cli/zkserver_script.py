@@ -16,7 +16,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.cli import explain
 from zkd.cli.terminal import tell
-from zkd.ops.container.java_flags import read_flags
+from zkd.ops.container.variables import read_flags
 from zkd.ops.local import daemon, data_folders
 
 PID_NAME = "zookeeper_server.pid"
@@ -157,18 +157,18 @@ def _restart(file: Path) -> int:
 
 
 def _status(file: Path) -> int:
-    from zkd.ops.client import server_mode
+    from zkd.ops.client import java_client
     from zkd.ops.client.java_client import JavaClient
 
     try:
-        port = server_mode.client_port(configuration.examine(file, _overrides(file)))
+        port = java_client.client_port(configuration.examine(file, _overrides(file)))
     except OperatorError as error:
         line = "Unable to find either secure or unsecure client port in any configs. Terminating."
         return _fail(line, error)
     secure = str(port.secure).lower()
     print(f"Client port found: {port.number}. Client address: {port.host}. Client SSL: {secure}.")
     try:
-        print("Mode:", server_mode.mode(port, JavaClient(read_flags("CLIENT_JVMFLAGS"))))
+        print("Mode:", java_client.mode(port, JavaClient(read_flags("CLIENT_JVMFLAGS"))))
     except OperatorError as error:
         return _fail("Error contacting service. It is probably not running.", error)
     return 0

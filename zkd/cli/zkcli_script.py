@@ -17,7 +17,7 @@ from zkd.ops.client.access import Access
 from zkd.ops.client.java_client import JavaClient, read_properties
 from zkd.ops.client.session import Client, Event, ZkError
 from zkd.ops.client.text import Tolerated
-from zkd.ops.container.java_flags import read_flags
+from zkd.ops.container.variables import read_flags
 
 RETRY_S = 2.0
 """How long a command waits after servers have refused the connection."""

@@ -1,1 +1,0 @@
-"""`zkd backup`, `zkd backup list` and `zkd backup verify`; their logic is in zkd/ops/backup."""

@@ -1,1 +1,0 @@
-"""The diagnostic commands: `zkd top`, `locks`, `timeline` and `doctor bundle`."""
